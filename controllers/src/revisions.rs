@@ -39,10 +39,14 @@ pub fn data_of(template: &PodTemplateSpec) -> Value {
     json!({"spec": {"template": template}})
 }
 
+fn same_data(a: &Value, b: &Value) -> bool {
+    kubus_proto::go_types::same_pod_template(a["spec"]["template"].clone(), b["spec"]["template"].clone())
+}
+
 /// The template that a revision keeps.
 pub fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let template = revision.data.as_ref()?.0["spec"]["template"].clone();
-    serde_json::from_value(template).ok()
+    kubus_proto::typed::from_value(&template).ok()
 }
 
 /// Sorted by number, the oldest first.
@@ -61,17 +65,17 @@ pub fn present(
     plan: &mut Plan,
 ) -> Option<Arc<ControllerRevision>> {
     let data = data_of(keeper.template);
-    let same = |r: &&Arc<ControllerRevision>| r.data.as_ref().is_some_and(|d| d.0 == data);
+    let same = |r: &&Arc<ControllerRevision>| r.data.as_ref().is_some_and(|d| same_data(&d.0, &data));
     let newest = sorted.last().map_or(0, |r| r.revision);
     let Some(found) = sorted.iter().rev().find(same) else {
         if !resolve_taken_name(keeper, &data, failure, live, plan) {
-            create(keeper, data, newest + 1, plan);
+            create(keeper, data, newest.saturating_add(1), plan);
         }
         return None;
     };
     if found.revision < newest {
         // A rollback: what was old is new again.
-        let patch = json!({"revision": newest + 1});
+        let patch = json!({"revision": newest.saturating_add(1)});
         let target = Target::exact(&controller_revision::ROW, &found.metadata);
         plan.act(Action::Patch { target, subresource: "", patch });
         return None;
@@ -115,9 +119,11 @@ fn resolve_taken_name(
     let lookup = Lookup::Object { row: &controller_revision::ROW, namespace, name: failure.name.clone() };
     match live.get(&lookup) {
         None => plan.lookups.push(lookup),
-        Some(Found::Object(found)) if found["data"] == *data && belongs(keeper, found) => plan.again_after(CATCH_UP),
+        Some(Found::Object(found)) if same_data(&found["data"], data) && belongs(keeper, found) => {
+            plan.again_after(CATCH_UP)
+        }
         Some(Found::Object(_)) => {
-            let patch = json!({"status": {"collisionCount": keeper.collisions + 1}});
+            let patch = json!({"status": {"collisionCount": keeper.collisions.saturating_add(1)}});
             let target = Target::exact(keeper.row, keeper.metadata);
             plan.act(Action::Patch { target, subresource: "status", patch });
         }

@@ -16,6 +16,13 @@ pub fn put_filled(fields: &mut Fields, key: &str, value: &str) {
     }
 }
 
+/// Sets a number that is missing or zero, for fields where Go cannot tell the two apart.
+pub fn put_nonzero(fields: &mut Fields, key: &str, value: impl Into<Value>) {
+    if fields.get(key).is_none_or(|old| old == 0) {
+        fields.insert(key.to_owned(), value.into());
+    }
+}
+
 /// Sets a struct field that is not there to an empty struct.
 pub fn put_empty(fields: &mut Fields, key: &str) {
     put(fields, key, json!({}));

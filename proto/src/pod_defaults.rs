@@ -171,7 +171,7 @@ fn default_volume(volume: &mut Fields) {
     if let Some(template) = object(volume, "ephemeral").and_then(|e| object(e, "volumeClaimTemplate"))
         && let Some(spec) = object(template, "spec")
     {
-        put_filled(spec, "volumeMode", "Filesystem");
+        put(spec, "volumeMode", "Filesystem");
     }
 }
 

@@ -163,11 +163,11 @@ pub fn ask_as(request: &mut Value, user: &UserInfo) {
     }
 }
 
-/// An approval or a denial: it sets the conditions and nothing else, not those that a signer sets. Conditions without
+/// An approval or a denial: it sets metadata and conditions, but not those that a signer sets. Conditions without
 /// times get this one.
 pub fn prepare_approval(new: &mut Value, old: &Value, now: Timestamp) {
     let mut decided = new["status"]["conditions"].take();
-    prepare::only_status(new, old);
+    prepare::all_but_spec(new, old);
     new["status"] = old["status"].clone();
     if decided.as_array().is_some_and(|list| !list.is_empty()) || !old["status"]["conditions"].is_null() {
         new["status"]["conditions"] = if decided.is_array() { decided.take() } else { json!([]) };

@@ -5,7 +5,7 @@ use super::at::At;
 use super::names::dns_subdomain;
 use super::{Behaviour, WITH_STATUS, schema_of};
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
-use kubus_proto::defaulting::{object_or_new, put};
+use kubus_proto::defaulting::{object_or_new, put_nonzero};
 use kubus_proto::status::Cause;
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     schema: schema_of!(FlowSchema),
     defaults: |flow| {
         if let Some(spec) = flow.as_object_mut().and_then(|flow| object_or_new(flow, "spec")) {
-            put(spec, "matchingPrecedence", DEFAULT_PRECEDENCE);
+            put_nonzero(spec, "matchingPrecedence", DEFAULT_PRECEDENCE);
         }
     },
     rules,

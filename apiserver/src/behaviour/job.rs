@@ -63,7 +63,7 @@ fn default_job_spec(spec: &mut Map<String, Value>) {
     put(spec, "parallelism", 1);
     let per_index = spec.contains_key("backoffLimitPerIndex");
     put(spec, "backoffLimit", if per_index { i32::MAX } else { RETRIES });
-    put_filled(spec, "completionMode", "NonIndexed");
+    put(spec, "completionMode", "NonIndexed");
     put(spec, "suspend", false);
     put(spec, "manualSelector", false);
     if let Some(policy) = object(spec, "podFailurePolicy") {
@@ -72,7 +72,7 @@ fn default_job_spec(spec: &mut Map<String, Value>) {
         }
     }
     let failed_only = spec.contains_key("podFailurePolicy");
-    put_filled(spec, "podReplacementPolicy", if failed_only { "Failed" } else { "TerminatingOrFailed" });
+    put(spec, "podReplacementPolicy", if failed_only { "Failed" } else { "TerminatingOrFailed" });
 }
 
 /// A job without labels has those of its pods, the generated ones too.

@@ -7,20 +7,21 @@ use super::names::{NameRule, dns_label, qualified_name};
 use super::path::FieldPath;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kubus_proto::status::Cause;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Reads `object` as its typed self. Fails only for an object that decoding would have refused, with the reason as a cause.
-pub fn typed<'a, T: Deserialize<'a>>(object: &'a Value, causes: &mut Vec<Cause>) -> Option<T> {
-    T::deserialize(object).map_err(|error| causes.push(invalid("", Value::Null, error.to_string()))).ok()
+pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>) -> Option<T> {
+    let decoded = T::deserialize(object).or_else(|_| {
+        let mut completed = object.clone();
+        kubus_proto::typed::fill_condition_times(&mut completed);
+        T::deserialize(&completed)
+    });
+    decoded.map_err(|error| causes.push(invalid("", Value::Null, error.to_string()))).ok()
 }
 
 /// Runs `rules` on `object` as its typed self.
-pub fn check<'a, T: Deserialize<'a>>(
-    object: &'a Value,
-    causes: &mut Vec<Cause>,
-    rules: impl FnOnce(&T, &mut Vec<Cause>),
-) {
+pub fn check<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>, rules: impl FnOnce(&T, &mut Vec<Cause>)) {
     if let Some(object) = typed(object, causes) {
         rules(&object, causes);
     }

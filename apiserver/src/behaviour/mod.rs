@@ -14,6 +14,7 @@ pub mod certificate_signing_request;
 mod cluster_role;
 mod cluster_role_binding;
 mod component_status;
+mod conditions;
 mod config_map;
 mod controller_revision;
 mod cron_job;
@@ -28,6 +29,7 @@ mod deployment;
 mod device_class;
 mod devices;
 mod domains;
+mod empty_pointers;
 mod endpoint_slice;
 mod endpoints;
 mod event;
@@ -176,6 +178,7 @@ impl Behaviour {
         });
         (self.rules)(object, &mut causes);
         (self.create_rules)(object, &mut causes);
+        empty_pointers::validate(self.row.kind, object, &Value::Null, &mut causes);
         causes
     }
 
@@ -184,6 +187,7 @@ impl Behaviour {
         let mut causes = validate_metadata_update(new, old);
         (self.rules)(new, &mut causes);
         (self.update_rules)(new, old, &mut causes);
+        empty_pointers::validate(self.row.kind, new, old, &mut causes);
         causes
     }
 

@@ -17,7 +17,10 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     defaults,
     prepare_create,
     prepare_update,
-    prepare_status: prepare::all_but_spec,
+    prepare_status: |new, old| {
+        let phase = if old["metadata"]["deletionTimestamp"].is_null() { "Active" } else { "Terminating" };
+        prepare::status_with(new, old, "phase", phase);
+    },
     create_rules: |namespace, causes| {
         check(namespace, causes, validate_finalizers);
         causes.extend(pod_security::label_problems(namespace));

@@ -28,12 +28,13 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
         prepare::add_finalizer(volume, VOLUME_PROTECTION);
     },
     prepare_update: prepare::keep_status,
-    prepare_status: prepare::all_but_spec,
+    prepare_status: |new, old| prepare::status_with(new, old, "phase", "Pending"),
     rules: |volume, causes| {
         check(volume, causes, |volume: &PersistentVolume, causes| {
             validate_spec(&volume.spec.clone().unwrap_or_default(), causes);
         });
     },
+    create_rules: validate_csi_secrets,
     update_rules,
     warnings: super::warnings::of_persistent_volume,
     ..PLAIN
@@ -69,7 +70,7 @@ const SOURCES: [&str; 22] = [
 fn defaults(volume: &mut Value) {
     let Some(spec) = volume.as_object_mut().and_then(|volume| object_or_new(volume, "spec")) else { return };
     put_filled(spec, "persistentVolumeReclaimPolicy", "Retain");
-    put_filled(spec, "volumeMode", "Filesystem");
+    put(spec, "volumeMode", "Filesystem");
     if let Some(path) = object(spec, "hostPath") {
         put(path, "type", "");
     }
@@ -176,6 +177,18 @@ fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &m
     source!(csi "csi" needs "driver" driver, "volumeHandle" volume_handle);
     if count == 0 {
         causes.push(required(path, "must specify a volume type"));
+    }
+}
+
+/// Only on creation: the source is immutable, and stored volumes must stay writable.
+fn validate_csi_secrets(volume: &Value, causes: &mut Vec<Cause>) {
+    let spec = super::at::At::root(volume, "spec");
+    let csi = spec.field("csi");
+    let fields =
+        ["controllerPublishSecretRef", "controllerExpandSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"];
+    for secret in fields.map(|field| csi.field(field)).iter().filter(|secret| !secret.is_null()) {
+        secret.field("name").require("", causes);
+        secret.field("namespace").require("", causes);
     }
 }
 

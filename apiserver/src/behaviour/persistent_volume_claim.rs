@@ -10,7 +10,7 @@ use super::storage::{validate_access_modes, validate_class_and_mode, validate_po
 use super::workload::{immutable, without_empties};
 use super::{Behaviour, PLAIN, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
-use kubus_proto::defaulting::{object_or_new, put_filled};
+use kubus_proto::defaulting::{object_or_new, put};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::status::Cause;
 use serde_json::{Map, Value, json};
@@ -21,6 +21,10 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     schema: schema_of!(PersistentVolumeClaim),
     defaults: |claim| {
         if let Some(spec) = claim.as_object_mut().and_then(|claim| object_or_new(claim, "spec")) {
+            // Charts render `dataSource: {}`, which Kubernetes drops.
+            let is_empty =
+                |source: &Value| ["kind", "name"].iter().all(|key| source[key].as_str().is_none_or(str::is_empty));
+            spec.retain(|key, value| key != "dataSource" || !is_empty(value));
             default_claim_spec(spec);
         }
     },
@@ -30,7 +34,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
         prepare::add_finalizer(claim, "kubernetes.io/pvc-protection");
     },
     prepare_update: prepare::keep_status,
-    prepare_status: prepare::all_but_spec,
+    prepare_status: |new, old| prepare::status_with(new, old, "phase", "Pending"),
     rules: |claim, causes| {
         check(claim, causes, |claim: &PersistentVolumeClaim, causes| {
             let spec = claim.spec.clone().unwrap_or_default();
@@ -44,7 +48,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
 
 /// Defaults of the spec of a claim, or of a template of claims.
 pub fn default_claim_spec(spec: &mut Map<String, Value>) {
-    put_filled(spec, "volumeMode", "Filesystem");
+    put(spec, "volumeMode", "Filesystem");
     // The older name of the source is kept in step with the newer.
     let source = spec.get("dataSource").filter(|source| source.is_object()).cloned();
     let reference = spec.get("dataSourceRef").filter(|source| source.is_object()).cloned();

@@ -22,7 +22,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     prepare_create,
     prepare_update: prepare::keep_status,
     prepare_status: |new, old| {
-        prepare::all_but_spec(new, old);
+        prepare::status_with(new, old, "qosClass", old["status"]["qosClass"].as_str().unwrap_or_default());
         // Old kubelets sent them damaged, and the garbage collector would take the pod for an orphan.
         prepare::take_over_metadata(new, old, "ownerReferences");
     },
@@ -30,6 +30,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     rules: |pod, causes| check(pod, causes, validate_pod),
     create_rules: validate_new_pod,
     update_rules,
+    status_rules: super::conditions::validate_types,
     warnings: |pod| {
         let mut all = warnings::of_pods_name(pod, "the Pod's hostname");
         warnings::of_pod_spec(&pod["spec"], &FieldPath::root("spec"), &mut all);

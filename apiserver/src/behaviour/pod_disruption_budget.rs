@@ -27,7 +27,8 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
             validate_spec(&budget.spec.clone().unwrap_or_default(), causes);
         });
     },
-    status_rules: |new, _, causes| {
+    status_rules: |new, old, causes| {
+        super::conditions::validate_standard(new, old, causes);
         let path = FieldPath::root("status");
         for field in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
             not_negative(&path.field(field), new["status"][field].as_i64(), causes);

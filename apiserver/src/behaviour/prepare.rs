@@ -52,6 +52,14 @@ pub fn all_but_spec(new: &mut Value, old: &Value) {
     take_over(new, old, "spec");
 }
 
+/// An update of the status in which the text field `key` has a default.
+pub fn status_with(new: &mut Value, old: &Value, key: &str, default: &str) {
+    all_but_spec(new, old);
+    if let Some(status) = new.get_mut("status").and_then(Value::as_object_mut).filter(|_| !default.is_empty()) {
+        kubus_proto::defaulting::put_filled(status, key, default);
+    }
+}
+
 /// `key` of the metadata becomes what it is in `old`.
 pub fn take_over_metadata(new: &mut Value, old: &Value, key: &str) {
     if let Some(metadata) = new.get_mut("metadata") {

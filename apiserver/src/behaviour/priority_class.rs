@@ -8,7 +8,7 @@ use super::pod_spec::{PREEMPTION_POLICIES, required_one_of};
 use super::workload::immutable;
 use super::{Behaviour, PLAIN, prepare, schema_of};
 use k8s_openapi::api::scheduling::v1::PriorityClass;
-use kubus_proto::defaulting::{put, put_filled};
+use kubus_proto::defaulting::put;
 use kubus_proto::status::Cause;
 
 /// The priority classes that every cluster has.
@@ -22,7 +22,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
     defaults: |class| {
         if let Some(fields) = class.as_object_mut() {
             put(fields, "value", 0);
-            put_filled(fields, "preemptionPolicy", "PreemptLowerPriority");
+            put(fields, "preemptionPolicy", "PreemptLowerPriority");
         }
     },
     prepare_create: prepare::only_first_generation,

@@ -4,7 +4,7 @@
 use super::at::At;
 use super::{Behaviour, WITH_STATUS, schema_of};
 use k8s_openapi::api::flowcontrol::v1::PriorityLevelConfiguration;
-use kubus_proto::defaulting::{object, object_or_new, put};
+use kubus_proto::defaulting::{object, object_or_new, put, put_nonzero};
 use kubus_proto::status::Cause;
 use serde_json::Value;
 
@@ -36,9 +36,9 @@ fn defaults(level: &mut Value) {
         put(limited, "nominalConcurrencyShares", SHARES);
         put(limited, "lendablePercent", 0);
         if let Some(queuing) = object(limited, "limitResponse").and_then(|response| object(response, "queuing")) {
-            put(queuing, "queues", QUEUES);
-            put(queuing, "handSize", HAND_SIZE);
-            put(queuing, "queueLengthLimit", QUEUE_LENGTH);
+            put_nonzero(queuing, "queues", QUEUES);
+            put_nonzero(queuing, "handSize", HAND_SIZE);
+            put_nonzero(queuing, "queueLengthLimit", QUEUE_LENGTH);
         }
     }
 }

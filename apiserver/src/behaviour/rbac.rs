@@ -6,7 +6,7 @@ use super::causes::{invalid, not_supported, required};
 use super::names::dns_subdomain;
 use super::path::FieldPath;
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
-use kubus_proto::defaulting::{items, object, put_filled};
+use kubus_proto::defaulting::{items, object_or_new, put_filled};
 use kubus_proto::status::Cause;
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ fn validate_rule(rule: &PolicyRule, namespaced: bool, path: &FieldPath<'_>, caus
 /// Fills in the API groups of a binding: its role's, and those of its users and groups.
 pub fn default_binding(binding: &mut Value) {
     let Some(fields) = binding.as_object_mut() else { return };
-    if let Some(role) = object(fields, "roleRef") {
+    if let Some(role) = object_or_new(fields, "roleRef") {
         put_filled(role, "apiGroup", GROUP);
     }
     for subject in items(fields, "subjects") {

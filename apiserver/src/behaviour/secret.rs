@@ -25,6 +25,7 @@ pub static BEHAVIOUR: Behaviour = Behaviour {
         immutable(&new["type"], &old["type"], &FieldPath::root("type"), causes);
         validate_frozen(new, old, &["data"], causes);
     },
+    warnings,
     ..PLAIN
 };
 
@@ -40,6 +41,16 @@ fn defaults(secret: &mut Value) {
         let encoded = plain.into_iter().filter_map(|(key, value)| Some((key, STANDARD.encode(value.as_str()?))));
         data.extend(encoded.map(|(key, text)| (key, json!(text))));
     }
+}
+
+fn warnings(secret: &Value) -> Vec<String> {
+    let lacks_pem = |key: &str| {
+        let bytes = STANDARD.decode(secret["data"][key].as_str().unwrap_or_default()).unwrap_or_default();
+        !String::from_utf8_lossy(&bytes).contains("-----BEGIN ")
+    };
+    let inputs = [("tls.crt", "certificate"), ("tls.key", "key")];
+    let first = inputs.iter().find(|(key, _)| secret["type"] == "kubernetes.io/tls" && lacks_pem(key));
+    first.map(|(_, input)| format!("tls: failed to find any PEM data in {input} input")).into_iter().collect()
 }
 
 fn validate_data(secret: &Secret, causes: &mut Vec<Cause>) {
@@ -95,6 +106,14 @@ fn need_json(data: &Data, key: &str, path: &FieldPath<'_>, causes: &mut Vec<Caus
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tls_secret_without_pem_gets_a_warning() {
+        let pem = STANDARD.encode("-----BEGIN CERTIFICATE-----");
+        let secret = |key: &str| json!({"type": "kubernetes.io/tls", "data": {"tls.crt": pem, "tls.key": key}});
+        assert_eq!(warnings(&secret("eA==")), ["tls: failed to find any PEM data in key input"]);
+        assert!(warnings(&secret(&pem)).is_empty());
+    }
 
     #[test]
     fn types_have_their_keys() {

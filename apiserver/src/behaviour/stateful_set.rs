@@ -82,8 +82,11 @@ fn defaults(set: &mut Value) {
         }
     }
     let Some(strategy) = object_or_new(spec, "updateStrategy") else { return };
+    // An explicit type gets no `rollingUpdate`, so that a patch of the type alone can switch to OnDelete.
+    let has_settings = strategy.get("type").is_none_or(|kind| kind == "") || strategy.get("rollingUpdate").is_some();
     put_filled(strategy, "type", "RollingUpdate");
-    if strategy.get("type").is_some_and(|kind| kind == "RollingUpdate")
+    if has_settings
+        && strategy.get("type").is_some_and(|kind| kind == "RollingUpdate")
         && let Some(rolling) = object_or_new(strategy, "rollingUpdate")
     {
         put(rolling, "partition", 0);

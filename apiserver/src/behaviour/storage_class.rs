@@ -32,7 +32,9 @@ fn rules(class: &Value, causes: &mut Vec<Cause>) {
     let provisioner = At::root(class, "provisioner");
     provisioner.require_text(|name| qualified_name(&name.to_lowercase()), causes);
     validate_parameters(&At::root(class, "parameters"), causes);
-    At::root(class, "reclaimPolicy").one_of(&["Delete", "Retain"], causes);
+    if class["reclaimPolicy"] != "" {
+        At::root(class, "reclaimPolicy").one_of(&["Delete", "Retain"], causes);
+    }
     At::root(class, "volumeBindingMode").require_one_of(&["Immediate", "WaitForFirstConsumer"], causes);
     for term in At::root(class, "allowedTopologies").items() {
         let expressions = term.field("matchLabelExpressions");

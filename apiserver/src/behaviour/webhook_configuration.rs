@@ -144,7 +144,7 @@ fn validate_url(url: &At<'_>, causes: &mut Vec<Cause>) {
 
 fn validate_path(path: &At<'_>, causes: &mut Vec<Cause>) {
     let text = path.text();
-    if path.is_null() || text == "/" {
+    if matches!(text, "" | "/") {
         return;
     }
     let Some(rest) = text.strip_prefix('/') else {

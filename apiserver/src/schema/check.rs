@@ -1,8 +1,6 @@
 //! Whether an object fits its schema: wrong types, unreadable values, and fields its types do not have.
 
 use super::{Schema, Shape};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Number, Value};
@@ -139,7 +137,7 @@ impl Walk<'_> {
                 Err(_) => Err(Unreadable::Time { text: text.clone(), path: self.path.clone() }),
             },
             (Shape::Time | Shape::MicroTime, _) => Err(self.wrong(&Shape::Text, value, None)),
-            (Shape::Bytes, Value::String(text)) => match STANDARD.decode(text) {
+            (Shape::Bytes, Value::String(text)) => match super::base64::decode(text) {
                 Ok(_) => Ok(()),
                 Err(error) => Err(Unreadable::Base64 { offset: offset(&error, text), path: self.path.clone() }),
             },

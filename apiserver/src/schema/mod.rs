@@ -1,5 +1,6 @@
 //! The shape of every kind's type, learnt from the Kubernetes types themselves, and what is checked against it.
 
+mod base64;
 mod check;
 mod merge_keys;
 mod normalize;

@@ -26,6 +26,7 @@ fn rewrite(schema: &Schema, shape: &Shape, value: &mut Value) {
             items.iter_mut().for_each(|value| rewrite_item(schema, item, value))
         }
         (Shape::Map(item), Value::Object(map)) => map.values_mut().for_each(|value| rewrite_item(schema, item, value)),
+        (Shape::Bytes, Value::String(text)) => super::base64::normalize(text),
         (Shape::Quantity, Value::String(text)) => {
             if let Ok(quantity) = Quantity::parse(text) {
                 *text = quantity.to_string();

@@ -29,6 +29,22 @@ struct Notes {
     kind: &'static str,
 }
 
+// The deserializer's methods are instantiated for some 500 types, so their logic lives in non-generic functions.
+impl Notes {
+    /// Registers a struct type and returns the fields to walk.
+    fn enter(&mut self, name: &'static str, fields: &'static [&'static str]) -> Result<&'static [&'static str], Error> {
+        // A type seen before, perhaps one we are inside of, is not walked again: all its fields have defaults.
+        if let Some(known) = self.types.get(name) {
+            if !known.is_empty() && known.len() != fields.len() {
+                return Err(Error::custom(format!("two types are called {name}")));
+            }
+            return Ok(&[]);
+        }
+        self.types.insert(name, fields.iter().map(|field| (*field, Shape::Any)).collect());
+        Ok(fields)
+    }
+}
+
 struct Probe<'a> {
     notes: &'a mut Notes,
     shape: &'a mut Shape,
@@ -140,15 +156,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         *self.shape = Shape::Struct(name);
-        // A type seen before, perhaps one we are inside of, is not walked again: all its fields have defaults.
-        if let Some(known) = self.notes.types.get(name) {
-            if !known.is_empty() && known.len() != fields.len() {
-                return Err(Error::custom(format!("two types are called {name}")));
-            }
-            return visitor.visit_map(Fields { notes: self.notes, type_name: name, fields: &[] });
-        }
-        let blank = fields.iter().map(|field| (*field, Shape::Any)).collect();
-        self.notes.types.insert(name, blank);
+        let fields = self.notes.enter(name, fields)?;
         visitor.visit_map(Fields { notes: self.notes, type_name: name, fields })
     }
 }
@@ -193,14 +201,9 @@ struct Fields<'a> {
     fields: &'static [&'static str],
 }
 
-impl<'de> MapAccess<'de> for Fields<'_> {
-    type Error = Error;
-
-    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        self.fields.first().map(|field| seed.deserialize(StrDeserializer::new(field))).transpose()
-    }
-
-    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+impl Fields<'_> {
+    /// Takes the next field, with the text that its type accepts.
+    fn advance(&mut self) -> Result<(&'static str, &'static str), Error> {
         let (field, rest) = self.fields.split_first().ok_or_else(|| Error::custom("a value without a key"))?;
         self.fields = rest;
         let text = match *field {
@@ -213,11 +216,28 @@ impl<'de> MapAccess<'de> for Fields<'_> {
             },
             _ => "",
         };
-        let mut shape = Shape::Any;
-        let value = seed.deserialize(Probe { notes: self.notes, shape: &mut shape, text })?;
+        Ok((field, text))
+    }
+
+    fn record(&mut self, field: &'static str, shape: Shape) {
         if let Some(known) = self.notes.types.get_mut(self.type_name) {
             known.insert(field, shape);
         }
+    }
+}
+
+impl<'de> MapAccess<'de> for Fields<'_> {
+    type Error = Error;
+
+    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+        self.fields.first().map(|field| seed.deserialize(StrDeserializer::new(field))).transpose()
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        let (field, text) = self.advance()?;
+        let mut shape = Shape::Any;
+        let value = seed.deserialize(Probe { notes: self.notes, shape: &mut shape, text })?;
+        self.record(field, shape);
         Ok(value)
     }
 }

@@ -56,7 +56,8 @@ pub fn same_template(a: &PodTemplateSpec, b: &PodTemplateSpec) -> bool {
         });
         template
     };
-    bare(a) == bare(b)
+    let (a, b) = (bare(a), bare(b));
+    a == b || kubus_proto::go_types::same_pod_template(serde_json::json!(a), serde_json::json!(b))
 }
 
 /// The ReplicaSets of a Deployment, told apart.
@@ -69,7 +70,8 @@ pub struct History {
 }
 
 impl History {
-    /// Sorts out `sets`. Of several with the right template the oldest is the new one, so that everyone agrees.
+    /// Sorts out `sets`. Of several with the right template the one with the highest revision is the new one, then the oldest:
+    /// earlier releases created ReplicaSets that differ only in empty values.
     pub fn of(deployment: &Deployment, mut sets: Vec<Arc<ReplicaSet>>) -> Self {
         sets.sort_by_key(|s| (object::created(&s.metadata), object::name(&s.metadata).to_owned()));
         let wanted = deployment.spec.as_ref().map(|s| &s.template);
@@ -77,7 +79,11 @@ impl History {
             let template = set.spec.as_ref().and_then(|s| s.template.as_ref());
             template.zip(wanted).is_some_and(|(a, b)| same_template(a, b))
         };
-        let new = sets.iter().position(is_new).map(|i| sets.remove(i));
+        let new = (0..sets.len())
+            .rev()
+            .filter(|i| is_new(&sets[*i]))
+            .max_by_key(|i| revision(&sets[*i].metadata))
+            .map(|i| sets.remove(i));
         Self { new, old: sets }
     }
 
@@ -88,7 +94,7 @@ impl History {
 
     /// Revision the new ReplicaSet should have.
     pub fn next_revision(&self) -> i64 {
-        self.old.iter().map(|s| revision(&s.metadata)).max().unwrap_or(0) + 1
+        self.old.iter().map(|s| revision(&s.metadata)).max().unwrap_or(0).saturating_add(1)
     }
 
     /// Old ReplicaSets beyond the revisionHistoryLimit that have nothing left to do, oldest revision first.

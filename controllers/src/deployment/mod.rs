@@ -223,7 +223,7 @@ fn resolve_taken_name(deployment: &Deployment, observed: &Observed<'_>) -> Optio
             plan.lookups.push(lookup);
             return Some(plan);
         }
-        Some(Found::Object(found)) => serde_json::from_value::<ReplicaSet>(found.clone()).ok()?,
+        Some(Found::Object(found)) => kubus_client::stored::from_value::<ReplicaSet>(found).ok()?,
         Some(Found::Missing | Found::Content { .. } | Found::Kinds(_) | Found::Refused(_)) => return None,
     };
     let template = found.spec.as_ref().and_then(|s| s.template.as_ref());
@@ -233,7 +233,7 @@ fn resolve_taken_name(deployment: &Deployment, observed: &Observed<'_>) -> Optio
         return Some(plan);
     }
     let collisions = deployment.status.as_ref().and_then(|s| s.collision_count).unwrap_or(0);
-    let patch = json!({"status": {"collisionCount": collisions + 1}});
+    let patch = json!({"status": {"collisionCount": collisions.saturating_add(1)}});
     let target = Target::exact(&deployment::ROW, &deployment.metadata);
     plan.act(Action::Patch { target, subresource: "status", patch });
     Some(plan)

@@ -38,7 +38,7 @@ pub fn next_sizes(sizing: &Sizing, history: &History) -> Sizes {
         sizes.insert(object::uid(&new.metadata).to_owned(), wanted);
         return sizes;
     }
-    let total: i32 = history.all().map(|s| replicas(s)).sum();
+    let total: i32 = history.all().map(|s| replicas(s)).fold(0, i32::saturating_add);
     let new_unavailable = current - available(new);
     let may_go = total - sizing.floor() - new_unavailable;
     if may_go <= 0 {
@@ -64,7 +64,7 @@ fn shrink_unhealthy(old: &[Arc<ReplicaSet>], may_go: i32, sizes: &mut Sizes) {
 
 /// Then available ones, as long as enough of all stay available.
 fn shrink_available(sizing: &Sizing, history: &History, sizes: &mut Sizes) {
-    let available: i32 = history.all().map(|s| available(s)).sum();
+    let available: i32 = history.all().map(|s| available(s)).fold(0, i32::saturating_add);
     let mut left = available - sizing.floor();
     for set in &history.old {
         if left <= 0 {

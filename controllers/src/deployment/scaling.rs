@@ -50,7 +50,7 @@ pub fn scaled_sizes(sizing: &Sizing, history: &History, former_total: i32) -> Si
 
 /// Shares the difference out in proportion to the sizes; the rounding rest goes to the largest.
 fn proportional(sizing: &Sizing, mut active: Vec<Arc<ReplicaSet>>, former_total: i32) -> Sizes {
-    let total: i32 = active.iter().map(|s| replicas(s)).sum();
+    let total: i32 = active.iter().map(|s| replicas(s)).fold(0, i32::saturating_add);
     let allowed = if sizing.replicas > 0 { sizing.ceiling() } else { 0 };
     let to_add = allowed - total;
     // Of two equally large ones the newer grows first and the older shrinks first.

@@ -19,11 +19,11 @@ pub fn calculate(now: Timestamp, deployment: &Deployment, history: &History) -> 
     let sizing = Sizing::of(deployment);
     let old = deployment.status.clone().unwrap_or_default();
     let sum = |f: fn(&k8s_openapi::api::apps::v1::ReplicaSetStatus) -> i32| -> i32 {
-        history.all().filter_map(|s| s.status.as_ref()).map(f).sum()
+        history.all().filter_map(|s| s.status.as_ref()).map(f).fold(0, i32::saturating_add)
     };
     let some = |n: i32| (n != 0).then_some(n);
     let available = sum(|s| s.available_replicas.unwrap_or(0));
-    let wanted: i32 = history.all().map(|s| replicas(s)).sum();
+    let wanted: i32 = history.all().map(|s| replicas(s)).fold(0, i32::saturating_add);
     let updated = history.new.as_ref().and_then(|s| s.status.as_ref()).map_or(0, |s| s.replicas);
     let mut status = DeploymentStatus {
         observed_generation: deployment.metadata.generation,

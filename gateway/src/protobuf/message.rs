@@ -1,10 +1,10 @@
 //! One message into JSON's values, by the table of fields.
 
 use super::ProtobufError;
-use super::fields::{Form, Table};
 use super::wire::{Fields, Item, text};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_proto::go_types::{Form, JSON_SCHEMA, Presence, Table};
 use serde_json::{Map, Value, json};
 
 /// Messages in messages: schemas of custom resources are the deepest, and far from this.
@@ -43,7 +43,7 @@ impl Reader<'_> {
                 }
                 form => {
                     let value = reader.value(form, item, field.name)?;
-                    let says_nothing = value.is_null() || field.omits_empty && is_empty(&value);
+                    let says_nothing = value.is_null() || field.presence == Presence::OmitEmpty && is_empty(&value);
                     if !says_nothing {
                         object.insert(field.name.to_owned(), value);
                     }
@@ -57,6 +57,10 @@ impl Reader<'_> {
         Ok(match (form, item) {
             (Form::Text, Item::Bytes(bytes)) => json!(text(bytes, name)?),
             (Form::Integer, Item::Varint(number)) => json!(number.cast_signed()),
+            (Form::Double, Item::Fixed64(bits)) => double(f64::from_bits(bits)),
+            (Form::SchemaOrList | Form::SchemaOrBool | Form::SchemaOrTexts, Item::Bytes(bytes)) => {
+                self.union(form, bytes, name)?
+            }
             (Form::Bool, Item::Varint(number)) => json!(number != 0),
             (Form::Bytes, Item::Bytes(bytes)) => json!(STANDARD.encode(bytes)),
             (Form::Quantity, Item::Bytes(bytes)) => json!(text(bytes_at(bytes, 1)?, name)?),
@@ -82,6 +86,23 @@ impl Reader<'_> {
         })
     }
 
+    /// A message that JSON shows as one of its two fields.
+    fn union(self, form: &Form, bytes: &[u8], name: &str) -> Result<Value, ProtobufError> {
+        let schema = Form::Message(JSON_SCHEMA);
+        let (mut single, mut list) = (Value::Null, Vec::new());
+        for field in Fields::of(bytes) {
+            match (form, field?) {
+                (Form::SchemaOrBool, (1, _)) if single.is_object() => {}
+                (Form::SchemaOrBool, (1, item)) => single = self.value(&Form::Bool, item, name)?,
+                (Form::SchemaOrList, (2, item)) => list.push(self.value(&schema, item, name)?),
+                (Form::SchemaOrTexts, (2, item)) => list.push(self.value(&Form::Text, item, name)?),
+                (_, (1 | 2, item)) => single = self.value(&schema, item, name)?,
+                _ => {}
+            }
+        }
+        Ok(if list.is_empty() { single } else { list.into() })
+    }
+
     fn entry(self, form: &Form, bytes: &[u8], name: &str) -> Result<(String, Value), ProtobufError> {
         let (mut key, mut value) = (String::new(), None);
         for field in Fields::of(bytes) {
@@ -104,6 +125,11 @@ impl Reader<'_> {
         }
         Ok(Self { depth: self.depth + 1, ..self })
     }
+}
+
+/// Go's JSON has no fraction in a whole number.
+fn double(number: f64) -> Value {
+    number.to_string().parse::<i64>().map_or_else(|_| json!(number), Value::from)
 }
 
 fn is_empty(value: &Value) -> bool {

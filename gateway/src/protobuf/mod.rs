@@ -1,11 +1,10 @@
 //! Protobuf bodies, which typed clients (kubectl from 1.32 on) send and cannot do without: read into JSON's values.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#alternate-representation-of-resources>
 
-mod fields;
 mod message;
 mod wire;
 
-use fields::Table;
+use kubus_proto::go_types::Table;
 use serde_json::{Value, json};
 
 /// What a body in this form begins with.

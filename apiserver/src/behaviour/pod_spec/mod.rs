@@ -99,11 +99,6 @@ pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<
     validate_labels(spec.node_selector.as_ref(), &path.field("nodeSelector"), causes);
     security::validate_pod_security(spec, &path.field("securityContext"), causes);
     security::validate_host_users(spec, path, causes);
-    for (i, secret) in spec.image_pull_secrets.iter().flatten().enumerate() {
-        if secret.name.is_empty() {
-            causes.push(required(path.field("imagePullSecrets").index(i).field("name"), ""));
-        }
-    }
     if let Some(affinity) = &spec.affinity {
         affinity::validate_affinity(affinity, &path.field("affinity"), causes);
     }

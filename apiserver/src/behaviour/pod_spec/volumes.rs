@@ -72,6 +72,7 @@ fn validate_source(volume: &Volume, path: &FieldPath<'_>, causes: &mut Vec<Cause
     source!(cinder "cinder" needs "volumeID" volume_id);
     source!(cephfs "cephfs" by remote::cephfs);
     source!(flocker "flocker" by remote::flocker);
+    source!(quobyte "quobyte" needs "registry" registry, "volume" volume);
     source!(downward_api "downwardAPI" by sources::downward_api);
     source!(fc "fc" by remote::fc);
     source!(config_map "configMap" by sources::config_map);

@@ -54,7 +54,7 @@ pub fn normalize_addresses(new: &mut Value, old: &Value) {
 /// What the server gave out and the update does not mention stays.
 pub fn keep_allocated(new: &mut Value, old: &Value) {
     if needs_address(kind(old)) && needs_address(kind(new)) {
-        if ip(new).is_empty() && ips(new).is_empty() {
+        if ip(new).is_empty() {
             new["spec"]["clusterIP"] = old["spec"]["clusterIP"].clone();
         }
         if ips(new).is_empty() && ip(new) == ip(old) {

@@ -70,7 +70,7 @@ impl Constraints {
             pattern: schema["pattern"]
                 .as_str()
                 .filter(|pattern| !pattern.is_empty())
-                .map(|pattern| Pattern { text: pattern.to_owned(), regex: Regex::new(pattern).ok() }),
+                .map(|pattern| Pattern { text: pattern.to_owned(), regex: crate::go_regex::compile(pattern).ok() }),
             minimum: number("minimum"),
             maximum: number("maximum"),
             exclusive_minimum: schema["exclusiveMinimum"] == true,

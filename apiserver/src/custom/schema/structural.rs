@@ -259,7 +259,7 @@ fn check_extensions(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
 
 fn check_constraints(path: &str, schema: &Value, findings: &mut Findings) {
     if let Some(pattern) = schema["pattern"].as_str()
-        && let Err(error) = regex::Regex::new(pattern)
+        && let Err(error) = crate::go_regex::compile(pattern)
     {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default();

@@ -1,12 +1,11 @@
-//! Which number of which message is which field: a table made from the definitions Kubernetes publishes.
+//! The fields of every message, as `cargo xtask tables` generates them.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// The table's text: message, number, JSON name, form, and whether JSON leaves an empty one out.
 const TEXT: &str = include_str!("fields.tsv");
-/// The word of fields whose empty value is none.
-const OMITS_EMPTY: &str = "omitempty";
+/// The message of a CRD's schema.
+pub const JSON_SCHEMA: &str = "api.apiextensions.v1.JSONSchemaProps";
 /// Messages that every group has, such as the options of a deletion.
 const SHARED: &str = "apimachinery.pkg.apis.meta.v1";
 
@@ -17,6 +16,14 @@ pub enum Form {
     Text,
     /// A whole number.
     Integer,
+    /// A floating-point number.
+    Double,
+    /// A JSON schema, or a list of them.
+    SchemaOrList,
+    /// A JSON schema, or a boolean.
+    SchemaOrBool,
+    /// A JSON schema, or a list of strings.
+    SchemaOrTexts,
     /// True or false.
     Bool,
     /// Bytes, in JSON Base64.
@@ -48,14 +55,25 @@ pub struct Field {
     pub name: &'static str,
     /// What it holds.
     pub form: Form,
-    /// Whether its zero, false or empty text stands for "not given". Clients write every field that is no pointer, also
-    /// when it is empty, and most of those are then left out of their JSON. A pointer is written only where it is set, and
-    /// then its zero counts.
-    pub omits_empty: bool,
+    /// Its protobuf field number.
+    pub number: u32,
+    /// What its zero value means.
+    pub presence: Presence,
 }
 
-/// Every message's fields by their numbers.
-pub struct Table(HashMap<&'static str, HashMap<u32, Field>>);
+/// How Go declares a field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// Zero and unset are different.
+    Pointer,
+    /// They are the same, and JSON leaves the field out unless it is a struct.
+    OmitEmpty,
+    /// They are the same, and JSON has the zero value.
+    Always,
+}
+
+/// The fields of every message.
+pub struct Table(HashMap<&'static str, Vec<Field>>);
 
 impl Table {
     /// The table of all messages.
@@ -65,7 +83,7 @@ impl Table {
     }
 
     fn parse(text: &'static str) -> Self {
-        let mut messages: HashMap<&'static str, HashMap<u32, Field>> = HashMap::new();
+        let mut messages: HashMap<&'static str, Vec<Field>> = HashMap::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             let mut cells = line.split('\t');
             let (Some(message), Some(number), Some(name), Some(form)) =
@@ -73,15 +91,24 @@ impl Table {
             else {
                 continue;
             };
-            let omits_empty = cells.next() == Some(OMITS_EMPTY);
-            messages.entry(message).or_default().insert(number, Field { name, form: Form::parse(form), omits_empty });
+            let presence = match cells.next() {
+                Some("omitempty") => Presence::OmitEmpty,
+                Some("always") => Presence::Always,
+                _ => Presence::Pointer,
+            };
+            messages.entry(message).or_default().push(Field { name, form: Form::parse(form), number, presence });
         }
         Self(messages)
     }
 
     /// The field of a message with a number; `None` for one that is not known here and is passed over.
     pub fn field(&self, message: &str, number: u32) -> Option<&Field> {
-        self.0.get(message)?.get(&number)
+        self.fields(message).iter().find(|field| field.number == number)
+    }
+
+    /// The fields of a message.
+    pub fn fields(&self, message: &str) -> &[Field] {
+        self.0.get(message).map_or(&[], Vec::as_slice)
     }
 
     /// Name of the message of a kind.
@@ -90,7 +117,7 @@ impl Table {
         let group = group.split('.').next().unwrap_or(group);
         [format!("api.{group}.{version}.{kind}"), format!("{SHARED}.{kind}")]
             .iter()
-            .find_map(|wanted| self.0.keys().copied().find(|message| message.eq_ignore_ascii_case(wanted)))
+            .find_map(|wanted| self.0.get_key_value(wanted.as_str()).map(|(message, _)| *message))
     }
 }
 
@@ -106,6 +133,10 @@ impl Form {
         match text {
             "text" => Form::Text,
             "integer" => Form::Integer,
+            "double" => Form::Double,
+            "schemaOrList" => Form::SchemaOrList,
+            "schemaOrBool" => Form::SchemaOrBool,
+            "schemaOrTexts" => Form::SchemaOrTexts,
             "bool" => Form::Bool,
             "bytes" => Form::Bytes,
             "quantity" => Form::Quantity,
@@ -136,14 +167,14 @@ mod tests {
         // An empty message has no lines.
         let known = |name: &str| table.0.contains_key(name) || EMPTY.contains(&name);
         for (message, fields) in &table.0 {
-            for field in fields.values() {
+            for field in fields {
                 assert!(named(&field.form).is_none_or(known), "{message}.{}: {:?}", field.name, field.form);
             }
         }
     }
 
     /// Messages without fields in the table.
-    const EMPTY: [&str; 1] = ["apimachinery.pkg.apis.meta.v1.Verbs"];
+    const EMPTY: [&str; 1] = ["api.apiextensions.v1.CustomResourceSubresourceStatus"];
 
     #[test]
     fn an_empty_value_counts_where_json_has_it() {
@@ -155,15 +186,15 @@ mod tests {
             ("api.flowcontrol.v1.LimitedPriorityLevelConfiguration", "nominalConcurrencyShares", true),
             ("api.discovery.v1.EndpointConditions", "serving", true),
             ("api.scheduling.v1.PriorityClass", "value", true),
-            ("api.core.v1.HttpHeader", "value", true),
+            ("api.core.v1.HTTPHeader", "value", true),
             ("api.core.v1.Toleration", "value", false),
             ("api.core.v1.EnvVar", "value", false),
             ("api.core.v1.PodSpec", "hostNetwork", false),
             ("api.core.v1.ServicePort", "nodePort", false),
         ] {
             let fields = Table::whole().0.get(message).expect(message);
-            let field = fields.values().find(|field| field.name == name).expect(name);
-            assert_eq!(!field.omits_empty, counts, "{message}.{name}");
+            let field = fields.iter().find(|field| field.name == name).expect(name);
+            assert_eq!(field.presence != Presence::OmitEmpty, counts, "{message}.{name}");
         }
     }
 
