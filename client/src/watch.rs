@@ -1,6 +1,7 @@
 //! Watches that miss nothing although the bus may lose, repeat and delay messages.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
+pub mod aggregated;
 mod bookmarks;
 mod hub;
 mod initial;

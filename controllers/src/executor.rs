@@ -86,10 +86,12 @@ impl<A: ApiServer> Executor<A> {
         let mut outcome = Outcome::Done;
         let mut versions = Versions::default();
         let mut steps = plan.steps;
+        // The status after a rescale says that it succeeded, so it must not outlive a failure.
+        let rescales = steps.iter().any(|step| matches!(step.action, Action::Patch { subresource: "scale", .. }));
         for group in groups(&steps) {
             let mut running = futures::stream::FuturesUnordered::new();
             for step in &mut steps[group] {
-                if outcome != Outcome::Done && !step.action.is_status() {
+                if outcome != Outcome::Done && (rescales || !step.action.is_status()) {
                     continue;
                 }
                 versions.follow(&mut step.action);

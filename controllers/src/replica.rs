@@ -4,7 +4,7 @@ use crate::api::BusApi;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
 use crate::recorder::{Recorder, write_events};
-use crate::run::Runtime;
+use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;
 use kubus_client::election::{self, ElectionConfig};
 use kubus_client::{Bus, BusError, heartbeat};
@@ -40,13 +40,13 @@ pub async fn run(
     // Heard from the beginning, so that a standby already knows the nodes when it takes over.
     let heartbeats = heartbeat::subscribe(bus).await?;
     let ends = if hears_ends { Some(heartbeat::ends(bus).await?) } else { None };
-    let election = election::start(bus, election);
+    let caches = Arc::new(Caches::default());
+    let election = election::start_after(bus, election, synced(caches.clone()));
     let (recorder, events) = Recorder::new();
     let clock = Arc::new(move || started.elapsed());
     let api = BusApi::new(bus.while_holding(election.holding()));
     let (informed, leading) = channel(false);
     let executor = Executor::new(api, leading.clone(), recorder, clock);
-    let caches = Arc::new(Caches::default());
     let runtime = Runtime::new(caches.clone(), executor, leading, settings);
     let mut tasks = JoinSet::new();
     tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
@@ -66,4 +66,10 @@ pub async fn run(
     tasks.shutdown().await;
     election.resign().await;
     ended
+}
+
+async fn synced(caches: Arc<Caches>) {
+    while !caches.are_ready() {
+        tokio::time::sleep(READY_CHECK).await;
+    }
 }

@@ -27,7 +27,7 @@ use tokio::time::Instant;
 /// How often a plan may ask the API before it acts; more means that it asks for ever.
 const LOOKUP_ROUNDS: usize = 4;
 /// How often readiness of the caches is looked at while the first listings run.
-const READY_CHECK: Duration = Duration::from_millis(20);
+pub(crate) const READY_CHECK: Duration = Duration::from_millis(20);
 /// When it is said in the log what is still missing.
 const READY_COMPLAINT: Duration = Duration::from_secs(5);
 

@@ -8,6 +8,7 @@ use crate::volume::SELECTED_NODE;
 use k8s_openapi::api::core::v1::{Event, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::core::{ApiResource, DynamicObject};
 use kubus_client::election::LEASE_LOST;
 use kubus_client::{Bus, BusError};
 use kubus_proto::binding::{BindingBatch, BindingResults};
@@ -55,6 +56,11 @@ fn parameters() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
+/// The API of `K` without its JSON decoders, which are slow to compile. The responses are hardly read.
+fn untyped<K: kube::Resource<DynamicType = ()>>(client: &kube::Client, namespace: &str) -> Api<DynamicObject> {
+    Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<K>(&()))
+}
+
 fn has_code(error: &kube::Error, code: u16) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == code)
 }
@@ -70,7 +76,7 @@ impl Cluster for BusCluster {
     }
 
     async fn write_condition(&self, mut write: ConditionWrite) -> Result<(), kube::Error> {
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &write.namespace);
+        let pods = untyped::<Pod>(&self.client, &write.namespace);
         let parameters = parameters();
         for attempt in 1.. {
             let patch = Patch::Strategic(write.patch());
@@ -81,7 +87,7 @@ impl Cluster for BusCluster {
             }
             let Some(pod) = pods.get_opt(&write.name).await? else { return Ok(()) };
             let same = pod.metadata.uid.as_deref() == Some(&*write.uid) && pod.metadata.deletion_timestamp.is_none();
-            let bound = pod.spec.and_then(|spec| spec.node_name).is_some_and(|node| !node.is_empty());
+            let bound = pod.data["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
             if !same || bound {
                 return Ok(());
             }
@@ -91,7 +97,7 @@ impl Cluster for BusCluster {
     }
 
     async fn evict(&self, victim: &PodInfo, scheduler: &str) -> Result<(), kube::Error> {
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), &victim.traits.namespace);
+        let pods = untyped::<Pod>(&self.client, &victim.traits.namespace);
         let condition = json!({
             "type": "DisruptionTarget",
             "status": "True",
@@ -117,13 +123,14 @@ impl Cluster for BusCluster {
     async fn prepare_volume(&self, step: &VolumeStep, node: &str) -> Result<(), kube::Error> {
         match step {
             VolumeStep::Make { claim } => {
-                let claims: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), &claim.namespace);
+                let claims = untyped::<PersistentVolumeClaim>(&self.client, &claim.namespace);
                 let patch = json!({"metadata": {"uid": &*claim.uid, "resourceVersion": &*claim.resource_version,
                     "annotations": {SELECTED_NODE: node}}});
                 claims.patch(&claim.name, &parameters(), &Patch::Merge(patch)).await.map(|_| ())
             }
             VolumeStep::Keep { volume, claim } => {
-                let volumes: Api<PersistentVolume> = Api::all(self.client.clone());
+                let volumes: Api<DynamicObject> =
+                    Api::all_with(self.client.clone(), &ApiResource::erase::<PersistentVolume>(&()));
                 let reference = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "uid": &*claim.uid,
                     "namespace": &*claim.namespace, "name": &*claim.name, "resourceVersion": &*claim.resource_version});
                 let mut patch = json!({"metadata": {"resourceVersion": &*volume.resource_version},

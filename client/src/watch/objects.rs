@@ -3,7 +3,8 @@
 
 use super::{Asker, EventType, Progress, Raw, WatchError};
 use crate::waits::Waits;
-use crate::{Bus, BusError};
+use crate::{Bus, BusError, stored};
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
@@ -13,7 +14,7 @@ use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 /// How many objects are listed at once.
 const PAGE_COUNT: usize = 500;
@@ -21,34 +22,70 @@ const PAGE_COUNT: usize = 500;
 /// Tells what there is in the collection at `path` and how it changes, for as long as anyone listens. Of an object no more is
 /// read than `T` has. What fails is told, and after a while everything is told anew, from [`Event::Init`] on.
 ///
-/// `progress` is told how far the listener is.
+/// `path` may end in a query with selectors. `progress` is told how far the listener is.
 pub fn objects<T: DeserializeOwned + Send + 'static>(
     bus: &Bus,
     path: &str,
     progress: Progress,
 ) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    let (bus, path) = (bus.clone(), path.to_owned());
-    let follower = Follower { bus, path, progress, waits: Waits::default(), step: Step::Begin };
-    futures::stream::unfold(follower, |mut follower| async move {
-        let event = follower.next().await;
-        Some((event, follower))
+    encoded(bus, path, progress).map(|event| {
+        let decode = |object: Bytes| stored::decode(&object).map_err(BusError::from);
+        Ok(match event? {
+            Event::Init => Event::Init,
+            Event::InitApply(object) => Event::InitApply(decode(object)?),
+            Event::InitDone => Event::InitDone,
+            Event::Apply(object) => Event::Apply(decode(object)?),
+            Event::Delete(object) => Event::Delete(decode(object)?),
+        })
     })
 }
 
-#[derive(Deserialize)]
-struct Page<T> {
-    metadata: ListMeta,
-    items: Vec<T>,
+fn encoded(bus: &Bus, path: &str, progress: Progress) -> BoxStream<'static, Result<Event<Bytes>, WatchError>> {
+    let (path, selectors) =
+        path.split_once('?').map_or((path, String::new()), |(path, query)| (path, format!("&{query}")));
+    let follower = Follower {
+        bus: bus.clone(),
+        path: path.to_owned(),
+        selectors,
+        progress,
+        waits: Waits::default(),
+        step: Step::Begin,
+    };
+    Box::pin(futures::stream::unfold(follower, |mut follower| async move {
+        let event = follower.next().await;
+        Some((event, follower))
+    }))
+}
+
+/// Splits a list into its metadata and its still encoded items, so that each item is decoded by itself.
+fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Error> {
+    let (mut items, mut metadata) = (Vec::new(), ListMeta::default());
+    let mut reader = rmp_serde::Deserializer::new(&list[..]);
+    reader.set_max_depth(codec::DEPTH_LIMIT);
+    for _ in 0..rmp::decode::read_map_len(reader.get_mut())? {
+        match String::deserialize(&mut reader)?.as_str() {
+            "metadata" => metadata = ListMeta::deserialize(&mut reader)?,
+            "items" => {
+                for _ in 0..rmp::decode::read_array_len(reader.get_mut())? {
+                    let start = list.len() - reader.get_ref().len();
+                    IgnoredAny::deserialize(&mut reader)?;
+                    items.push(list.slice(start..list.len() - reader.get_ref().len()));
+                }
+            }
+            _ => _ = IgnoredAny::deserialize(&mut reader)?,
+        }
+    }
+    Ok((items, metadata))
 }
 
 /// What is done next.
-enum Step<T> {
+enum Step {
     /// Everything is forgotten.
     Begin,
     /// A page is asked for by its token; the first one has none.
     Ask(String),
     /// The objects of a page are told.
-    Tell(std::vec::IntoIter<T>, ListMeta),
+    Tell(std::vec::IntoIter<Bytes>, ListMeta),
     /// A watch is opened after this resourceVersion.
     Open(String),
     /// Changes are told.
@@ -57,16 +94,18 @@ enum Step<T> {
     Wait,
 }
 
-struct Follower<T> {
+struct Follower {
+    /// Appended to each query.
+    selectors: String,
     bus: Bus,
     path: String,
     progress: Progress,
     waits: Waits,
-    step: Step<T>,
+    step: Step,
 }
 
-impl<T: DeserializeOwned> Follower<T> {
-    async fn next(&mut self) -> Result<Event<T>, WatchError> {
+impl Follower {
+    async fn next(&mut self) -> Result<Event<Bytes>, WatchError> {
         loop {
             // A step that fails leaves it at this.
             match std::mem::replace(&mut self.step, Step::Wait) {
@@ -75,13 +114,14 @@ impl<T: DeserializeOwned> Follower<T> {
                     return Ok(Event::Init);
                 }
                 Step::Ask(token) => {
-                    let mut query = format!("limit={PAGE_COUNT}");
+                    let mut query = format!("limit={PAGE_COUNT}{}", self.selectors);
                     if !token.is_empty() {
                         query.push_str(&format!("&continue={}", encode(&token)));
                     }
                     let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.as_str()) };
-                    let page: Page<T> = codec::decode(&self.bus.request_ok(request).await?).map_err(BusError::from)?;
-                    self.step = Step::Tell(page.items.into_iter(), page.metadata);
+                    let (items, metadata) =
+                        split(&self.bus.request_ok(request).await?).map_err(|error| BusError::Codec(error.into()))?;
+                    self.step = Step::Tell(items.into_iter(), metadata);
                 }
                 Step::Tell(mut objects, page) => {
                     if let Some(object) = objects.next() {
@@ -96,7 +136,7 @@ impl<T: DeserializeOwned> Follower<T> {
                     return Ok(Event::InitDone);
                 }
                 Step::Open(revision) => {
-                    let query = format!("resourceVersion={}", encode(&revision));
+                    let query = format!("resourceVersion={}{}", encode(&revision), self.selectors);
                     let opened =
                         super::open_with(&self.bus, &self.path, &query, Asker::default(), self.progress.clone())
                             .await?;
@@ -112,8 +152,6 @@ impl<T: DeserializeOwned> Follower<T> {
                         EventType::Deleted => true,
                         EventType::Bookmark => continue,
                     };
-                    // One that cannot be read keeps nobody from hearing of the others.
-                    let object = codec::decode(&object).map_err(BusError::from)?;
                     return Ok(if is_gone { Event::Delete(object) } else { Event::Apply(object) });
                 }
                 Step::Wait => {

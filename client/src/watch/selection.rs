@@ -5,6 +5,19 @@ use super::plan::Plan;
 use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::{Change, ChangeType, Selectable};
 
+/// Whether the watcher must fetch `change` from an API server. The bus carries a custom resource in its storage version, and
+/// only an API server can convert it, or its previous state for a field selector.
+pub(super) fn needs_conversion(plan: &Plan, change: &Change) -> bool {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Head {
+        api_version: String,
+    }
+    kubus_proto::kinds::custom::of(plan.row).is_some()
+        && (plan.fields.paths().any(|path| !path.starts_with("metadata."))
+            || codec::decode::<Head>(&change.object).is_ok_and(|head| head.api_version != plan.row.api_version()))
+}
+
 /// The event that `change` is under `plan`, `None` where the watcher has nothing to do with it.
 pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, CodecError> {
     if !plan.namespace.is_empty() && plan.namespace != change.namespace

@@ -186,6 +186,10 @@ impl Session {
             News::Closed => return Err(self.closed()),
         };
         let Change { revision, previous, previous_in_scope, .. } = shared.change;
+        if revision > self.tracker.known() && selection::needs_conversion(&self.plan, &shared.change) {
+            self.tracker.interrupted();
+            return Ok(());
+        }
         let previous = if self.plan.scope.is_some() { previous_in_scope } else { previous };
         match self.tracker.change(revision, previous) {
             Step::Emit => self.offer(&shared.change, Some(&shared)),
