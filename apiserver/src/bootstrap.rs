@@ -6,15 +6,14 @@ mod default_roles;
 use crate::aggregation::trust_of_others;
 use crate::behaviour::priority_class::SYSTEM_CLASSES;
 use crate::pipeline::Api;
-use crate::pipeline::allocation::API_ADDRESS;
-use crate::pipeline::service_ranges::SERVICE_NETWORK;
-use crate::state::State;
+use crate::pipeline::service_ranges;
+use crate::state::{Key, State};
 use default_roles::Step;
 use futures::{StreamExt, stream};
-use ipnet::Ipv6Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use kubus_proto::ingress;
 use kubus_proto::kinds::{config_map, ingress_class, namespace, priority_class, service, service_cidr, storage_class};
-use kubus_proto::network::{DNS_ADDRESS, SERVICE_CIDR};
+use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_address};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::storage::LOCAL_PROVISIONER;
@@ -36,9 +35,14 @@ const WRITES_IN_FLIGHT_LIMIT: usize = 32;
 
 /// Makes what is missing whenever this apiserver becomes the leader; services of a new cluster have addresses of `ipv6` too,
 /// where it is given. Ends when the store does.
-pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
+pub async fn run(api: Api, leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
+    run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6).await;
+}
+
+/// The same with `ipv4` as the Service CIDR of a new cluster.
+pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) {
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        while *leadership.borrow() && !ensure(&api, ipv6).await {
+        while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6).await {
             tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
         }
         if leadership.wait_for(|leads| !*leads).await.is_err() {
@@ -49,10 +53,18 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ipv6: Option<I
 
 /// Makes what is missing; whether everything is there now.
 pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
+    ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6).await
+}
+
+async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> bool {
+    let ipv4 = match service_ranges::stored(&api.current(), false) {
+        Some(IpNet::V4(stored)) => stored,
+        _ => ipv4,
+    };
     let mut whole = true;
     let trust = (!api.authority().is_empty())
         .then(|| (ResourcePath::of(&config_map::ROW, "kube-system", "", ""), trust_of_others(api.authority())));
-    for (path, body) in beginnings(ipv6).into_iter().chain(trust) {
+    for (path, body) in beginnings(ipv4, ipv6).into_iter().chain(trust) {
         let mut request = ApiRequest::new(Method::Post, path.as_str());
         request.body = codec::encode(&body).unwrap_or_default().into();
         let code = api.handle(IDENTITY, request).await.code;
@@ -62,14 +74,24 @@ pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
             whole = false;
         }
     }
+    if !api.authority().is_empty() {
+        // The CA may have been rotated. Otherwise this changes nothing.
+        let trust = trust_of_others(api.authority());
+        let path = ResourcePath::of(
+            &config_map::ROW,
+            "kube-system",
+            trust["metadata"]["name"].as_str().unwrap_or_default(),
+            "",
+        );
+        whole &= send(api, Step { method: Method::Put, path, body: trust }).await;
+    }
     whole && default_roles(api).await
 }
 
 /// Objects that are always there, beside roles, with the paths of their collections.
-fn beginnings(ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
+fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
     // Before the namespaces: without them no controller leads, and the leading one gives nodes ranges by what this says.
-    let cidrs: Vec<String> =
-        [SERVICE_NETWORK.to_owned()].into_iter().chain(ipv6.map(|range| range.to_string())).collect();
+    let cidrs: Vec<String> = [ipv4.to_string()].into_iter().chain(ipv6.map(|range| range.to_string())).collect();
     let ranges = json!({
         "metadata": {"name": SERVICE_CIDR, "finalizers": ["networking.k8s.io/service-cidr-finalizer"]},
         "spec": {"cidrs": cidrs},
@@ -91,7 +113,7 @@ fn beginnings(ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
     });
     let kubernetes = json!({
         "metadata": {"name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
-        "spec": {"clusterIP": API_ADDRESS,
+        "spec": {"clusterIP": api_address(ipv4),
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": API_PORT}]},
     });
     let service = (ResourcePath::of(&service::ROW, "default", "", ""), kubernetes);
@@ -102,7 +124,7 @@ fn beginnings(ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
     });
     let standard = (ResourcePath::of(&storage_class::ROW, "", "", ""), standard);
     let class = json!({
-        "metadata": {"name": ingress::CLASS, "annotations": {ingress::DEFAULT_ANNOTATION: "true"}},
+        "metadata": {"name": ingress::OWN_CLASS},
         "spec": {"controller": ingress::CONTROLLER},
     });
     let class = (ResourcePath::of(&ingress_class::ROW, "", "", ""), class);
@@ -110,13 +132,13 @@ fn beginnings(ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
     let names = json!({
         "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
             "kubernetes.io/name": "KubeDNS"}},
-        "spec": {"clusterIP": DNS_ADDRESS, "ports": [
+        "spec": {"clusterIP": dns_address(ipv4), "ports": [
             {"name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53},
             {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]},
     });
     let names = (ResourcePath::of(&service::ROW, "kube-system", "", ""), names);
-    let objects = [ranges, service, standard, class, names];
-    namespaces.into_iter().chain(classes).chain(objects).collect()
+    let objects = [service, standard, class, names];
+    [ranges].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
 }
 
 /// Whether every default role and binding is there: without them users may not even ask what they may do.
@@ -127,7 +149,9 @@ pub fn has_default_roles(state: &State) -> bool {
 /// Makes and completes the default roles and bindings, and what says what is served; whether all are there now.
 async fn default_roles(api: &Api) -> bool {
     let state = api.current();
-    let steps = default_roles::steps(&state).into_iter().chain(api_services::steps(&state));
+    let flow_control =
+        crate::flow_control::default_objects().filter_map(|(row, object)| create_if_missing(&state, row, object));
+    let steps = flow_control.chain(default_roles::steps(&state)).chain(api_services::steps(&state));
     let (unmade, others): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.method == Method::Post);
     let mut whole = true;
     // What is deleted is made anew, so deletions come first.
@@ -136,6 +160,12 @@ async fn default_roles(api: &Api) -> bool {
         whole &= codes.all(|done| async move { done }).await;
     }
     whole
+}
+
+/// The step that creates a cluster-scoped object, unless it exists.
+fn create_if_missing(state: &State, row: &kubus_proto::KindRow, body: Value) -> Option<Step> {
+    let key = Key::new(row.resource_key(), "", body["metadata"]["name"].as_str()?);
+    state.get(&key).is_none().then(|| Step { method: Method::Post, path: ResourcePath::of(row, "", "", ""), body })
 }
 
 async fn send(api: &Api, step: Step) -> bool {

@@ -6,10 +6,9 @@ use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use kubus_client::transcode;
+use kubus_client::{etag, transcode};
 use kubus_proto::codec::{self, JSON};
 use kubus_proto::{ApiError, ApiResponse, Reason};
-use sha2::{Digest, Sha256};
 use std::io::Write;
 
 /// An error of a body that is sent while it is made.
@@ -102,7 +101,11 @@ pub async fn of(
     headers: &HeaderMap,
     tagged: bool,
 ) -> Result<Response<Body>, ApiError> {
-    let tag = (tagged && response.code == 200).then(|| tag(&response.body));
+    let tag = match response.code {
+        200 if tagged => Some(tag(&response.body)),
+        304 => HeaderValue::from_bytes(&response.body).ok(),
+        _ => None,
+    };
     if let Some(tag) = tag.as_ref().filter(|tag| has(headers, tag)) {
         let mut out = Response::new(full(""));
         *out.status_mut() = StatusCode::NOT_MODIFIED;
@@ -138,15 +141,13 @@ pub async fn of(
 
 /// A tag by the content before it is compressed or turned into another form, in quotes as HTTP wants it.
 fn tag(body: &[u8]) -> HeaderValue {
-    let digest = Sha256::digest(body);
-    let text: String = digest.iter().map(|byte| format!("{byte:02X}")).collect();
-    HeaderValue::from_str(&format!("\"{text}\"")).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
+    HeaderValue::from_str(&etag::of(body)).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
 }
 
 /// Whether a client says that it has what `tag` stands for.
 fn has(headers: &HeaderMap, tag: &HeaderValue) -> bool {
-    let known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
-    known.flat_map(|value| value.split(',')).any(|one| one.trim().trim_start_matches("W/").as_bytes() == tag.as_bytes())
+    let mut known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
+    known.any(|value| etag::matches(value, tag.to_str().unwrap_or_default()))
 }
 
 struct Written {
@@ -230,7 +231,8 @@ pub fn warn(response: &mut Response<Body>, warnings: &[String]) {
         if warning.len() > WARNING_BYTES || warnings[..position].contains(warning) {
             continue;
         }
-        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        // A policy's warning may quote an expression of several lines.
+        let quoted = warning.replace('\n', " ").replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
             response.headers_mut().append(header::WARNING, value);
         }
@@ -319,6 +321,6 @@ mod tests {
         let texts = ["unknown field \"spec.x\"", "a\\b", "unknown field \"spec.x\"", "line\nbreak"].map(str::to_owned);
         warn(&mut response, &texts);
         let got: Vec<_> = response.headers().get_all(header::WARNING).iter().collect();
-        assert_eq!(got, ["299 - \"unknown field \\\"spec.x\\\"\"", "299 - \"a\\\\b\""]);
+        assert_eq!(got, ["299 - \"unknown field \\\"spec.x\\\"\"", "299 - \"a\\\\b\"", "299 - \"line break\""]);
     }
 }

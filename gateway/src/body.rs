@@ -136,6 +136,19 @@ pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes,
     Ok((encoded.into(), duplicates))
 }
 
+/// Refuses a strict apply whose YAML repeats a key. Only the gateway still knows the line.
+pub(crate) fn check_applied(request: &kubus_proto::ApiRequest, body: &[u8]) -> Result<(), ApiError> {
+    let is_checked = !request.duplicate_fields.is_empty()
+        && request.content_type.starts_with("application/apply-patch+yaml")
+        && request.query.split('&').any(|pair| pair == "fieldValidation=Strict");
+    match is_checked.then(|| document::repeated_key(&String::from_utf8_lossy(body))).flatten() {
+        Some(found) => Err(bad(format!(
+            "error strict decoding YAML: error converting YAML to JSON: yaml: unmarshal errors:\n  {found}"
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn format(method: Method, content_type: &str) -> Result<Format, ApiError> {
     let kind = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let (known, list): (&[(&str, Format)], &str) = match method {

@@ -35,6 +35,21 @@ pub fn yaml(text: &str) -> Result<Document, String> {
         .map_err(|error| error.without_snippet().to_string())
 }
 
+/// The first repeated key of a YAML document, with its line, as Kubernetes words it.
+pub(crate) fn repeated_key(text: &str) -> Option<String> {
+    let options =
+        serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error, with_snippet: false };
+    match serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| read(reader))
+        .err()?
+        .without_snippet()
+    {
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location, .. } => {
+            Some(format!("line {}: key {key:?} already set in map", location.line()))
+        }
+        _ => None,
+    }
+}
+
 fn read<'de, D: Deserializer<'de>>(reader: D) -> Result<Document, D::Error> {
     let mut found = Found::default();
     let value = Node(&mut found).deserialize(reader)?;

@@ -158,11 +158,16 @@ impl Gateway {
         if !content.bytes.is_empty() {
             let bytes = content.bytes.clone();
             (asked.body, asked.duplicate_fields) = body::decode(asked.method, &asked.content_type, bytes)?;
+            body::check_applied(&asked, &content.bytes)?;
         }
         if asked.method == Method::Get && is_metrics(&asked.path) {
             return metrics::answer(self, asked).await;
         }
         let tagged = asked.method == Method::Get && is_document(&asked.path);
+        if tagged && parts.headers.contains_key(header::IF_NONE_MATCH) {
+            let known = kubus_proto::path::encode(&text(&parts.headers, header::IF_NONE_MATCH));
+            asked.query = format!("{}={known}&{}", kubus_client::etag::IF_NONE_MATCH, asked.query);
+        }
         let response = self.bus()?.request(asked).await.map_err(bus_error)?;
         answer::of(response, form, &parts.headers, tagged).await
     }

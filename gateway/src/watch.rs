@@ -5,7 +5,7 @@
 
 use crate::Gateway;
 use crate::answer::{self, Body, BoxError};
-use crate::gateway::{AUDIT_ID, bus_error, text};
+use crate::gateway::{AUDIT_ID, asked, bus_error, text};
 use crate::shape::Shape;
 use crate::upgrade::events;
 use crate::upgrade::handshake::{self, Wanted};
@@ -15,11 +15,11 @@ use http::{Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kubus_client::BusError;
-use kubus_client::watch::{self, Asker, Opened, Raw, WatchError};
+use kubus_client::watch::{self, Asker, Opened, Raw, WatchError, aggregated};
 use kubus_proto::codec::JSON;
 use kubus_proto::path::query_pairs;
 use kubus_proto::user::OnBehalf;
-use kubus_proto::{ApiError, KindRow, Reason, codec};
+use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, codec};
 use serde_json::json;
 
 /// How long a watch lasts at least where the client names no time, in seconds; at most it is twice as long. Clients
@@ -46,14 +46,19 @@ pub async fn answer<B>(
     }
     let headers = request.headers();
     let (user_agent, audit_id) = (text(headers, header::USER_AGENT), text(headers, AUDIT_ID));
-    let asker = Asker { on_behalf: Some(on_behalf), user_agent, audit_id };
-    let Opened { row, events: changes } =
-        watch::open(gateway.bus()?, path, &query, asker).await.map_err(|error| match error {
-            WatchError::Expired(error) => error,
-            WatchError::Bus(error) => bus_error(error),
-        })?;
-    lines.row = Some(row);
-    let told = changes.map(move |event| lines.next(event));
+    let asker = Asker { on_behalf: Some(on_behalf.clone()), user_agent, audit_id };
+    let told = match watch::open(gateway.bus()?, path, &query, asker).await {
+        Ok(Opened { row, events }) => {
+            lines.row = Some(row);
+            events.map(move |event| lines.next(event)).boxed()
+        }
+        Err(error) if aggregated::may_serve(&error) => {
+            let forwarded = ApiRequest { query, ..asked(on_behalf, request)? };
+            aggregated::open(gateway.bus()?, forwarded).await.map_err(bus_error)?
+        }
+        Err(WatchError::Expired(error)) => return Err(error),
+        Err(WatchError::Bus(error)) => return Err(bus_error(error)),
+    };
     // Any other protocol is nothing to a watch, which goes on as it is.
     if let Ok(Some(Wanted::WebSocket { key, offered })) = handshake::wanted(request) {
         return events::answer(gateway, request, &key, &offered, told);

@@ -2,14 +2,17 @@
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#default-ingress-class>
 
 use super::default_class;
-use kubus_proto::ingress::{CLASS_ANNOTATION, DEFAULT_ANNOTATION};
+use kubus_proto::ingress::{CLASS, CLASS_ANNOTATION, DEFAULT_ANNOTATION, OWN_CLASS};
 use serde_json::{Value, json};
 
 /// Names the class in an Ingress.
 pub fn fill(ingress: &mut Value, classes: &[Value]) {
     let is_named = !ingress["spec"]["ingressClassName"].is_null()
         || !ingress["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
-    if let Some(default) = default_class::newest(classes, &[DEFAULT_ANNOTATION]).filter(|_| !is_named) {
+    let exists = |name: &str| classes.iter().any(|class| class["metadata"]["name"] == name);
+    let built_in = || (exists(OWN_CLASS) && !exists(CLASS)).then(|| CLASS.to_owned());
+    if let Some(default) = default_class::newest(classes, &[DEFAULT_ANNOTATION]).or_else(built_in).filter(|_| !is_named)
+    {
         ingress["spec"]["ingressClassName"] = json!(default);
     }
 }

@@ -4,8 +4,7 @@ use super::Known;
 use crate::discovery::Document;
 use serde_json::{Value, json};
 
-/// Takes `watch` from what a list of resources says can be done with them: what other servers answer is passed on whole,
-/// and a watch has no end. Clients list again instead.
+/// Removes the verb `watch` from an `APIResourceList`.
 pub fn without_watch(list: &mut Value) {
     if list["kind"] != "APIResourceList" {
         return;
@@ -37,6 +36,11 @@ pub fn extend(path: &str, own: Option<Document>, known: &[Known]) -> Option<Docu
                 });
                 groups.len() - 1
             });
+            if group == super::METRICS_GROUP
+                && let Some(versions) = groups[place]["versions"].as_array_mut()
+            {
+                versions.retain(|built_in| built_in["version"] != one.remote.version.as_str());
+            }
             add(&mut groups[place]["versions"], if aggregated { discovered(one) } else { listed(one) });
         }
         return own;

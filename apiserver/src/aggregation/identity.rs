@@ -18,6 +18,7 @@ impl OwnCertificate {
         let mut own = CertificateParams::new(Vec::<String>::new())?;
         own.distinguished_name = DistinguishedName::new();
         own.distinguished_name.push(DnType::CommonName, FRONT_PROXY);
+        own.use_authority_key_identifier_extension = true;
         own.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = own.signed_by(&key, &issuer)?;

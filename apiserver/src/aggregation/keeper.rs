@@ -1,7 +1,7 @@
 //! Looks after other servers: what they serve, whether they can be reached, and, where this apiserver leads, the condition
 //! of their APIServices that says so.
 
-use super::{Known, Remote, Sent, remote, without_watch};
+use super::{Known, Remote, Sent, remote};
 use crate::pipeline::Api;
 use crate::state::{Key, State};
 use futures::future::join_all;
@@ -98,10 +98,7 @@ async fn ask(api: &Api, state: &State, remote: Remote) -> (Known, Verdict) {
         serde_json::from_slice::<Value>(answer.body()).map_err(|error| error.to_string())
     });
     match answer {
-        Ok(mut list) => {
-            without_watch(&mut list);
-            (Known { remote, resources: Some(list) }, Verdict::new("Passed", "all checks passed"))
-        }
+        Ok(list) => (Known { remote, resources: Some(list) }, Verdict::new("Passed", "all checks passed")),
         Err(error) => {
             let place = format!("https://{}.{}.svc:{}{path}", remote.service, remote.namespace, remote.port);
             let message = format!("failing or missing response from {place}: {error}");

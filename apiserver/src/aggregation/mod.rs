@@ -8,6 +8,7 @@ pub mod keeper;
 mod passage;
 mod remote;
 mod wanted;
+mod watches;
 
 pub use documents::{extend, without_watch};
 pub use identity::{FRONT_PROXY, trust_of_others};
@@ -21,6 +22,8 @@ use serde_json::Value;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// The one built-in group that an APIService can take over, as metrics-server does.
+pub(crate) const METRICS_GROUP: &str = "metrics.k8s.io";
 /// Most requests that are passed on at a time.
 const IN_FLIGHT_LIMIT: usize = 256;
 
@@ -29,6 +32,7 @@ pub struct Aggregation {
     trust: Trust,
     in_flight: Semaphore,
     known: ArcSwap<Vec<Known>>,
+    pub(crate) watches: watches::Watches,
 }
 
 /// A server as it was seen last.
@@ -53,7 +57,12 @@ impl Aggregation {
     }
 
     fn with(trust: Trust) -> Self {
-        Self { trust, in_flight: Semaphore::new(IN_FLIGHT_LIMIT), known: ArcSwap::default() }
+        Self {
+            trust,
+            in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
+            known: ArcSwap::default(),
+            watches: watches::Watches::default(),
+        }
     }
 
     /// All there are, as they were seen last.

@@ -3,10 +3,10 @@
 use super::{Aggregation, Remote};
 use crate::state::State;
 use crate::webhook::USER_AGENT;
-use crate::webhook::exchange::{Server, exchange, service_host};
+use crate::webhook::exchange::{ExchangeError, Server, collect, send, service_host};
 use http::{HeaderName, HeaderValue, Request, Response, header};
 use http_body_util::Full;
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use kubus_proto::codec::JSON;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
@@ -39,6 +39,33 @@ pub struct Sent<'a> {
 impl Aggregation {
     /// Sends a request on; the error says what stands in the way.
     pub async fn pass(&self, remote: &Remote, sent: Sent<'_>, state: &State) -> Result<Response<Bytes>, String> {
+        self.forward(remote, sent, state, |response| collect(response, ANSWER_LIMIT_BYTES)).await
+    }
+
+    /// Sends a watch on. Returns its stream, or else the whole response that refused it.
+    pub(crate) async fn watch(
+        &self,
+        remote: &Remote,
+        sent: Sent<'_>,
+        state: &State,
+    ) -> Result<Result<Incoming, Response<Bytes>>, String> {
+        let read = |response: Response<Incoming>| async {
+            if response.status().is_success() {
+                Ok(Ok(response.into_body()))
+            } else {
+                collect(response, ANSWER_LIMIT_BYTES).await.map(Err)
+            }
+        };
+        self.forward(remote, sent, state, read).await
+    }
+
+    async fn forward<T, F: Future<Output = Result<T, ExchangeError>>>(
+        &self,
+        remote: &Remote,
+        sent: Sent<'_>,
+        state: &State,
+        read: impl FnOnce(Response<Incoming>) -> F,
+    ) -> Result<T, String> {
         let Ok(_permit) = self.in_flight.try_acquire() else {
             return Err("too many requests are passed on".to_owned());
         };
@@ -47,7 +74,7 @@ impl Aggregation {
         let tls = self.trust.of(remote.authorities.as_deref()).map_err(|error| error.to_string())?;
         let server = Server { host, port: remote.port, name };
         let request = sent.request(&server.name).map_err(|error| error.to_string())?;
-        let answer = exchange(&server, tls, request, ANSWER_LIMIT_BYTES);
+        let answer = async { read(send(&server, tls, request).await?).await };
         let answer = tokio::time::timeout(PATIENCE, answer).await;
         answer.map_err(|_| "context deadline exceeded".to_owned())?.map_err(|error| error.to_string())
     }

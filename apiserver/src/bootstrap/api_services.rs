@@ -3,10 +3,8 @@
 
 use super::default_roles::Step;
 use crate::discovery;
-use crate::state::{Key, State};
+use crate::state::State;
 use kubus_proto::kinds::api_service;
-use kubus_proto::path::ResourcePath;
-use kubus_proto::request::Method;
 use serde_json::{Value, json};
 
 /// Says who keeps these objects.
@@ -20,13 +18,8 @@ const VERSION_PRIORITY_STEP: usize = 14;
 
 /// The steps that make those which are missing in `state`.
 pub fn steps(state: &State) -> Vec<Step> {
-    let resource = api_service::ROW.resource_key();
-    let missing = objects().into_iter().filter(|object| {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        state.get(&Key::new(resource.as_str(), "", name)).is_none()
-    });
-    let path = ResourcePath::of(&api_service::ROW, "", "", "");
-    missing.map(|body| Step { method: Method::Post, path: path.clone(), body }).collect()
+    let own = objects().into_iter().filter(|object| object["spec"]["group"] != crate::aggregation::METRICS_GROUP);
+    own.filter_map(|object| super::create_if_missing(state, &api_service::ROW, object)).collect()
 }
 
 fn objects() -> Vec<Value> {

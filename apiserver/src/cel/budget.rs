@@ -3,8 +3,8 @@
 
 use super::{EvaluationError, made, value};
 use cel::ExecutionError;
-use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, operators};
-use cel::common::types::{CelInt, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, STRING_TYPE};
+use cel::common::ast::{CallExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, operators};
+use cel::common::types::{CelBool, CelInt, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, STRING_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{DeclarationError, Env};
 use std::cell::Cell;
@@ -21,6 +21,7 @@ pub const EXCEEDED: &str = "operation cancelled: actual cost limit exceeded";
 const RANGE: &str = "@range";
 const ADD: &str = "@add";
 const REPLACE: &str = "@replace";
+const MATCHES: &str = "@matches";
 const JOIN: &str = "@join";
 
 thread_local! {
@@ -90,14 +91,20 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_overload(REPLACE, "@replace(string,string,string)", texts, replace)?;
     let limited = vec![STRING_TYPE, STRING_TYPE, STRING_TYPE, INT_TYPE];
     env.add_overload(REPLACE, "@replace(string,string,string,int)", limited, replace)?;
+    env.add_overload(MATCHES, "@matches(string,string)", vec![STRING_TYPE, STRING_TYPE], matches)?;
     env.add_overload(JOIN, "@join(list)", vec![LIST_TYPE], join)?;
     env.add_overload(JOIN, "@join(list,string)", vec![LIST_TYPE, STRING_TYPE], join)
 }
 
 /// Nodes of an expression, with every loop and everything that makes large values charged for.
-pub(super) fn charged(expression: &mut IdedExpr) -> u64 {
+pub(super) fn charged(expression: &mut IdedExpr, has_variables: bool) -> u64 {
+    let charged = |inner: &mut IdedExpr| charged(inner, has_variables);
+    let entry = |inner: &mut IdedEntryExpr| entry(inner, &charged);
     made::as_map(expression);
     value::select_plainly(expression);
+    if has_variables {
+        super::variables::flatten(expression);
+    }
     let inner: u64 = match &mut expression.expr {
         Expr::Call(call) => {
             let target = call.target.as_deref_mut().map_or(0, charged);
@@ -124,7 +131,7 @@ pub(super) fn charged(expression: &mut IdedExpr) -> u64 {
     inner + 1
 }
 
-fn entry(entry: &mut cel::common::ast::IdedEntryExpr) -> u64 {
+fn entry(entry: &mut IdedEntryExpr, charged: &dyn Fn(&mut IdedExpr) -> u64) -> u64 {
     use cel::common::ast::EntryExpr;
     match &mut entry.expr {
         EntryExpr::StructField(field) => charged(&mut field.value),
@@ -143,6 +150,7 @@ fn replace_call(call: &mut CallExpr) {
             ADD
         }
         ("replace", 2 | 3, true) => REPLACE,
+        ("matches", 1, true) | ("matches", 2, false) => MATCHES,
         ("join", 0 | 1, true) => JOIN,
         _ => return,
     };
@@ -187,6 +195,13 @@ fn replace<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, Exe
     let places = if old.is_empty() { source.chars().count() + 1 } else { source.matches(old).count() }.min(limit);
     charge((source.len() as u64 + (places as u64).saturating_mul(new.len() as u64)) / BYTES_A_UNIT)?;
     Ok(CowVal::owned(CelString::from(source.replacen(old, new, limit))))
+}
+
+fn matches<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
+    charge_text(text(&arguments[0]))?;
+    let regex = crate::go_regex::compile(text(&arguments[1]))
+        .map_err(|error| ExecutionError::function_error("matches", error))?;
+    Ok(CowVal::owned(CelBool::from(regex.is_match(text(&arguments[0])))))
 }
 
 fn join<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {

@@ -106,6 +106,9 @@ pub(super) fn selections(expression: &IdedExpr, holder: &str, found: &mut Vec<St
     {
         found.push(select.field.clone());
     }
+    if let Expr::Ident(name) = &expression.expr {
+        found.extend(name.split_once('.').filter(|(first, _)| *first == holder).map(|(_, field)| field.to_owned()));
+    }
     children(expression, &mut |child| selections(child, holder, found));
 }
 

@@ -7,6 +7,7 @@ pub mod duration;
 mod library;
 mod made;
 mod value;
+pub(crate) mod variables;
 
 #[cfg(test)]
 mod tests;
@@ -138,7 +139,10 @@ impl Expression {
         let references = program.references();
         let names = references.variables().into_iter().map(str::to_owned).collect();
         let mut tree = program.expression().clone();
-        let nodes = budget::charged(&mut tree);
+        let has_variables = variables
+            .iter()
+            .any(|(name, _)| name.split_once('.').is_some_and(|(holder, _)| holder == variables::HOLDER));
+        let nodes = budget::charged(&mut tree, has_variables);
         Ok(Self { tree, nodes, names, is_deep: depth > SHALLOW_LIMIT })
     }
 

@@ -41,6 +41,7 @@ fn functions_do_what_kubernetes_documents() {
         "duration('1h') > duration('59m') && timestamp('2024-01-01T00:00:00Z') < timestamp('2025-01-01T00:00:00Z')",
         "timestamp('2024-01-01T00:00:00Z').getFullYear() == 2024",
         "isURL('https://a.example.com:8080/x?q=1') && !isURL('no url')",
+        "isURL('https://a/%20?%') && !isURL('https://a/#%zz') && !isURL('https://a/%2')",
         "url('https://a.example.com:8080/x?q=1').getHostname() == 'a.example.com'",
         "url('https://a:80/x?q=1').getPort() == '80' && url('https://a/x?q=1').getQuery()['q'] == ['1']",
         "isIP('10.0.0.1') && ip('10.0.0.1').family() == 4 && !isIP('10.0.0')",

@@ -3,8 +3,11 @@
 use super::definitions::{COMPONENTS, OBJECT_META};
 use crate::custom::registry;
 use crate::state::State;
+use k8s_openapi::api::core::v1::ConfigMap;
 use kubus_proto::KindRow;
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
+use std::sync::LazyLock;
 
 /// The schema that the definition of a custom kind has for one version; null where it has none.
 pub fn schema(state: &State, row: &KindRow) -> Value {
@@ -45,12 +48,25 @@ fn add_object_fields(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else { return };
     let properties = schema.entry("properties").or_insert_with(|| json!({}));
     let Some(properties) = properties.as_object_mut() else { return };
-    let mut put = |name: &str, value: Value| properties.insert(name.to_owned(), value);
-    let version = "APIVersion is the group and version of this object.";
-    put("apiVersion", json!({"type": "string", "description": version}));
-    put("kind", json!({"type": "string", "description": "Kind is the kind of this object."}));
-    let metadata = "Metadata that every object has.";
-    put("metadata", json!({"$ref": format!("{COMPONENTS}{OBJECT_META}"), "description": metadata}));
+    static BUILT_IN: LazyLock<Value> =
+        LazyLock::new(|| ConfigMap::json_schema(&mut SchemaGenerator::default()).to_value());
+    let (text, metadata) = (json!({"type": "string"}), json!({"$ref": format!("{COMPONENTS}{OBJECT_META}")}));
+    for (name, mut property) in [("apiVersion", text.clone()), ("kind", text), ("metadata", metadata)] {
+        property["description"] = BUILT_IN["properties"][name]["description"].clone();
+        properties.insert(name.to_owned(), property);
+    }
+}
+
+/// [`for_v2`] for the schema of a whole kind. One that preserves unknown fields is published as a plain object.
+pub(super) fn root_for_v2(schema: &mut Value) {
+    if schema["x-kubernetes-preserve-unknown-fields"] == true
+        && let Some(fields) = schema.as_object_mut()
+    {
+        fields.retain(|key, _| {
+            matches!(key.as_str(), "type" | "x-kubernetes-group-version-kind" | "x-kubernetes-selectable-fields")
+        });
+    }
+    for_v2(schema);
 }
 
 /// What a document of OpenAPI v2 can say of a custom schema: it knows no alternatives, no null, and nothing where fields

@@ -13,7 +13,7 @@ const DEFINITIONS: &str = "#/definitions/";
 pub fn document(mut definitions: Map<String, Value>, items: &[PathItem], is_custom: impl Fn(&str) -> bool) -> Value {
     for (name, schema) in &mut definitions {
         if is_custom(name) {
-            custom::for_v2(schema);
+            custom::root_for_v2(schema);
         }
         definition(name, schema);
     }

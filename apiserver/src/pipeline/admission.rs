@@ -39,6 +39,21 @@ pub fn admit_create(row: &KindRow, object: &mut Value, seed: u64, account: &Valu
     mine.into_iter().try_for_each(|plugin| (plugin.admit)(object, seed, account))
 }
 
+/// Runs the plug-ins that also act on updates.
+pub fn admit_update(row: &KindRow, new: &mut Value, old: &Value) -> Result<(), ApiError> {
+    if (row.group, row.plural) != ("", "pods") {
+        return Ok(());
+    }
+    // Admission filled these in on creation, so the manifest that is written back lacks them.
+    for key in ["priority", "preemptionPolicy"] {
+        if let (Some(spec), Some(value)) = (spec(new), old["spec"].get(key)) {
+            spec.entry(key).or_insert_with(|| value.clone());
+        }
+    }
+    let is_affected = new["spec"]["tolerations"] != old["spec"]["tolerations"];
+    if is_affected { default_tolerations(new, 0, &Value::Null) } else { Ok(()) }
+}
+
 /// Name of the ServiceAccount that a pod runs as. A pod that its node runs out of a file has none.
 pub fn account_of(pod: &Value) -> Option<&str> {
     if is_mirror(pod) {

@@ -57,6 +57,9 @@ impl Call {
         // Once more, for those that want to know what others have changed since.
         let again = policies::mutate(&write, object, old, state, tools, &mut seen)?;
         remarks.changed |= first || again;
+        if remarks.changed {
+            self.conduct().receive_mutated(object)?;
+        }
         self.note(&remarks);
         Ok(remarks)
     }
@@ -75,6 +78,7 @@ impl Call {
         let mut remarks = policies::validate(&write, objects, state)?;
         let more = webhooks::validate(&write, objects, state)?;
         remarks.warnings.extend(more.warnings);
+        remarks.warnings.extend(crate::admission::ingress_annotations::warnings(&self.path, objects.new, state));
         remarks.annotations.extend(more.annotations);
         self.note(&remarks);
         Ok(remarks)

@@ -2,10 +2,11 @@
 
 use super::call::{PathCall, decode};
 use super::{Api, answer, internal};
-use crate::aggregation::{Remote, Sent, Wanted, without_watch};
+use crate::aggregation::{Remote, Sent, Wanted};
 use crate::authorize;
+use kubus_client::watch::aggregated::{OPEN, POLL_PATH};
 use kubus_proto::codec::JSON;
-use kubus_proto::{ApiError, ApiResponse, Reason};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 use serde_json::Value;
 
 /// Code of an answer that did not come from behind. On the bus 503 and 504 mean that this apiserver cannot answer, and
@@ -13,6 +14,22 @@ use serde_json::Value;
 const BAD_GATEWAY: u16 = 502;
 
 impl Api {
+    /// Responds to a poll of an aggregated watch, and turns a request that opens one into the `GET` that it stands for. Polls are
+    /// neither audited nor throttled; the watch was.
+    pub(super) async fn aggregated_watch(&self, request: &mut ApiRequest) -> Option<ApiResponse> {
+        if request.content_type == OPEN {
+            request.method = kubus_proto::request::Method::Get;
+            return crate::aggregation::find(&self.store.state(), &request.path)
+                .is_none()
+                .then(|| answer::error(&super::call::not_allowed()));
+        }
+        let position = request.path.strip_prefix(POLL_PATH).filter(|_| request.on_behalf.is_none())?;
+        Some(match self.aggregation.watches.poll(position).await {
+            Some(line) => answer::bytes(200, line),
+            None => answer::error(&ApiError::new(Reason::Gone, "the watch has ended")),
+        })
+    }
+
     /// Passes a request on.
     pub(super) async fn pass_on(&self, call: &PathCall, remote: &Remote) -> Result<ApiResponse, ApiError> {
         match Wanted::of(call.method, &call.path, &call.query) {
@@ -38,7 +55,17 @@ impl Api {
             body,
             user: &call.caller.user,
         };
-        let answer = match self.aggregation.pass(remote, sent, &self.store.state()).await {
+        let state = self.store.state();
+        let forwarded = if call.content_type == OPEN {
+            match self.aggregation.watch(remote, sent, &state).await {
+                Ok(Ok(stream)) => return Ok(answer::bytes(200, self.aggregation.watches.add(stream)?.into())),
+                Ok(Err(refusal)) => Ok(refusal),
+                Err(error) => Err(error),
+            }
+        } else {
+            self.aggregation.pass(remote, sent, &state).await
+        };
+        let answer = match forwarded {
             Ok(answer) => answer,
             Err(error) => {
                 tracing::warn!(%error, server = remote.name(), "a request cannot be passed on");
@@ -52,9 +79,8 @@ impl Api {
         let content_type = answer.headers().get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
         if content_type.starts_with(JSON)
-            && let Ok(mut value) = serde_json::from_slice::<Value>(answer.body())
+            && let Ok(value) = serde_json::from_slice::<Value>(answer.body())
         {
-            without_watch(&mut value);
             return answer::value(code, &value);
         }
         Ok(ApiResponse { content_type, ..answer::bytes(code, answer.into_body()) })

@@ -3,6 +3,7 @@
 use crate::behaviour::{Behaviour, FieldValidation};
 use crate::convert;
 use crate::custom::Custom;
+use kubus_proto::go_types::{self, Table};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Verb};
@@ -35,9 +36,34 @@ impl Conduct<'_> {
     /// Fills in what was left out.
     pub fn default(self, object: &mut Value) {
         match self {
-            Conduct::BuiltIn(behaviour) => behaviour.default(object),
+            Conduct::BuiltIn(behaviour) => {
+                // First, so that an empty value gets its default too.
+                go_types::drop_empty(message(behaviour), object);
+                behaviour.default(object);
+            }
             Conduct::Custom(custom) => custom.default(object),
         }
+    }
+
+    /// Gives an object of a built-in kind the one spelling in which objects are compared and stored.
+    pub fn canonicalize(self, object: &mut Value) {
+        if let Conduct::BuiltIn(behaviour) = self {
+            go_types::canonicalize(message(behaviour), object);
+        }
+    }
+
+    /// Decodes an object again after mutating admission: prunes a custom resource, and refuses values of the wrong type.
+    pub fn receive_mutated(self, object: &mut Value) -> Result<(), ApiError> {
+        let received = match self {
+            Conduct::BuiltIn(behaviour) => crate::behaviour::decode(behaviour.row, object, FieldValidation::Ignore),
+            Conduct::Custom(custom) => custom.receive(object, FieldValidation::Ignore),
+        };
+        received.map(drop).map_err(|error| {
+            ApiError::new(
+                kubus_proto::Reason::InternalError,
+                format!("Internal error occurred: after mutating admission: {}", error.message),
+            )
+        })
     }
 
     /// Sets what only the server may set in a new object.
@@ -110,4 +136,8 @@ impl Conduct<'_> {
             Conduct::Custom(_) => Vec::new(),
         }
     }
+}
+
+fn message(behaviour: &Behaviour) -> &'static str {
+    Table::whole().of_kind(&behaviour.row.api_version(), behaviour.row.kind).unwrap_or_default()
 }

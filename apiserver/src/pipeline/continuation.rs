@@ -1,12 +1,15 @@
 //! The `continue` token of a list: which revision it shows and where the next page begins.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>
 
+use crate::state::State;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kubus_proto::{ApiError, Reason};
 use serde::{Deserialize, Serialize};
 
 const VERSION: &str = "meta.k8s.io/v1";
+/// How long pages of an outdated revision are served. Kubernetes compacts after five to ten minutes.
+const LIFETIME_MS: i64 = 7 * 60_000;
 
 /// A place in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,12 @@ impl Continuation {
     /// Behind the object `namespace`/`name`.
     pub fn new(revision: Option<u64>, namespace: &str, name: &str) -> Self {
         Self { version: VERSION.to_owned(), revision, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Whether its revision was superseded too long ago. This goes by the log's time, on which all replicas agree.
+    pub fn is_expired(&self, state: &State) -> bool {
+        let next = self.revision.and_then(|revision| state.entry(revision.checked_add(1)?));
+        next.is_some_and(|next| state.now_ms() - next.at_ms > LIFETIME_MS)
     }
 
     /// As a client gets it.
@@ -52,6 +61,20 @@ impl Continuation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_expires_while_the_change_log_still_has_its_revision() {
+        use crate::state::{Image, Key, RequestId, Undo};
+        let (request, key) = (RequestId { request: uuid::Uuid::nil(), part: 0 }, Key::new("/nodes", "", "a"));
+        let undo = Undo { revision: 8, previous: 0, previous_in_scope: 0, request, at_ms: 0, key, before: None };
+        for (revision, now_ms, expected) in
+            [(7, LIFETIME_MS, false), (7, LIFETIME_MS + 1, true), (8, LIFETIME_MS + 1, false)]
+        {
+            let image = Image { revision: 8, now_ms, undo: vec![undo.clone()], ..Image::default() };
+            let state = State::restore(image, Default::default()).expect("a state");
+            assert_eq!(Continuation::new(Some(revision), "", "a").is_expired(&state), expected);
+        }
+    }
 
     #[test]
     fn tokens_come_back_and_nonsense_is_refused() {

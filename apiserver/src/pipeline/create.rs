@@ -47,9 +47,8 @@ impl Api {
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         // Nothing is said about the object, nor done for it, before its sender may create one.
         self.authorized(|state| call.authorize_named(state, &name)).await?;
-        call.refuse_duplicates()?;
         let validation = call.query.field_validation()?;
-        let mut warnings = call.conduct().receive(&call.path, call.verb, &mut object, validation)?;
+        let mut warnings = call.receive(&call.path, call.verb, &mut object, validation)?;
         let (mut object, advice) = self.prepare(call, object, owners, ownership, dry).await?;
         let line = if is_definition(row) {
             Some(definitions_line())
@@ -164,6 +163,7 @@ fn prepare(
     if row.group == CERTIFICATES && row.plural == "certificatesigningrequests" {
         certificate_signing_request::ask_as(object, &call.caller.user);
     }
+    conduct.canonicalize(object);
     refuse(row, object, conduct.validate(object))?;
     surroundings::measure(row, object, state)?;
     let objects = Objects { new: object, old: &Value::Null };

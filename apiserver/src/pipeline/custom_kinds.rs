@@ -155,8 +155,9 @@ impl Api {
             Some(definition) => answer::value(200, definition),
             // Who watches asks here first.
             None if aggregation::find(state, &format!("/apis/{group}/{version}")).is_some() => {
-                let text =
-                    format!("{plural}.{group} cannot be watched, since another server has them: list them again");
+                let text = format!(
+                    "{plural}.{group} are served by an aggregated API server; watch them over HTTPS, for example with kubectl"
+                );
                 Err(ApiError::new(Reason::MethodNotAllowed, text))
             }
             None => Err(super::call::nothing_here()),

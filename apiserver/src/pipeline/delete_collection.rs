@@ -23,7 +23,8 @@ impl Api {
     /// Deletes the objects a list would give, and answers with them. A retried request deletes what is left of what its
     /// first attempt selected, and nothing that was made since.
     pub(super) async fn delete_collection(&self, call: &Call) -> Result<ApiResponse, ApiError> {
-        let options = ListOptions::parse(call.row(), &call.query)?;
+        let mut options = ListOptions::parse(call.row(), &call.query)?;
+        let late = call.take_late_selector(&mut options);
         let deletion = DeleteOptions::parse(&call.query, &call.optional_value()?)?;
         let state = self.state(Freshness::Newest).await?;
         call.authorize(&state)?;
@@ -35,7 +36,13 @@ impl Api {
             Some(revision) => state.at(&resource, revision - 1).map_err(|_| too_late())?,
             None => state.view(&resource),
         };
-        let selected = view.list(namespace, None).filter(|(_, object)| list::selects(&options, object));
+        let mut selected: Vec<_> =
+            view.list(namespace, None).filter(|(_, object)| list::selects(&options, object)).collect();
+        if let Some(selector) = late {
+            let stored = selected.iter().map(|(_, object)| object.bytes.clone()).collect();
+            let mut converted = self.selectables(call, stored).await?.into_iter();
+            selected.retain(|_| converted.next().is_some_and(|object| selector.matches(&object.fields)));
+        }
         let mut left: Vec<Chosen> = (0..)
             .zip(selected)
             .map(|(part, (name, object))| Chosen {

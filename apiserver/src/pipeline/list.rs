@@ -46,7 +46,7 @@ impl Api {
         call.authorize(&state)?;
         let (row, accept, namespace) = (call.row(), call.accept, call.path.namespace.clone());
         if call.custom.is_some() {
-            return self.list_custom(call, &state, freshness, &options, place).await;
+            return self.list_custom(call, &state, freshness, options, place).await;
         }
         // Long lists take their time, and the threads that carry messages have none.
         let work = move || match chosen(row, &namespace, &state, freshness, &options, place.as_ref()) {
@@ -62,12 +62,18 @@ impl Api {
         call: &Call,
         state: &State,
         freshness: Freshness,
-        options: &ListOptions,
+        mut options: ListOptions,
         place: Option<Continuation>,
     ) -> Result<ApiResponse, ApiError> {
-        let page = chosen(call.row(), &call.path.namespace, state, freshness, options, place.as_ref());
-        let Some(Page { items, metadata, oldest }) = page else { return Ok(expired(place)) };
-        let items = self.shown(call, items, oldest).await?;
+        let late = call.take_late_selector(&mut options);
+        let page = chosen(call.row(), &call.path.namespace, state, freshness, &options, place.as_ref());
+        let Some(Page { items, mut metadata, oldest }) = page else { return Ok(expired(place)) };
+        let mut items = self.shown(call, items, oldest).await?;
+        if let Some(selector) = late {
+            // The API allows a page with fewer items than its limit.
+            items.retain(|item| call.selectable(item).is_ok_and(|item| selector.matches(&item.fields)));
+            metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
+        }
         let (row, accept) = (call.row(), call.accept);
         let work = move || answer(row, accept, &Page { items, metadata, oldest });
         aside("a list failed", work).await?
@@ -83,6 +89,9 @@ fn chosen(
     options: &ListOptions,
     place: Option<&Continuation>,
 ) -> Option<Page> {
+    if place.is_some_and(|place| place.is_expired(state)) {
+        return None;
+    }
     let view = match freshness {
         Freshness::Exact(revision) => state.at(&row.resource_key(), revision).ok()?,
         Freshness::Newest | Freshness::Any | Freshness::NotOlderThan(_) => state.view(&row.resource_key()),

@@ -30,7 +30,11 @@ pub fn timestamp(moment: Timestamp) -> String {
 
 /// `metadata` of an object, made where there is none; `None` where it is no map.
 pub fn of(object: &mut Value) -> Option<&mut Map<String, Value>> {
-    object.as_object_mut()?.entry("metadata").or_insert_with(|| json!({})).as_object_mut()
+    let metadata = object.as_object_mut()?.entry("metadata").or_insert(Value::Null);
+    if metadata.is_null() {
+        *metadata = json!({});
+    }
+    metadata.as_object_mut()
 }
 
 fn text<'a>(object: &'a Value, key: &str) -> &'a str {

@@ -5,7 +5,7 @@ use super::conduct::Conduct;
 use super::consult::Stop;
 use super::create::{encode, refuse, tried};
 use super::ownership::{New, Owners, Ownership};
-use super::{commit::Decision, metadata, removal, surroundings};
+use super::{admission, commit::Decision, metadata, removal, surroundings};
 use crate::authorize::guards::pods;
 use crate::behaviour::{FieldValidation, causes, certificate_signing_request, pod_parts};
 use crate::dynamic::{Objects, Operation};
@@ -66,8 +66,12 @@ impl Revision<'_> {
         let New { object: mut new, owners } = new;
         let row = self.path.row;
         let conduct = self.call.conduct();
+        // Earlier releases stored empty values as they were sent.
+        let (as_stored, mut canonical) = (old, old.clone());
+        conduct.canonicalize(&mut canonical);
+        let old = &canonical;
         metadata::address(self.path, &mut new)?;
-        *warnings = conduct.receive(self.path, self.verb, &mut new, self.validation)?;
+        *warnings = self.call.receive(self.path, self.verb, &mut new, self.validation)?;
         let sent = |key: &str| new["metadata"][key].as_str().unwrap_or_default().to_owned();
         let (uid, version) = (sent("uid"), sent("resourceVersion"));
         metadata::preconditions(row, &self.path.name, &uid, &version, old)?;
@@ -84,7 +88,11 @@ impl Revision<'_> {
             pods::check_status(&self.call.caller, &new, old)?;
         }
         conduct.default(&mut new);
+        if self.part == Part::Whole {
+            admission::admit_update(row, &mut new, old)?;
+        }
         warnings.extend(self.call.mutate(Operation::Update, &mut new, old, self.dry_run, state)?.warnings);
+        conduct.canonicalize(&mut new);
         self.prepare(conduct, &mut new, old);
         let managed = self.ownership.updated(old, &new, stored, self.heard(owners));
         wrong.extend(metadata::validate_update(&new, old));
@@ -114,6 +122,10 @@ impl Revision<'_> {
         let due = removal::is_due(row, &new);
         if new == *old && !managed.changed && !due {
             return Ok(Decision::Keep(current.clone()));
+        }
+        // An unchanged spec keeps its spelling, or an older controller would roll the workload during an upgrade.
+        if as_stored["spec"].is_object() && as_stored["spec"] != old["spec"] && new["spec"] == old["spec"] {
+            new["spec"] = as_stored["spec"].clone();
         }
         managed_fields::put(&mut new, managed.fields);
         if self.dry_run {

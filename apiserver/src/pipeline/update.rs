@@ -51,7 +51,6 @@ impl Api {
         let key = call.key();
         let decide = |state: &State| {
             call.authorize(state)?;
-            call.refuse_duplicates()?;
             let current = state.get(&key).ok_or_else(|| call.not_found())?;
             let mut old = call.seen(delete::stored(current)?)?;
             let decision = decide(state, current, &mut old)?;

@@ -41,6 +41,7 @@ impl Api {
             let objects = changes.changes.iter().map(|change| change.object.clone()).collect();
             let shown = self.shown(call, objects, oldest).await?;
             changes.changes.iter_mut().zip(shown).for_each(|(change, object)| change.object = object);
+            self.reselect(call, &mut changes.changes).await?;
         }
         answer::value(200, &changes)
     }

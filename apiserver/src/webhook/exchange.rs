@@ -4,7 +4,7 @@
 use crate::state::{Key, State};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
+use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -54,32 +54,44 @@ pub async fn exchange(
     request: Request<Full<Bytes>>,
     limit_bytes: usize,
 ) -> Result<Response<Bytes>, ExchangeError> {
-    let broken = |error: &dyn std::fmt::Display| ExchangeError::Broken(error.to_string());
+    collect(send(server, tls, request).await?, limit_bytes).await
+}
+
+/// Reads a response's whole body, of at most `limit_bytes`.
+pub(crate) async fn collect(
+    response: Response<Incoming>,
+    limit_bytes: usize,
+) -> Result<Response<Bytes>, ExchangeError> {
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, limit_bytes).collect().await.map_err(|error| {
+        if error.is::<http_body_util::LengthLimitError>() {
+            ExchangeError::TooLarge(limit_bytes)
+        } else {
+            broken(&error)
+        }
+    })?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}
+
+fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
+    ExchangeError::Broken(error.to_string())
+}
+
+/// Sends a request over a connection of its own and returns as soon as the response begins.
+pub(crate) async fn send(
+    server: &Server,
+    tls: Arc<ClientConfig>,
+    request: Request<Full<Bytes>>,
+) -> Result<Response<Incoming>, ExchangeError> {
     let (host, port) = (server.host.as_str(), server.port);
     let name = ServerName::try_from(server.name.clone()).map_err(|error| broken(&error))?;
     let stream = TcpStream::connect((host, port)).await.map_err(|error| broken(&dial_failure(host, port, &error)))?;
     let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(|error| broken(&tls_failure(&error)))?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&error))?;
-    // The connection is driven beside the request and ends with it.
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await.map_err(|error| broken(&error))?.into_parts();
-        let body = Limited::new(body, limit_bytes).collect().await.map_err(|error| {
-            if error.is::<http_body_util::LengthLimitError>() {
-                ExchangeError::TooLarge(limit_bytes)
-            } else {
-                broken(&error)
-            }
-        })?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    tokio::select! {
-        biased;
-        answer = exchange => answer,
-        ended = connection => {
-            Err(ExchangeError::Broken(ended.err().map_or_else(|| "EOF".to_owned(), |error| error.to_string())))
-        }
-    }
+    // It ends when the request or the response is dropped, and its errors reach them.
+    tokio::spawn(connection);
+    sender.send_request(request).await.map_err(|error| broken(&error))
 }
 
 fn dial_failure(host: &str, port: u16, error: &std::io::Error) -> String {

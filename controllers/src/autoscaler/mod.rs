@@ -73,7 +73,19 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let mut rivals: Vec<Key> = rivals.iter().map(|other| Key::of(&other.metadata)).collect();
     rivals.sort();
     let world = World { pods: &pods, plural: &plural, rivals: &rivals, live: o.live, looks: o.looks };
-    plan_for(o.now, &autoscaler, row, &world)
+    let mut plan = plan_for(o.now, &autoscaler, row, &world);
+    // A conflict comes from the status write; the scale patch has no resourceVersion.
+    let refusal = o
+        .failure
+        .filter(|failure| failure.name == reference.name && failure.reason != Some(kubus_proto::Reason::Conflict));
+    if let Some(refusal) = refusal.filter(|_| plan.steps.iter().any(|step| !step.action.is_status())) {
+        let (mut writer, retry) = (Writer::new(o.now, &autoscaler), std::mem::take(&mut plan.steps));
+        let why = format!("the HPA controller was unable to update the target scale: {}", refusal.message);
+        writer.condition("AbleToScale", false, "FailedUpdateScale", &why);
+        writer.write(&mut plan);
+        plan.steps.extend(retry);
+    }
+    plan
 }
 
 /// What an autoscaler sees of the cluster.

@@ -5,6 +5,7 @@ mod channel_ports;
 pub mod channels;
 pub mod events;
 pub mod handshake;
+mod links;
 mod log;
 mod node;
 mod port_forward;

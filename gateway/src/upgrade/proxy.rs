@@ -1,7 +1,7 @@
 //! proxy: an HTTP request handed to whoever listens on a pod's port, through a connection that the bus carries. What
 //! nodes tell of themselves needs no connection.
 
-use super::{Opener, node, nowhere, slot, spawn, stream_error};
+use super::{Opener, links, node, nowhere, slot, spawn, stream_error};
 use crate::Gateway;
 use crate::answer::{self, Body, BoxError};
 use crate::gateway::asked;
@@ -50,7 +50,7 @@ pub async fn answer(
         return node::answer(&opener, &method, &cut).await;
     }
     let (sender, receiver) = opener.open().await.map_err(unreached)?;
-    if cut.rest.is_empty() {
+    if cut.rest.is_empty() && matches!(*request.method(), http::Method::GET | http::Method::HEAD) {
         return Ok(with_slash(request.uri()));
     }
     let target = ProxyTarget::parse(&cut.name).ok_or_else(nowhere)?;
@@ -116,7 +116,8 @@ where
     strip(&mut parts.headers);
     relocate(&mut parts.headers, cut.resource, target);
     if !switches {
-        return Ok(Response::from_parts(parts, body.map_err(BoxError::from).boxed_unsync()));
+        let response = Response::from_parts(parts, body.map_err(BoxError::from).boxed_unsync());
+        return Ok(links::rewrite(response, cut.resource));
     }
     parts.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     spawn(gateway, slot()?, async move {
@@ -140,10 +141,16 @@ fn forwarded(
     let host = parts.headers.get(header::HOST).cloned();
     let host = host.or_else(|| parts.uri.authority().and_then(|all| HeaderValue::from_str(all.as_str()).ok()));
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let place: PathAndQuery = format!("{}{query}", cut.rest).parse().map_err(|error| failed(&error))?;
+    let place: PathAndQuery = format!("/{}{query}", cut.rest.strip_prefix('/').unwrap_or_default())
+        .parse()
+        .map_err(|error| failed(&error))?;
     parts.uri = Uri::from(place);
     parts.version = http::Version::HTTP_11;
     strip(&mut parts.headers);
+    // Links in a compressed page could not be rewritten.
+    if crate::gateway::text(&parts.headers, header::ACCEPT).contains("text/html") {
+        parts.headers.remove(header::ACCEPT_ENCODING);
+    }
     let mut set = |name: HeaderName, value: &str| {
         if let Ok(value) = HeaderValue::from_str(value) {
             parts.headers.insert(name, value);

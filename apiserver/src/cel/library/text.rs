@@ -15,7 +15,7 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
 }
 
 fn regex(text: &str) -> Result<Regex, ExecutionError> {
-    Regex::new(text).map_err(|error| failed("find", format!("Illegal regex: {error}")))
+    crate::go_regex::compile(text).map_err(|error| failed("find", format!("Illegal regex: {error}")))
 }
 
 fn escape_key<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {

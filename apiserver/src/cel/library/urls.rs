@@ -38,8 +38,13 @@ fn parse(text: &str) -> Option<Parts> {
     if text.contains(|c: char| c.is_control() || c == ' ') {
         return None;
     }
-    let text = text.split('#').next().unwrap_or_default();
+    let (text, fragment) = text.split_once('#').unwrap_or((text, ""));
     let (before, query) = text.split_once('?').unwrap_or((text, ""));
+    // Go checks escapes everywhere but in the query.
+    let mut escapes = [before, fragment].into_iter().flat_map(|part| part.split('%').skip(1));
+    if escapes.any(|rest| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() < 2) {
+        return None;
+    }
     if before.starts_with('/') {
         return Some(Parts { path: before.to_owned(), query: query.to_owned(), ..Parts::default() });
     }

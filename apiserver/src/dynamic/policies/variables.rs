@@ -1,12 +1,10 @@
 //! Variables of a policy: named expressions, evaluated when another expression first looks at them.
 
 use super::compiled::Compiled;
-use crate::cel::{Budget, Expression, Scope};
+use crate::cel::variables::HOLDER;
+use crate::cel::{Budget, EvaluationError, Expression, Scope};
 use serde_json::Value;
 use std::collections::HashMap;
-
-/// How variables are called in expressions.
-const HOLDER: &str = "variables";
 
 /// The variables of one evaluation.
 pub(super) struct Variables<'p> {
@@ -27,9 +25,7 @@ impl<'p> Variables<'p> {
         scope: &mut Scope<'_>,
         budget: &mut Budget,
     ) -> Result<bool, String> {
-        let expression = expression.as_ref().map_err(Clone::clone)?;
-        self.prepare(expression, self.all.len(), scope, budget)?;
-        expression.holds(scope, budget).map_err(|error| error.to_string())
+        self.run(expression, self.all.len(), scope, budget, Expression::holds)
     }
 
     /// The text of an expression; none where it gives null.
@@ -39,9 +35,7 @@ impl<'p> Variables<'p> {
         scope: &mut Scope<'_>,
         budget: &mut Budget,
     ) -> Result<Option<String>, String> {
-        let expression = expression.as_ref().map_err(Clone::clone)?;
-        self.prepare(expression, self.all.len(), scope, budget)?;
-        expression.text(scope, budget).map_err(|error| error.to_string())
+        self.run(expression, self.all.len(), scope, budget, Expression::text)
     }
 
     /// What an expression makes, as JSON.
@@ -51,45 +45,43 @@ impl<'p> Variables<'p> {
         scope: &mut Scope<'_>,
         budget: &mut Budget,
     ) -> Result<Value, String> {
-        let expression = expression.as_ref().map_err(Clone::clone)?;
-        self.prepare(expression, self.all.len(), scope, budget)?;
-        let made = expression.evaluate(scope, budget).map_err(|error| error.to_string())?;
+        let made = self.run(expression, self.all.len(), scope, budget, Expression::evaluate)?;
         made.json().map_err(|error| error.to_string())
     }
 
-    /// Evaluates what an expression looks at: of the variables before `before`, since none sees those that follow it.
-    fn prepare(
+    /// Evaluates an expression that sees the first `visible` variables. Each time it fails, one more variable that it names is
+    /// computed and it runs again. So a variable behind a guard neither costs anything nor fails the rule.
+    fn run<T>(
         &mut self,
-        expression: &Expression,
-        before: usize,
+        expression: &Compiled,
+        visible: usize,
         scope: &mut Scope<'_>,
         budget: &mut Budget,
-    ) -> Result<(), String> {
-        for name in expression.selected_of(HOLDER) {
-            let Some(at) = self.all[..before].iter().position(|(known, _)| *known == name) else { continue };
-            let (known_name, compiled) = &self.all[at];
-            if !self.known.contains_key(known_name.as_str()) {
-                let outcome = self.evaluate(compiled, at, known_name, scope, budget);
-                self.known.insert(known_name, outcome);
-            }
-            if let Some(Err(why)) = self.known.get(known_name.as_str()) {
-                return Err(format!("composited variable {name:?} fails to evaluate: {why}"));
-            }
+        evaluate: fn(&Expression, &Scope<'_>, &mut Budget) -> Result<T, EvaluationError>,
+    ) -> Result<T, String> {
+        let (expression, all) = (expression.as_ref().map_err(Clone::clone)?, &self.all[..visible]);
+        loop {
+            let error = match evaluate(expression, scope, budget) {
+                Ok(value) => return Ok(value),
+                Err(error @ EvaluationError::Budget) => return Err(error.to_string()),
+                Err(error) => error.to_string(),
+            };
+            let named = expression.selected_of(HOLDER);
+            let reached = named.iter().find(|name| error.contains(&format!("'{HOLDER}.{name}'")));
+            // The others too: `error || variables.x` is true if the variable is.
+            let mut pending = reached.into_iter().chain(&named).filter(|name| !self.known.contains_key(name.as_str()));
+            let Some(index) = pending.find_map(|name| all.iter().position(|(declared, _)| declared == name)) else {
+                let cause = reached.and_then(|name| Some((name, self.known.get(name.as_str())?.as_ref().err()?)));
+                return Err(
+                    cause.map_or(error, |(name, why)| format!("composited variable {name:?} fails to evaluate: {why}"))
+                );
+            };
+            let (name, compiled) = &all[index];
+            let value = self.run(compiled, index, scope, budget, Expression::evaluate);
+            let outcome = value.and_then(|value| {
+                scope.set_result(&format!("{HOLDER}.{name}"), value).map_err(|error| error.to_string())
+            });
+            self.known.insert(name, outcome);
         }
-        Ok(())
-    }
-
-    fn evaluate(
-        &mut self,
-        compiled: &Compiled,
-        at: usize,
-        name: &str,
-        scope: &mut Scope<'_>,
-        budget: &mut Budget,
-    ) -> Result<(), String> {
-        let expression = compiled.as_ref().map_err(Clone::clone)?;
-        self.prepare(expression, at, scope, budget)?;
-        let value = expression.evaluate(scope, budget).map_err(|error| error.to_string())?;
-        scope.set_result(&format!("{HOLDER}.{name}"), value).map_err(|error| error.to_string())
     }
 }

@@ -1,0 +1,114 @@
+//! Test cases from the schemas: a valid object of every kind, with one field at a time omitted, null or zero.
+
+use kubus_proto::go_types::{Form, Table};
+use kubus_proto::{KIND_TABLE, KindRow};
+use serde_json::{Value, json};
+
+/// Fields that address the object or belong to the server.
+const SKIPPED: [&str; 4] = ["/metadata/name", "/metadata/resourceVersion", "/metadata/managedFields", "/metadata/uid"];
+
+/// A valid object of every stored kind.
+pub fn objects() -> Vec<Value> {
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/objects.yaml"))
+        .expect("the objects");
+    let request = rcgen::CertificateParams::default().serialize_request(&rcgen::KeyPair::generate().expect("a key"));
+    let request = base64::Engine::encode(
+        &base64::prelude::BASE64_STANDARD,
+        request.and_then(|request| request.pem()).expect("a CSR"),
+    );
+    serde_saphyr::from_str(&text.replace("CSR_PLACEHOLDER", &request)).expect("valid YAML")
+}
+
+pub fn row(object: &Value) -> &'static KindRow {
+    KIND_TABLE
+        .iter()
+        .find(|row| object["kind"] == row.kind && object["apiVersion"] == row.api_version())
+        .expect("a served kind")
+}
+
+pub fn message(object: &Value) -> &'static str {
+    let row = row(object);
+    Table::whole().of_kind(&row.api_version(), row.kind).expect("a protobuf message")
+}
+
+/// One changed field.
+#[derive(Clone)]
+pub struct Mutation {
+    pub pointer: String,
+    /// `None` omits the field.
+    pub value: Option<Value>,
+}
+
+impl Mutation {
+    /// Every mutation of `object`: for each field that its structs have in the schema, set or not.
+    pub fn all(object: &Value) -> Vec<Self> {
+        let mut all = Vec::new();
+        collect(&Form::Message(message(object)), object, "", &mut all);
+        all.retain(|mutation| !SKIPPED.contains(&mutation.pointer.as_str()));
+        all
+    }
+
+    pub fn apply(&self, object: &Value) -> Value {
+        let (mut object, (parent, name)) = (object.clone(), self.pointer.rsplit_once('/').expect("a pointer"));
+        if let Some(fields) = object.pointer_mut(parent).and_then(Value::as_object_mut) {
+            fields.remove(name);
+            fields.extend(self.value.clone().map(|value| (name.to_owned(), value)));
+        }
+        object
+    }
+
+    pub fn json_patch(&self) -> Value {
+        match &self.value {
+            Some(value) => json!([{"op": "add", "path": self.pointer, "value": value}]),
+            None => json!([{"op": "remove", "path": self.pointer}]),
+        }
+    }
+}
+
+impl std::fmt::Display for Mutation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}={}", self.pointer, self.value.as_ref().map_or("omitted".to_owned(), Value::to_string))
+    }
+}
+
+fn collect(form: &Form, value: &Value, pointer: &str, all: &mut Vec<Mutation>) {
+    match (form, value) {
+        (Form::List(form), Value::Array(items)) => {
+            items.iter().enumerate().for_each(|(index, item)| collect(form, item, &format!("{pointer}/{index}"), all));
+        }
+        (Form::Message(message) | Form::Inline(message), Value::Object(fields)) => {
+            for field in Table::whole().fields(message) {
+                if let Form::Inline(_) = field.form {
+                    collect(&field.form, value, pointer, all);
+                    continue;
+                }
+                let pointer = format!("{pointer}/{}", field.name);
+                let omitted = fields.contains_key(field.name).then_some(None);
+                let values = [Some(Value::Null)].into_iter().chain(zero(&field.form).map(Some)).chain(omitted);
+                all.extend(values.map(|value| Mutation { pointer: pointer.clone(), value }));
+                collect(&field.form, &value[field.name], &pointer, all);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn zero(form: &Form) -> Option<Value> {
+    match form {
+        Form::Text | Form::Bytes => Some(json!("")),
+        Form::Integer | Form::Double | Form::IntOrString | Form::Quantity => Some(json!(0)),
+        Form::Bool => Some(json!(false)),
+        Form::List(_) | Form::Wrapped => Some(json!([])),
+        Form::Message(_) | Form::Map(_) => Some(json!({})),
+        _ => None,
+    }
+}
+
+#[test]
+fn every_stored_kind_has_an_object() {
+    let objects = objects();
+    let stored = KIND_TABLE.iter().filter(|row| row.verbs.contains(&kubus_proto::Verb::Update));
+    let missing: Vec<&str> =
+        stored.map(|row| row.kind).filter(|kind| objects.iter().all(|object| object["kind"] != *kind)).collect();
+    assert_eq!(missing, Vec::<&str>::new());
+}

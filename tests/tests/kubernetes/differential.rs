@@ -1,0 +1,201 @@
+//! The same writes go to Kubus and to kube-apiserver. Status codes, field paths of errors and resulting objects must agree.
+//!
+//! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
+
+use super::cases::{self, Mutation};
+use super::{reference, stop_controllers};
+use kubus_proto::path::ResourcePath;
+use kubus_tests::Cluster;
+use kubus_tests::https::{Answer, Connection, Https, request};
+use rand::SeedableRng;
+use rand::seq::SliceRandom;
+use regex::RegexSet;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+/// Cases of a short run; `KUBUS_CASES` sets another number.
+const CASES: usize = 2_000;
+const JSON: &str = "application/json";
+/// Name, method and content type.
+type Operation = (&'static str, &'static str, &'static str);
+const OPERATIONS: [Operation; 6] = [
+    ("create", "POST", JSON),
+    ("update", "PUT", JSON),
+    ("merge-patch", "PATCH", "application/merge-patch+json"),
+    ("strategic-patch", "PATCH", "application/strategic-merge-patch+json"),
+    ("json-patch", "PATCH", "application/json-patch+json"),
+    ("apply", "PATCH", "application/apply-patch+yaml"),
+];
+/// Fields whose values each server chooses for itself, and the bookkeeping of server-side apply.
+const VOLATILE: [&str; 10] = [
+    "uid",
+    "resourceVersion",
+    "creationTimestamp",
+    "managedFields",
+    "lastTransitionTime",
+    "lastUpdateTime",
+    "lastPhaseTransitionTime",
+    "controller-uid",
+    "batch.kubernetes.io/controller-uid",
+    "extra",
+];
+
+struct Server(Connection);
+
+impl Server {
+    async fn send(&mut self, method: &str, path: &str, content_type: &str, body: &Value) -> Answer {
+        self.0.whole(request(method, path, &[&format!("content-type: {content_type}")], body.to_string())).await
+    }
+
+    async fn store(&mut self, object: &Value) -> Answer {
+        let created = self.send("POST", &path(object, ""), JSON, object).await;
+        assert_eq!(created.code, 201, "{}", created.text());
+        if object["status"].is_null() {
+            return created;
+        }
+        let status = format!("{}/status", path(object, name(object)));
+        let patched =
+            self.send("PATCH", &status, "application/merge-patch+json", &json!({"status": object["status"]})).await;
+        assert_eq!(patched.code, 200, "{}", patched.text());
+        patched
+    }
+
+    async fn run(
+        &mut self,
+        (object, mutation, (operation, method, content_type)): &(&Value, Mutation, Operation),
+    ) -> Answer {
+        let mut target = path(object, if *method == "POST" { "" } else { name(object) });
+        let body = match *operation {
+            "update" => mutation.apply(&self.0.whole(request("GET", &target, &[], "")).await.json()),
+            "json-patch" => mutation.json_patch(),
+            _ => mutation.apply(object),
+        };
+        if mutation.pointer.starts_with("/status/") && *method != "POST" {
+            target += "/status";
+        }
+        let force = if *operation == "apply" { "&force=true" } else { "" };
+        self.send(method, &format!("{target}?dryRun=All&fieldManager=test{force}"), content_type, &body).await
+    }
+}
+
+fn name(object: &Value) -> &str {
+    object["metadata"]["name"].as_str().expect("a name")
+}
+
+fn path(object: &Value, name: &str) -> String {
+    let row = cases::row(object);
+    ResourcePath::of(row, if row.namespaced { "default" } else { "" }, name, "")
+}
+
+/// The leaves at which two objects differ. Go writes null and `[]` for an unset list, and both decode to the same.
+fn differing(pointer: &str, ours: &Value, theirs: &Value) -> Vec<String> {
+    match (ours, theirs) {
+        (Value::Object(a), Value::Object(b)) => {
+            let keys: BTreeSet<&String> =
+                a.keys().chain(b.keys()).filter(|key| !VOLATILE.contains(&key.as_str())).collect();
+            keys.into_iter().flat_map(|key| differing(&format!("{pointer}/{key}"), &ours[key], &theirs[key])).collect()
+        }
+        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
+            (0..a.len()).flat_map(|i| differing(&format!("{pointer}/{i}"), &a[i], &b[i])).collect()
+        }
+        (Value::Null, Value::Array(items)) if items.is_empty() => Vec::new(),
+        (Value::String(a), Value::String(b)) if [a, b].iter().all(|name| name.starts_with("kube-api-access-")) => {
+            Vec::new()
+        }
+        _ if ours == theirs => Vec::new(),
+        _ => vec![format!("object {pointer}: {ours}, expected {theirs}")],
+    }
+}
+
+fn compare(ours: &Answer, theirs: &Answer) -> Vec<String> {
+    let (a, b) = (ours.json(), theirs.json());
+    let fields = |status: &Value| -> BTreeSet<String> {
+        status["details"]["causes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|cause| Some(cause["field"].as_str()?.to_owned()))
+            .collect()
+    };
+    if ours.code != theirs.code {
+        vec![format!("code {}, expected {}: {} / {}", ours.code, theirs.code, a["message"], b["message"])]
+    } else if ours.code < 300 {
+        differing("", &a, &b)
+    } else if fields(&a) != fields(&b) {
+        vec![format!("fields {:?}, expected {:?}", fields(&a), fields(&b))]
+    } else {
+        Vec::new()
+    }
+}
+
+/// Our protobuf decoder must read the reference's encoding of an object as its JSON.
+async fn compare_protobuf(reference: &Https, object: &Value) -> Vec<String> {
+    let path = path(object, name(object));
+    let encoded = reference.ask("GET", &path, &["accept: application/vnd.kubernetes.protobuf"], "").await;
+    differing(
+        "",
+        &kubus_gateway::protobuf::decode(&encoded.body).expect("it decodes"),
+        &reference.get(&path).await.json(),
+    )
+}
+
+#[tokio::test]
+async fn writes_agree_with_kube_apiserver() {
+    let cluster = Cluster::up(&["--runtime=sim", "--nodes=0"]);
+    cluster.wait_for("kubus get serviceaccount default", super::TIMEOUT, |_| true);
+    stop_controllers(&cluster);
+    cluster.run("kubus delete storageclass/standard ingressclass/kubus");
+    let (reference, _processes) = reference(&cluster, "").await;
+    reference.create("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
+    let (mut ours, mut theirs) = (Server(cluster.https(1).connect().await), Server(reference.connect().await));
+
+    let mut objects = cases::objects();
+    // These are v1 only since 1.36.
+    objects.retain(|object| !cases::row(object).kind.starts_with("MutatingAdmissionPolicy"));
+    let mutations =
+        objects.iter().flat_map(|object| Mutation::all(object).into_iter().map(move |mutation| (object, mutation)));
+    let mut all: Vec<_> = mutations
+        .flat_map(|(object, mutation)| OPERATIONS.map(|operation| (object, mutation.clone(), operation)))
+        .collect();
+    let setting = |name: &str| std::env::var(name).ok().map(|text| text.parse::<usize>().expect("a number"));
+    all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(setting("KUBUS_SEED").unwrap_or(1) as u64));
+    all.truncate(setting("KUBUS_CASES").unwrap_or(CASES));
+
+    let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
+    // Creates first, while the names are free.
+    for are_creates in [true, false] {
+        for object in objects.iter().filter(|_| !are_creates) {
+            let differences = compare(&ours.store(object).await, &theirs.store(object).await);
+            found.extend(
+                differences.iter().map(|difference| format!("{} - store: {difference}", cases::row(object).kind)),
+            );
+        }
+        for case @ (object, mutation, (operation, ..)) in
+            all.iter().filter(|case| (case.2.0 == "create") == are_creates)
+        {
+            let (a, b) = tokio::join!(ours.run(case), theirs.run(case));
+            let differences = compare(&a, &b);
+            differing_cases += usize::from(!differences.is_empty());
+            found.extend(
+                differences
+                    .iter()
+                    .map(|difference| format!("{} {mutation} {operation}: {difference}", cases::row(object).kind)),
+            );
+        }
+    }
+    for object in &objects {
+        found.extend(
+            compare_protobuf(&reference, object)
+                .await
+                .iter()
+                .map(|difference| format!("{} - protobuf: {difference}", cases::row(object).kind)),
+        );
+    }
+    println!("{} cases over {} kinds; {differing_cases} differ", all.len(), objects.len());
+    let known = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/known_differences.txt"))
+        .expect("the list");
+    let known =
+        RegexSet::new(known.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))).expect("valid patterns");
+    let unknown: Vec<String> = found.into_iter().filter(|line| !known.is_match(line)).collect();
+    assert!(unknown.is_empty(), "{} unknown differences:\n{}", unknown.len(), unknown.join("\n"));
+}

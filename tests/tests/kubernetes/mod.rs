@@ -1,0 +1,79 @@
+//! Kubus against the real control plane of Kubernetes: as a reference, as a client, and as an aggregated API server.
+
+mod aggregation;
+mod cases;
+mod controllers;
+mod differential;
+mod stored_objects;
+
+use kubus_tests::https::{Answer, Https};
+use kubus_tests::{Cluster, require, tools};
+use serde_json::Value;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Fixed, since each test has its own network namespace.
+const REFERENCE_PORT: u16 = 16_443;
+
+/// A process of Kubernetes that runs in the cluster's home and logs beside its components.
+struct Process(Child);
+
+impl Process {
+    fn start(cluster: &Cluster, name: &str, arguments: &str) -> Self {
+        require::sandbox();
+        let log = std::fs::File::create(cluster.home().join(format!("logs/{name}.log"))).expect("a log file");
+        let mut command = Command::new(tools::require(name));
+        Self(
+            command
+                .args(arguments.split_whitespace())
+                .current_dir(cluster.home())
+                .stderr(log)
+                .spawn()
+                .expect("it starts"),
+        )
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+        _ = self.0.wait();
+    }
+}
+
+/// Starts kube-apiserver with the cluster's certificates, so that the same client reaches both.
+async fn reference(cluster: &Cluster, more: &str) -> (Https, [Process; 2]) {
+    let etcd = Process::start(cluster, "etcd", "--data-dir etcd --unsafe-no-fsync");
+    let arguments = format!(
+        "--etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --secure-port {REFERENCE_PORT} --endpoint-reconciler-type none
+         --tls-cert-file pki/gateway-1.crt --tls-private-key-file pki/gateway-1.key --client-ca-file pki/ca.crt
+         --service-account-key-file pki/ca.crt --service-account-signing-key-file pki/ca.key --service-account-issuer https://reference
+         --service-cluster-ip-range 10.96.0.0/12 --allow-privileged --authorization-mode RBAC {more}"
+    );
+    let server = Process::start(cluster, "kube-apiserver", &arguments);
+    let client = cluster.https(1).at(REFERENCE_PORT);
+    for path in ["/readyz", "/api/v1/namespaces/default"] {
+        wait_for_path(cluster, &client, path).await;
+    }
+    (client, [server, etcd])
+}
+
+async fn wait_for_path(cluster: &Cluster, client: &Https, path: &str) {
+    let deadline = Instant::now() + TIMEOUT;
+    while client.tls().await.is_err() || client.get(path).await.code != 200 {
+        assert!(Instant::now() < deadline, "{path} is not served\n{}", cluster.logs());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn merge_patch(client: &Https, path: &str, patch: &Value) -> Answer {
+    client.ask("PATCH", path, &["content-type: application/merge-patch+json"], patch.to_string()).await
+}
+
+/// Stops Kubus's own schedulers and controller managers.
+fn stop_controllers(cluster: &Cluster) {
+    for name in ["scheduler-1", "scheduler-2", "controllers-1", "controllers-2"] {
+        cluster.signal(name, nix::sys::signal::Signal::SIGKILL);
+    }
+}
