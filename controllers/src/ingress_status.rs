@@ -10,6 +10,7 @@ use crate::plan::{Action, EventDraft, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress::is_served;
+use kubus_proto::ingress_annotations::{Effect, unsupported};
 use kubus_proto::kinds::{ingress, ingress_class, node};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -92,7 +93,18 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(ingress) = ingress.filter(|ingress| is_served(ingress, &o.caches.ingress_classes.all())) else {
         return plan;
     };
-    let (before, now) = (named(&ingress), ways_in(o.caches));
+    plan.events.extend(unsupported(&ingress).map(|annotation| {
+        let reason = if annotation.effect == Effect::Ignored { "AnnotationIgnored" } else { "RouteBlocked" };
+        EventDraft::new(
+            COMPONENT,
+            (&ingress::ROW, &ingress.metadata),
+            Severity::Warning,
+            reason,
+            annotation.to_string(),
+        )
+    }));
+    let (before, now) =
+        (named(&ingress), o.settings.ingress_address.map_or_else(|| ways_in(o.caches), |address| [address].into()));
     if o.settings.ingress_ports.is_empty() || before == now {
         return plan;
     }

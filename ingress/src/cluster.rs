@@ -2,7 +2,7 @@
 
 use crate::rules::Observed;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
@@ -10,24 +10,51 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
+use kubus_client::Bus;
 use kubus_client::waits::Waits;
+use kubus_client::watch::{Progress, objects};
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::time::Duration;
 
 /// How long changes are gathered before something is made of them.
 const GATHERING: Duration = Duration::from_millis(5);
+
+trait Kind: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static {}
+impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Kind for K {}
+
+/// Lists and watches a kind.
+trait Source {
+    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>>;
+}
+
+impl Source for Bus {
+    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
+        objects(self, &K::url_path(&(), None), Progress::default()).map_err(|error| error.to_string()).boxed()
+    }
+}
+
+impl Source for Client {
+    fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
+        watcher(Api::all(self.clone()), watcher::Config::default())
+            .backoff(Waits::default())
+            .map_err(|error| error.to_string())
+            .boxed()
+    }
+}
+
 /// Keeps a cache of a kind; the stream has an item for each change, and must be read for the cache to stay new.
-fn keep<K>(client: &Client) -> (Store<K>, BoxStream<'static, ()>)
+fn keep<K>(source: &impl Source) -> (Store<K>, BoxStream<'static, ()>)
 where
-    K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static,
+    K: Kind,
 {
-    let (store, writer) = reflector::store::<K>();
-    let events = watcher(Api::<K>::all(client.clone()), watcher::Config::default())
-        .backoff(Waits::default())
-        // Who wrote which field is half of an object, and nothing to a proxy.
-        .modify(|object| object.managed_fields_mut().clear());
-    let changes = reflector::reflector(writer, events).filter_map(|event| {
+    let (store, mut writer) = reflector::store::<K>();
+    let changes = source.events::<K>().filter_map(move |mut event| {
+        if let Ok(Event::Apply(object) | Event::InitApply(object)) = &mut event {
+            // Who wrote which field is half of an object, and nothing to a proxy.
+            object.managed_fields_mut().clear();
+        }
+        event.iter().for_each(|event| writer.apply_watcher_event(event));
         let is_change = match event {
             Ok(Event::Apply(_) | Event::Delete(_) | Event::InitDone) => true,
             Ok(Event::Init | Event::InitApply(_)) => false,
@@ -42,11 +69,20 @@ where
 }
 
 /// Gives everything to `publish` whenever something has changed, from the moment that all of it is known.
-pub async fn follow(client: Client, mut publish: impl FnMut(Observed)) {
-    let (ingresses, of_ingresses) = keep::<Ingress>(&client);
-    let (classes, of_classes) = keep::<IngressClass>(&client);
-    let (services, of_services) = keep::<Service>(&client);
-    let (slices, of_slices) = keep::<EndpointSlice>(&client);
+pub async fn follow(client: Client, publish: impl FnMut(Observed)) {
+    follow_source(client, publish).await;
+}
+
+/// The same straight from the bus, where an object that cannot be decoded does not fail its list.
+pub(crate) async fn follow_bus(bus: Bus, publish: impl FnMut(Observed)) {
+    follow_source(bus, publish).await;
+}
+
+async fn follow_source(source: impl Source, mut publish: impl FnMut(Observed)) {
+    let (ingresses, of_ingresses) = keep::<Ingress>(&source);
+    let (classes, of_classes) = keep::<IngressClass>(&source);
+    let (services, of_services) = keep::<Service>(&source);
+    let (slices, of_slices) = keep::<EndpointSlice>(&source);
     let mut changes = stream::select_all([of_ingresses, of_classes, of_services, of_slices]);
     while changes.next().await.is_some() {
         let gathered = tokio::time::sleep(GATHERING);

@@ -109,6 +109,14 @@ impl Proxy {
         let Some(route) = table.route(&host, &path).cloned() else {
             return own(record, StatusCode::NOT_FOUND, "default backend - 404\n");
         };
+        if route.is_blocked() {
+            record.goes(&route, request.headers());
+            return own(
+                record,
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this route is disabled; see the events of its Ingress\n",
+            );
+        }
         let is_for_tls = match route.settings.to_tls {
             ToTls::Never => false,
             ToTls::WithCertificate => table.certificate(&host).is_some(),

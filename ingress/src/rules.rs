@@ -1,12 +1,14 @@
 //! From Ingresses and what is around them to the table of routes. Pure.
 
 use crate::backends::Backends;
+use crate::blocklist::Scope;
 use crate::settings::Settings;
 use crate::table::{Key, PathKind, Paths, Route, Table};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{Ingress, IngressBackend, IngressClass, IngressSpec};
 use kubus_proto::ingress::is_served;
+use kubus_proto::ingress_annotations::{Effect, PREFIX, unsupported};
 use std::sync::Arc;
 
 /// What the cluster says.
@@ -41,11 +43,26 @@ impl Observed {
     }
 }
 
+/// How ingress-nginx would match a path of `ingress`.
+fn scope(ingress: &Ingress, path_type: &str) -> Scope {
+    let mut names = ingress.metadata.annotations.iter().flatten().filter_map(|(key, _)| key.strip_prefix(PREFIX));
+    match (path_type, names.any(|name| matches!(name, "use-regex" | "rewrite-target"))) {
+        ("Exact", false) => Scope::Exact,
+        ("Prefix", false) => Scope::Prefix,
+        _ => Scope::Pattern,
+    }
+}
+
 fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Backends<'_>) {
     let metadata = &ingress.metadata;
     let key: Key = (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
     let settings = Settings::of(ingress);
+    let effect = unsupported(ingress).map(|annotation| annotation.effect).max().unwrap_or(Effect::Ignored);
+    let blocked = (effect != Effect::Ignored).then(|| Arc::new(Route::blocked(key.clone())));
     let route = |backend: &IngressBackend| {
+        if blocked.is_some() {
+            return blocked.clone();
+        }
         // Other resources than services are nothing that this controller knows.
         let found = backends.find(&key.0, backend.service.as_ref()?);
         let settings = Settings { speech: settings.speech.or(Some(found.speech)), ..settings.clone() };
@@ -60,14 +77,24 @@ fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Back
         let host = host_of(&rule.host);
         let paths: &mut Paths =
             if host.is_empty() { &mut table.anywhere } else { table.hosts.entry(host).or_default() };
+        if let (Effect::BlocksHosts, Some(route)) = (effect, &blocked) {
+            paths.blocked.add("/", Scope::Host, route.clone());
+        }
         for path in rule.http.iter().flat_map(|http| &http.paths) {
             let kind = if path.path_type == "Exact" { PathKind::Exact } else { PathKind::Prefix };
-            if let Some(route) = route(&path.backend) {
-                paths.add(path.path.as_deref().unwrap_or("/"), kind, route);
+            let text = path.path.as_deref().unwrap_or("/");
+            if let Some(route) = &blocked {
+                paths.blocked.add(text, scope(ingress, &path.path_type), route.clone());
+            } else if let Some(route) = route(&path.backend) {
+                paths.add(text, kind, route);
             }
         }
         if let Some(rest) = &rest {
             paths.add_rest(rest.clone());
+            // Otherwise a wildcard host's routes would come before this default backend.
+            if rest.is_blocked() {
+                paths.blocked.add("/", Scope::Prefix, rest.clone());
+            }
         }
     }
     for tls in spec.tls.iter().flatten() {

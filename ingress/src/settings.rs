@@ -2,10 +2,9 @@
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>
 
 use k8s_openapi::api::networking::v1::Ingress;
+use kubus_proto::ingress_annotations::PREFIX;
 use std::time::Duration;
 
-/// What the annotations begin with.
-const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 /// How long a pod may be silent before it begins its answer, in seconds.
 const ANSWER_S: u64 = 60;
 

@@ -1,6 +1,7 @@
 //! Which requests lead where, and which certificates are shown: hosts, and the paths below them. Pure.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#path-types>
 
+use crate::blocklist::Blocklist;
 use crate::settings::Settings;
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,6 +23,20 @@ pub struct Route {
     pub settings: Settings,
 }
 
+/// Stands for the Service of a blocked route, also in the access log. No Service can have this name.
+const BLOCKED: &str = "(blocked)";
+
+impl Route {
+    /// A route of `ingress` that has no backends because its access control cannot be honoured.
+    pub(crate) fn blocked(ingress: Key) -> Self {
+        Self { ingress, service: BLOCKED.to_owned(), ..Self::default() }
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.service == BLOCKED
+    }
+}
+
 /// Paths of one host.
 #[derive(Debug, Default)]
 pub struct Paths {
@@ -30,6 +45,7 @@ pub struct Paths {
     prefixes: HashMap<String, Arc<Route>>,
     /// What takes the rest.
     rest: Option<Arc<Route>>,
+    pub(crate) blocked: Blocklist,
 }
 
 /// How a path is compared.
@@ -55,15 +71,20 @@ impl Paths {
         self.rest.get_or_insert(route);
     }
 
-    /// The longest path that fits; of equally long ones the exact.
     fn find(&self, path: &str) -> Option<&Arc<Route>> {
+        let blocked = self.blocked.find(path, |path| self.longest(path).map(|(length, _)| length));
+        blocked.or_else(|| self.longest(path).map(|(_, route)| route))
+    }
+
+    /// The longest path that fits, with its length; of equally long ones the exact.
+    fn longest(&self, path: &str) -> Option<(usize, &Arc<Route>)> {
         if let Some(exact) = self.exact.get(path) {
-            return Some(exact);
+            return Some((path.trim_end_matches('/').len(), exact));
         }
         let mut part = path.trim_end_matches('/');
         loop {
             if let Some(found) = self.prefixes.get(part) {
-                return Some(found);
+                return Some((part.len(), found));
             }
             part = &part[..part.rfind('/')?];
         }

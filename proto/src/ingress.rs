@@ -7,7 +7,9 @@ use std::borrow::Borrow;
 
 /// Who carries out an Ingress, as classes have it.
 pub const CONTROLLER: &str = "kubus.io/ingress";
-/// The class that every cluster has from the beginning. Manifests name this one more often than any other.
+/// The IngressClass that every cluster has.
+pub const OWN_CLASS: &str = "kubus";
+/// The class that manifests name most often. Kubus serves it until an IngressClass gives it to another controller.
 pub const CLASS: &str = "nginx";
 /// Where the class stood before it had a field.
 pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
@@ -22,7 +24,7 @@ pub fn is_served(ingress: &Ingress, classes: &[impl Borrow<IngressClass>]) -> bo
     let name = ingress.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref()).or(older);
     let mut classes = classes.iter().map(Borrow::borrow);
     match name {
-        Some(name) => classes.any(|class| class.metadata.name.as_ref() == Some(name) && is_ours(class)),
+        Some(name) => classes.find(|class| class.metadata.name.as_ref() == Some(name)).map_or(name == CLASS, is_ours),
         None => {
             let is_default = |class: &&IngressClass| {
                 let annotations = class.metadata.annotations.as_ref();
@@ -60,7 +62,8 @@ mod tests {
             (json!({}), vec![ours(), greedy.clone()], false),
             (json!({}), vec![class(CLASS, CONTROLLER, "true"), greedy], true),
             (json!({"spec": {"ingressClassName": CLASS}}), vec![ours()], true),
-            (json!({"spec": {"ingressClassName": CLASS}}), vec![], false),
+            (json!({"spec": {"ingressClassName": CLASS}}), vec![], true),
+            (json!({"spec": {"ingressClassName": CLASS}}), vec![class(CLASS, "k8s.io/ingress-nginx", "false")], false),
             (json!({"spec": {"ingressClassName": "other"}}), vec![ours(), other], false),
             (json!({"metadata": {"annotations": {CLASS_ANNOTATION: CLASS}}}), vec![ours()], true),
             (json!({"metadata": {"annotations": {CLASS_ANNOTATION: "traefik"}}}), vec![ours()], false),

@@ -1,7 +1,7 @@
 //! Clients outside reach pods by host and path, with and without TLS, while pods and certificates change.
 
 use kubus_tests::cluster::text;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -147,11 +147,8 @@ fn get_by_tls(port: u16, certificate: &str) -> String {
 
 #[test]
 fn ingresses_lead_to_pods_through_every_change() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
-    let cluster = Cluster::up(&["--nodes", "1"]);
+    let cluster = Cluster::up(&["--nodes", "1", "--ingress-address", "0.0.0.0"]);
     let (http, https) = cluster.ingress_ports();
     assert!(TcpStream::connect(("127.0.0.1", http)).is_err(), "without an Ingress nothing listens");
     let file = cluster.manifest("ingress.yaml", MANIFEST);
@@ -216,4 +213,36 @@ fn ingresses_lead_to_pods_through_every_change() {
     // The last one closes the door.
     cluster.run("kubus delete ingress kubia");
     cluster.wait("nothing listens", SOON, || TcpStream::connect(("127.0.0.1", http)).is_err().then_some(()));
+}
+
+#[test]
+fn a_route_with_unsupported_access_control_is_not_served() {
+    images::ensure();
+    let cluster = Cluster::up(&[]);
+    let (http, _) = cluster.ingress_ports();
+    cluster.run("kubus run kubia --image=kubia --port=8080");
+    cluster.run("kubus expose pod kubia");
+    let create = |name: &str, class: &str, path: &str, annotation: &str| {
+        let (rule, annotation) =
+            (format!("--rule=shop{path}*=kubia:8080"), format!("nginx.ingress.kubernetes.io/{annotation}"));
+        let output = cluster.kubus(&["create", "ingress", name, "--class", class, &rule, "--annotation", &annotation]);
+        assert!(output.status.success(), "{output:?}");
+        text(&output.stderr)
+    };
+    assert!(create("admin", "nginx", "/admin", "auth-type=basic").contains("auth-type may restrict access"));
+    assert!(create("shop", "nginx", "/", "enable-cors=true").contains("enable-cors is ignored"));
+    assert_eq!(create("foreign", "other", "/", "auth-type=basic"), "");
+    cluster.wait("the open route", SOON, || get(http, "shop", "/").ok());
+    for path in ["/admin", "/admin/users", "//admin", "/%61dmin", "/x/../admin"] {
+        assert!(get(http, "shop", path).expect_err(path).starts_with("HTTP/1.1 503 "), "{path}");
+    }
+    cluster.wait_for("kubus get events", SOON, |out| out.contains("RouteBlocked") && out.contains("AnnotationIgnored"));
+    cluster.run("kubus annotate ingress admin nginx.ingress.kubernetes.io/auth-type-");
+    cluster.wait("the unblocked route", SOON, || get(http, "shop", "/admin").ok());
+
+    cluster.wait_for("kubus get ingress shop", SOON, |out| out.contains("127.0.0.1"));
+    let node = cluster.run("kubus get nodes -o jsonpath={.items[0].status.addresses[0].address}");
+    assert!(TcpStream::connect((node.as_str(), http)).is_err(), "a loopback cluster listens on loopback only");
+    cluster.run("kubus up --ingress-address 0.0.0.0");
+    cluster.wait("a listener on every address", SOON, || TcpStream::connect((node.as_str(), http)).ok());
 }

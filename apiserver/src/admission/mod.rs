@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>
 
 mod default_class;
+pub(crate) mod ingress_annotations;
 pub mod ingress_class;
 pub mod limit_range;
 mod pod_amounts;
