@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, FutureExt};
 use kubus_client::metrics::Registry;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::subject::{self, APISERVER_QUEUE, Route};
-use kubus_proto::{ApiError, ApiResponse, Reason, chunk, codec};
+use kubus_proto::{ApiError, Reason, chunk, codec};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -113,14 +113,20 @@ impl Server {
         // The bus lets a sender name any subject for its answer, also one on which only apiservers may speak.
         let Some(reply) = message.reply.filter(|reply| reply.starts_with(subject::INBOXES)) else { return };
         let Some(identity) = subject::api_identity(&message.subject) else { return };
+        let split =
+            if subject::node_of(&identity).is_some() { chunk::split_response_finely } else { chunk::split_response };
         let answer = self.desk.take(identity, message.payload, route);
         let nats = self.nats.clone();
-        tokio::spawn(async move { send(&nats, reply, answer.await).await });
+        tokio::spawn(async move { send(&nats, reply, split(&answer.await)).await });
     }
 }
 
-async fn send(nats: &async_nats::Client, reply: async_nats::Subject, response: ApiResponse) {
-    let messages = match chunk::split_response(&response) {
+async fn send(
+    nats: &async_nats::Client,
+    reply: async_nats::Subject,
+    messages: Result<Vec<bytes::Bytes>, codec::CodecError>,
+) {
+    let messages = match messages {
         Ok(messages) => messages,
         Err(error) => return tracing::error!(%error, "an answer cannot be encoded"),
     };

@@ -34,3 +34,45 @@ pub struct ServerStatus {
     /// Version of the program.
     pub version: String,
 }
+
+/// Path of the [`ClusterIdentity`].
+pub const IDENTITY_PATH: &str = "/kubus/identity";
+
+/// Which cluster an API server belongs to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterIdentity {
+    /// The uid of the namespace `kube-system`, which a restore keeps.
+    pub uid: String,
+    /// Increases with each restore.
+    pub epoch: u64,
+}
+
+/// The condition of a Raft member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Health {
+    /// It responds and accepts writes.
+    Healthy,
+    /// It does not respond.
+    Unreachable,
+    /// Its disk is full.
+    DiskFull,
+    /// Its objects differ from those of the other members at the same revision.
+    Diverged,
+    /// The API server that was asked is of a release that does not check.
+    Unknown,
+}
+
+/// One item of `GET /kubus/members`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Raft id.
+    pub id: u64,
+    /// False while it is catching up.
+    pub is_voter: bool,
+    /// Whether it leads and a quorum follows it.
+    pub is_leader: bool,
+    /// Its condition.
+    pub health: Health,
+    /// How many revisions it is behind the most advanced member, if known.
+    pub lag: Option<u64>,
+}

@@ -5,6 +5,7 @@ pub mod absences;
 pub mod changes;
 pub mod faults;
 mod lookout;
+mod operator;
 pub mod pods;
 pub mod report;
 pub mod workload;
@@ -128,7 +129,7 @@ pub async fn run(
 /// Number of the host whose apiserver leads, from 0.
 fn leader(testbed: &Testbed) -> Option<usize> {
     let members = testbed.kubus(&["member", "list"]).ok()?;
-    let line = members.lines().find(|line| line.trim_end().ends_with("true"))?;
+    let line = members.lines().find(|line| line.split_whitespace().nth(2) == Some("true"))?;
     line.split_whitespace().next()?.parse::<usize>().ok()?.checked_sub(1)
 }
 

@@ -2,17 +2,19 @@
 
 use super::network::SnapshotMessage;
 use super::start::RaftOptions;
-use super::types::{LogId, Membership, SnapshotMeta, TypeConfig, Vote};
-use super::wire;
+use super::types::{Entry, LogId, Membership, SnapshotMeta, TypeConfig, Vote};
+use super::{Mark, machine, verify, wire};
+use crate::backup::file as envelope;
 use crate::encryption::Keyring;
-use crate::state::{Image, Key, Object, State};
+use crate::state::{Draft, Image, Key, Limits, Object, State};
 use crate::store::SledDisk;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied};
 use bytes::Bytes;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::join::CONTROL_PLANES;
-use kubus_proto::kinds::{config_map, endpoint_slice, endpoints};
+use kubus_proto::kinds::{config_map, endpoint_slice, endpoints, persistent_volume};
+use kubus_proto::storage::LOCAL_FINALIZER;
 use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use std::path::{Path, PathBuf};
@@ -38,7 +40,49 @@ pub enum BackupError {
 /// The state as a file's content.
 pub(super) fn create(state: &State, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
     let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state.image(), keyring)?;
-    Ok(rmp_serde::to_vec(&message)?.into())
+    Ok(envelope::wrap(&rmp_serde::to_vec(&message)?).into())
+}
+
+/// A backup of one member's store. The whole log is applied, since any of its entries may have been acknowledged.
+pub(crate) fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> anyhow::Result<(Mark, Bytes)> {
+    if let Some(refusal) = verify::newer_format(disk)? {
+        anyhow::bail!(refusal);
+    }
+    let (mut state, applied) = layout::load(disk, Limits::default(), keyring)?;
+    let mark = verify::progress(disk, &applied, watermark)?;
+    let first = machine::decode_applied(&applied.raft)?.0.map_or(0, |last| last.index + 1);
+    for row in disk.range(&layout::log_key(first), &layout::log_end()) {
+        if let openraft::EntryPayload::Normal(proposal) = rmp_serde::from_slice::<Entry>(&row?.1)?.payload {
+            state.apply(proposal.open(keyring)?);
+        }
+    }
+    anyhow::ensure!(!state.is_empty(), "the store is empty");
+    Ok((mark, create(&state, keyring)?))
+}
+
+/// The format and the decrypted content of a backup.
+pub(crate) fn read(file: &Path, keyring: &Keyring) -> Result<(u32, Image), BackupError> {
+    let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
+    let bytes = std::fs::read(file).map_err(|error| BackupError::Read(file.to_owned(), error))?;
+    let (format, content) = envelope::open(&bytes).map_err(|error| damaged(&error))?;
+    let message: SnapshotMessage = wire::decode(content).map_err(|error| damaged(&error))?;
+    let (_, _, image) = message.open(keyring).map_err(|error| damaged(&error))?;
+    Ok((format, image))
+}
+
+/// A backup has no volume contents. A restored local volume must find its directory, not create an empty one.
+fn require_volume_data(image: &mut Image) -> anyhow::Result<()> {
+    let volumes = persistent_volume::ROW.resource_key();
+    for (_, object) in image.objects.iter_mut().filter(|(key, _)| key.resource == volumes) {
+        let mut volume: serde_json::Value = kubus_proto::codec::decode(&object.bytes)?;
+        let is_local =
+            volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
+        if let Some(kind) = volume.pointer_mut("/spec/hostPath/type").filter(|_| is_local) {
+            *kind = "Directory".into();
+            *object = Draft::encode(&persistent_volume::ROW, &volume)?.complete(object.revision).into();
+        }
+    }
+    Ok(())
 }
 
 /// Takes out where the old control planes were: the list that hosts join by, and what the Service `kubernetes` leads to. The
@@ -62,9 +106,8 @@ fn leave_behind(image: &mut Image) {
 /// snapshot. Every founding member must be given the same backup.
 pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Result<(), BackupError> {
     let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
-    let bytes = std::fs::read(file).map_err(|error| BackupError::Read(file.to_owned(), error))?;
-    let message: SnapshotMessage = wire::decode(&bytes).map_err(|error| damaged(&error))?;
-    let (_, _, mut image) = message.open(&options.keyring).map_err(|error| damaged(&error))?;
+    let (_, mut image) = read(file, &options.keyring)?;
+    require_volume_data(&mut image).map_err(|error| damaged(&error))?;
     image.revision += REVISION_JUMP;
     image.began = Some(image.revision);
     image.undo.clear();

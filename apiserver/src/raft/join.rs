@@ -6,6 +6,7 @@ use super::carrier::Carrier;
 use super::compact;
 use super::config::LEASE_MS;
 use super::handover;
+use super::health::Reporter;
 use super::leadership::Leadership;
 use super::log::Log;
 use super::machine::Machine;
@@ -61,9 +62,11 @@ impl Parts {
         let (heard, last_heard) = watch::channel(Instant::now());
         let is_new = shown.state.load().revision() == 0;
         let silence = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
-        let server = Arc::new(Server::new(raft.clone(), disk.clone(), keyring.clone(), heard, silence));
+        let reporter =
+            Reporter { raft: raft.clone(), shown: shown.clone(), disk: disk.clone(), leadership: leadership.clone() };
+        let server = Arc::new(Server::new(reporter, keyring.clone(), heard, silence));
         let tasks = vec![
-            tokio::spawn(campaign::run(raft.clone(), last_heard, log.ballot(), random)).abort_handle(),
+            tokio::spawn(campaign::run(raft.clone(), last_heard, log.clone(), peers.clone(), random)).abort_handle(),
             tokio::spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())).abort_handle(),
             tokio::spawn(publisher.run(inbox)).abort_handle(),
             tokio::spawn(compact::run(raft.clone(), log, position.clone())).abort_handle(),
@@ -74,7 +77,8 @@ impl Parts {
             id,
             proposer: Proposer::start(raft.clone(), disk.clone(), keyring.clone(), clock),
             keyring,
-            barrier: Barrier::start(raft.clone(), peers, position),
+            barrier: Barrier::start(raft.clone(), peers.clone(), position),
+            peers,
             raft,
             shown,
             leadership,

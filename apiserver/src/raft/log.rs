@@ -1,6 +1,8 @@
 //! Raft's log and vote: the newest entries in memory, all of them on the disk behind the writer thread.
 
+use super::in_place::in_place;
 use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::watermark::Watermark;
 use crate::encryption::Keyring;
 use crate::store::disk::Disk;
 use crate::store::layout::{self, LoadError};
@@ -31,6 +33,7 @@ const ENTRY_BYTES: usize = 96;
 pub struct Log {
     shared: Arc<Shared>,
     writer: Writer,
+    watermark: Option<Arc<Watermark>>,
 }
 
 struct Shared {
@@ -112,7 +115,21 @@ impl Log {
         let newest = Newest { vote, purged, last, durable, ..Newest::default() };
         // What was written before this replica began says nothing about how long it takes now.
         let (ballot, _) = watch::channel(Ballot::Cast { at: Instant::now(), took: Duration::ZERO });
-        Ok(Self { shared: Arc::new(Shared { disk, keyring, newest: Mutex::new(newest), ballot }), writer })
+        Ok(Self {
+            shared: Arc::new(Shared { disk, keyring, newest: Mutex::new(newest), ballot }),
+            writer,
+            watermark: None,
+        })
+    }
+
+    /// Records what becomes durable in `watermark`.
+    pub(super) fn with_watermark(self, watermark: Arc<Watermark>) -> Self {
+        Self { watermark: Some(watermark), ..self }
+    }
+
+    /// The newest entry, durable or not.
+    pub(super) fn last(&self) -> Option<LogId> {
+        self.newest().last
     }
 
     /// Changes when Raft's vote is to be written and when it is on the disk. openraft itself tells of it afterwards only.
@@ -239,7 +256,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         self.shared.ballot.send_replace(Ballot::Cast { at: Instant::now(), took: began.elapsed() });
         written?;
         self.newest().vote = Some(*vote);
-        Ok(())
+        self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.voted(*vote))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -259,14 +276,16 @@ impl RaftLogStorage<TypeConfig> for Log {
             newest.appended += size(&entry) as u64;
             newest.entries.push_back(entry);
         }
-        let shared = self.shared.clone();
+        let (shared, last) = (self.shared.clone(), self.last());
+        let watermark = self.watermark.clone().filter(|_| !rows.is_empty());
         let done: Done = Box::new(move |result| {
             if result.is_ok() {
                 let mut newest = shared.newest.lock().unwrap_or_else(PoisonError::into_inner);
                 newest.durable = newest.durable.max(index);
                 newest.evict();
             }
-            callback.io_completed(result.map_err(io::Error::other));
+            let record = |()| watermark.map_or(Ok(()), |watermark| watermark.raise(last));
+            callback.io_completed(result.map_err(io::Error::other).and_then(record));
         });
         self.writer.send(Write::Rows { rows, done }).await.map_err(closed)
     }
@@ -285,6 +304,11 @@ impl RaftLogStorage<TypeConfig> for Log {
             }
             end
         };
+        if let Some(watermark) = self.watermark.as_ref().filter(|_| keep_end < end) {
+            // Appends that are still queued would raise it again.
+            self.write(|done| Write::Rows { rows: Vec::new(), done }).await?;
+            in_place(|| watermark.lower(self.last()))?;
+        }
         let rows = (keep_end..end).map(|index| (layout::log_key(index), None)).collect();
         self.write(|done| Write::Rows { rows, done }).await?;
         // Whatever was appended before has been written by now, in order.

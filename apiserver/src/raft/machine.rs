@@ -2,6 +2,7 @@
 //! changes to the disk and to the publisher.
 
 use super::types::{LogId, Membership, SnapshotMeta, TypeConfig};
+use super::watermark::Watermark;
 use crate::encryption::Keyring;
 use crate::publish::Outbox;
 use crate::state::{Entry, Outcome, State};
@@ -47,6 +48,11 @@ fn position(applied: Option<LogId>) -> Position {
     applied.map_or_else(Position::default, |id| Position { term: id.committed_leader_id().term, index: id.index })
 }
 
+/// Decodes [`Applied::raft`].
+pub(super) fn decode_applied(raft: &[u8]) -> Result<(Option<LogId>, Membership), rmp_serde::decode::Error> {
+    if raft.is_empty() { Ok(Default::default()) } else { rmp_serde::from_slice(raft) }
+}
+
 /// The state machine of one replica.
 pub struct Machine {
     shown: Arc<Shown>,
@@ -56,6 +62,7 @@ pub struct Machine {
     keyring: Arc<Keyring>,
     writer: Writer,
     outbox: Outbox,
+    watermark: Option<Arc<Watermark>>,
 }
 
 /// Responders and their outcomes, held until the state they speak of is shown.
@@ -70,11 +77,15 @@ impl Machine {
         writer: Writer,
         outbox: Outbox,
     ) -> Result<Self, rmp_serde::decode::Error> {
-        let (applied, membership): (Option<LogId>, Membership) =
-            if raft.is_empty() { Default::default() } else { rmp_serde::from_slice(raft)? };
+        let (applied, membership) = decode_applied(raft)?;
         let shown =
             Shown { state: ArcSwap::from_pointee(state.clone()), position: watch::Sender::new(position(applied)) };
-        Ok(Self { shown: Arc::new(shown), state, applied, membership, keyring, writer, outbox })
+        Ok(Self { shown: Arc::new(shown), state, applied, membership, keyring, writer, outbox, watermark: None })
+    }
+
+    /// Records installed snapshots in `watermark`.
+    pub(super) fn with_watermark(self, watermark: Arc<Watermark>) -> Self {
+        Self { watermark: Some(watermark), ..self }
     }
 
     /// What readers see.
@@ -187,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.writer.send(write).await.map_err(io::Error::other)?;
         told.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         self.shown.show(&self.state, self.applied);
-        Ok(())
+        self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.raise(self.applied))
     }
 
     async fn get_current_snapshot(

@@ -1,12 +1,14 @@
 //! Raft: openraft behind one module. A [`Replica`] is one member of the group; everybody else sees a [`Consensus`].
 
-mod backup;
+pub(crate) mod backup;
 mod barrier;
 mod campaign;
 mod carrier;
 mod compact;
 mod config;
+mod epoch;
 mod handover;
+mod health;
 mod in_place;
 mod join;
 mod leadership;
@@ -14,14 +16,19 @@ mod log;
 mod machine;
 mod members;
 mod network;
+mod open;
 mod propose;
 mod rewrite;
 mod server;
 mod start;
 mod types;
 mod usage;
+mod verify;
+mod watermark;
 pub mod wire;
 
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -33,8 +40,11 @@ pub use backup::BackupError;
 pub use carrier::Carrier;
 pub use machine::{Position, Shown};
 pub use network::CallError;
+pub(crate) use open::guarded;
 pub use start::{RaftOptions, StartError};
+pub(crate) use start::{Safeguards, start};
 pub use types::{Proposal, TypeConfig};
+pub(crate) use watermark::Mark;
 
 use crate::encryption::Keyring;
 use crate::state::{Outcome, State, Transaction};
@@ -44,7 +54,7 @@ use barrier::Barrier;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use handover::TRANSFER_TIMEOUT;
-use kubus_proto::server_status::ServerStatus;
+use kubus_proto::server_status::{Member, ServerStatus};
 use openraft::async_runtime::WatchReceiver;
 use propose::Proposer;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,6 +71,7 @@ pub struct Replica {
     leadership: watch::Receiver<bool>,
     proposer: Proposer,
     barrier: Barrier,
+    peers: network::Peers,
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
     tasks: Vec<AbortHandle>,
@@ -73,7 +84,7 @@ impl Replica {
     /// Starts the member `options.id`: opens its store (a new one where there is none), forms the group if it is the
     /// first one and new, and begins to answer the others.
     pub async fn start(options: RaftOptions) -> Result<Arc<Replica>, StartError> {
-        start::start(options).await
+        start(options, Safeguards::default()).await
     }
 
     /// Returns with the reason when this replica can go on no more (its disk failed): only a new start can help.
@@ -87,6 +98,12 @@ impl Replica {
                 return "stopped".to_owned();
             }
         }
+    }
+
+    /// Returns once this replica is a voter.
+    pub(crate) async fn joined(&self) {
+        // An error means that Raft has stopped, which `failed` reports.
+        _ = self.raft.wait(None).metrics(campaign::is_voter, "a voter").await;
     }
 
     /// Hands leadership to another member if there is one, and stops.
@@ -156,6 +173,10 @@ impl Consensus for Replica {
             made.map_err(|error| unavailable(&error))?.map_err(|error| unavailable(&error))
         }
         .boxed()
+    }
+
+    fn members(&self) -> BoxFuture<'_, Vec<Member>> {
+        health::members(&self.raft, &self.peers, self.state().revision()).boxed()
     }
 
     fn status(&self) -> ServerStatus {

@@ -2,7 +2,8 @@
 //! overwritten in its file until it needs the room, so the rows go into a fresh database, and the old one is removed. A file that is
 //! only too large can wait until the replica runs (`store/compaction.rs`); after a power cut everybody waits for its start.
 
-use super::start::{Damage, StartError};
+use super::open::Damage;
+use super::start::StartError;
 use super::types::{Entry, ProposalError};
 use crate::encryption::Keyring;
 use crate::state::State;
@@ -83,7 +84,7 @@ fn copy(
     keyring: &Keyring,
 ) -> Result<(), LoadError> {
     let mut batch = Batch::default();
-    for name in [layout::VOTE, layout::PURGED] {
+    for name in [layout::VOTE, layout::PURGED, layout::FORMAT, layout::STORE_ID] {
         let key = layout::meta_key(name);
         if let Some(row) = old.get(&key)? {
             batch.put(key, row);

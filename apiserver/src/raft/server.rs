@@ -1,6 +1,7 @@
 //! Answers what the other members ask of this one.
 
 use super::barrier;
+use super::health::Reporter;
 use super::in_place::in_place;
 use super::network::SnapshotMessage;
 use super::types::Raft;
@@ -33,33 +34,48 @@ pub struct Server {
     heard: watch::Sender<Instant>,
     /// Until when no vote is given.
     silent_until: Instant,
+    reporter: Reporter,
 }
 
 impl Server {
-    /// A server for `raft`.
+    /// A server for the member that `reporter` describes.
     ///
     /// `silence`: how long it gives no vote. A replica that was told a leader's word, died and came back does not know
     /// of that leader's lease, and a vote for another would let the old one answer reads that are no longer true.
-    pub fn new(
-        raft: Raft,
-        disk: Arc<dyn Disk>,
+    pub(super) fn new(
+        reporter: Reporter,
         keyring: Arc<Keyring>,
         heard: watch::Sender<Instant>,
         silence: Duration,
     ) -> Self {
-        Self { raft, disk, keyring, assembly: Mutex::default(), heard, silent_until: Instant::now() + silence }
+        let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
+        Self {
+            raft,
+            disk,
+            reporter,
+            keyring,
+            assembly: Mutex::default(),
+            heard,
+            silent_until: Instant::now() + silence,
+        }
     }
 
     /// Answers until the subscription ends, which it does when the connection is closed for good.
-    pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut questions: async_nats::Subscriber) {
+    pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut questions: async_nats::Subscriber, epoch: u64) {
         let permits = Arc::new(Semaphore::new(CONCURRENT));
         while let Some(question) = questions.next().await {
             let Some(reply) = question.reply else { continue };
             let Ok(permit) = permits.clone().acquire_owned().await else { return };
             let (server, nats) = (self.clone(), nats.clone());
             tokio::spawn(async move {
-                let rpc = question.subject.rsplit('.').next().unwrap_or_default();
-                let answer = server.answer(rpc, &question.payload).await;
+                let answer = match super::epoch::split(question.subject.rsplit('.').next().unwrap_or_default()) {
+                    (rpc, theirs) if theirs == epoch => server.answer(rpc, &question.payload).await,
+                    (_, theirs) if theirs < epoch => encode::<()>(Err(format!(
+                        "the cluster was restored (epoch {epoch}) without this member; run `kubus leave --force` and join again"
+                    ))),
+                    // The request is for a newer member that has this id.
+                    _ => return,
+                };
                 if let Err(error) = nats.publish(reply, answer).await {
                     tracing::debug!(%error, "cannot answer a Raft message");
                 }
@@ -100,6 +116,10 @@ impl Server {
             rpc::SNAPSHOT => encode(self.install(message).await),
             rpc::READ => encode(barrier::read_index(&self.raft).await.map_err(text)),
             rpc::ROOM => encode(self.disk.full().map_or(Ok(()), Err)),
+            rpc::HEALTH => match message.decode() {
+                Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
+                Err(error) => encode::<()>(Err(text(error))),
+            },
             other => encode::<()>(Err(format!("unknown request {other}"))),
         }
     }

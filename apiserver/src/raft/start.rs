@@ -1,25 +1,21 @@
-//! Starts a replica: opens its store and moves a damaged one away; `join` makes the replica of what is there then.
+//! Starts a replica: `open` provides its store, and `join` assembles the parts.
 
+use super::epoch::InEpoch;
 use super::join::Parts;
 use super::log::Log;
-use super::machine::Machine;
-use super::{BackupError, Replica, backup, config, rewrite, server};
+use super::machine::{Machine, decode_applied};
+use super::network::Peers;
+use super::open::{self, Damage, Opened};
+use super::{BackupError, Replica, config, health, server};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
-use crate::state::Limits;
-use crate::store::disk::{Disk, DiskError};
-use crate::store::layout::{self, LoadError};
+use crate::store::disk::DiskError;
+use crate::store::layout::LoadError;
 use crate::store::writer::Writer;
-use crate::store::{CompactingDisk, Consensus, LOOK_PAUSE, OpenError, Place, SLACK_BYTES, SledDisk};
-use std::io::ErrorKind;
+use crate::store::{Consensus, OpenError};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-
-/// What the folder of a damaged store is called from then on, with the time.
-const DAMAGED_FOLDER: &str = "store.damaged";
-/// File that says which member's store was damaged.
-const DAMAGED: &str = "DAMAGED";
 
 /// How a replica is started.
 #[derive(Clone)]
@@ -48,16 +44,27 @@ impl RaftOptions {
     }
 }
 
+/// What protects a replica from a wrong store and from wrong peers.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct Safeguards {
+    /// File that records what the store has acknowledged [default: DIR/watermark]. Outside --data-dir, it also detects a
+    /// missing or rolled-back data directory.
+    #[arg(long, value_name = "FILE")]
+    pub watermark: Option<PathBuf>,
+    /// The same on all members, and higher after each restore. Members of another epoch are refused.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub epoch: u64,
+}
+
 /// A replica cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The folder or file cannot be used.
     #[error(transparent)]
     Open(OpenError),
-    /// The store is damaged and was moved. A member that forgot what it promised must not come back under its id.
+    /// The store is damaged and was moved. A member that forgot what it promised must not vote.
     #[error(
-        "the store of apiserver {id} is damaged ({reason}) and was moved to {moved_to}; \
-         let this apiserver join again under a new id, with an empty data folder"
+        "the store of apiserver {id} is damaged ({reason}) and was moved to {moved_to}; {}", open::remedy(*id)
     )]
     Damaged {
         /// This member.
@@ -69,7 +76,7 @@ pub enum StartError {
     },
     /// The store was damaged at an earlier start.
     #[error(
-        "the store of apiserver {id} was damaged earlier ({note}); let this apiserver join again under a new id, with an empty data folder"
+        "the store of apiserver {id} was damaged earlier ({note}); {}", open::remedy(*id)
     )]
     WasDamaged {
         /// This member.
@@ -115,128 +122,43 @@ pub enum StartError {
     Raft(String),
 }
 
-/// What was read from the disk, before anything is started.
-struct Opened {
-    disk: Arc<dyn Disk>,
-    state: crate::state::State,
-    applied: layout::Applied,
-}
-
-/// Why a store cannot be used as it is.
-pub(super) enum Damage {
-    Open(OpenError),
-    Load(LoadError),
-    /// There may be nothing wrong with it.
-    Refused(StartError),
-}
-
-fn open(place: &Place, options: &RaftOptions) -> Result<Opened, Damage> {
-    let keyring = &*options.keyring;
-    let prepare = |source| Damage::Refused(StartError::Prepare { path: place.home().to_owned(), source });
-    // What a crash has left of a store that was being written, or of one that was replaced.
-    place.spare().map_err(prepare)?;
-    let mut disk = SledDisk::open(&place.current().map_err(prepare)?).map_err(Damage::Open)?;
-    let is_due = rewrite::is_due(&disk, keyring).map_err(Damage::Load)?;
-    if let Some(file) = &options.restore
-        && layout::is_new(&disk).map_err(|error| Damage::Load(error.into()))?
-    {
-        backup::restore(file, &disk, options).map_err(|error| Damage::Refused(error.into()))?;
-    }
-    let (state, applied) = layout::load(&disk, Limits::default(), keyring).map_err(Damage::Load)?;
-    if is_due {
-        disk = rewrite::run(place, disk, &state, &applied, keyring)?;
-    } else {
-        layout::remove_other_generations(&disk, applied.generation).map_err(|error| Damage::Load(error.into()))?;
-    }
-    let disk = CompactingDisk::new(disk, place.clone(), SLACK_BYTES, LOOK_PAUSE);
-    Ok(Opened { disk: Arc::new(disk), state, applied })
-}
-
-/// What is damaged about a store, or the error that leaves it where it is.
-fn verdict(id: u64, damage: Damage) -> Result<String, StartError> {
-    match damage {
-        Damage::Refused(error) => Err(error),
-        Damage::Load(LoadError::Unseal(source @ UnsealError::Key { .. })) => Err(StartError::Keys { id, source }),
-        Damage::Load(LoadError::Disk(source @ DiskError::Failed(_))) => Err(StartError::Disk { id, source }),
-        Damage::Load(error) => Ok(error.to_string()),
-        Damage::Open(OpenError::Damaged { reason, .. }) => Ok(reason),
-        Damage::Open(error) => Err(StartError::Open(error)),
-    }
-}
-
-/// The error of a store that cannot be used; one that is damaged is moved away and named in a note.
-fn refuse(options: &RaftOptions, damage: Damage) -> StartError {
-    match verdict(options.id, damage) {
-        Ok(reason) => move_away(options, reason),
-        Err(error) => error,
-    }
-}
-
-/// Opens the store, unless it was damaged before.
-fn open_or_move(options: &RaftOptions) -> Result<Opened, StartError> {
-    let (id, place, note) = (options.id, Place::within(&options.data_dir), options.data_dir.join(DAMAGED));
-    match std::fs::read_to_string(&note) {
-        Ok(note) => return Err(StartError::WasDamaged { id, note: note.trim().to_owned() }),
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(source) => return Err(StartError::Prepare { path: note, source }),
-    }
-    open(&place, options).map_err(|damage| refuse(options, damage))
-}
-
-fn move_away(options: &RaftOptions, reason: String) -> StartError {
-    let (place, note) = (Place::within(&options.data_dir), options.data_dir.join(DAMAGED));
-    let moved_to = options.data_dir.join(format!("{DAMAGED_FOLDER}-{}", (options.clock)()));
-    let text = format!("apiserver {}: {reason}; moved to {}\n", options.id, moved_to.display());
-    // The note comes first: a store that is gone without one would be taken for a new member's.
-    let moved = place.current().and_then(|folder| {
-        std::fs::write(&note, text)?;
-        std::fs::File::open(&note)?.sync_all()?;
-        std::fs::File::open(&options.data_dir)?.sync_all()?;
-        std::fs::rename(folder, &moved_to)
-    });
-    match moved {
-        Ok(()) => StartError::Damaged { id: options.id, reason, moved_to },
-        Err(source) => StartError::Prepare { path: options.data_dir.clone(), source },
-    }
-}
-
-pub(super) async fn start(options: RaftOptions) -> Result<Arc<Replica>, StartError> {
+pub(crate) async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<Replica>, StartError> {
     let RaftOptions { id, nats, clock, keyring, .. } = options.clone();
-    let blocking = options.clone();
-    let opened = tokio::task::spawn_blocking(move || open_or_move(&blocking)).await;
-    let Opened { disk, state, applied } = opened.map_err(|error| StartError::Raft(error.to_string()))??;
+    let watermark = safeguards.watermark.unwrap_or_else(|| options.data_dir.join("watermark"));
+    let Opened { disk, state, applied, watermark } = open::run(&options, watermark).await?;
     tracing::info!(id, revision = state.revision(), objects = state.len(), "store opened");
-    let refuse = |error: LoadError| refuse(&options, Damage::Load(error));
+    let refuse = |error: LoadError| open::refuse(&options, Damage::Load(error));
 
     let stop = Arc::new(AtomicBool::new(false));
     let (writer, thread) =
         Writer::start(disk.clone(), keyring.clone(), applied.generation, state.log_first(), stop.clone())
             .map_err(|source| StartError::Prepare { path: options.data_dir.clone(), source })?;
     let log = Log::open(disk.clone(), keyring.clone(), writer.clone());
-    let log = log.map_err(refuse)?;
+    let log = log.map_err(refuse)?.with_watermark(watermark.clone());
     let leading = Arc::new(AtomicBool::new(false));
     let (outbox, inbox) = publish::outbox(leading.clone());
     let machine = Machine::new(state, &applied.raft, keyring.clone(), writer, outbox);
-    let machine = machine.map_err(|error| refuse(error.into()))?;
+    let machine = machine.map_err(|error| refuse(error.into()))?.with_watermark(watermark.clone());
     let config = config::config().map_err(|error| StartError::Raft(error.to_string()))?;
     let random = || rand::random();
+    let carrier = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
+    // A restored VM snapshot rolls the watermark back too, but the leader remembers.
+    let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
+    let known = membership.membership().voter_ids().chain(options.members.iter().copied());
+    let others: Vec<u64> = known.filter(|other| *other != id).collect();
+    if health::acknowledged_by(id, &Peers::new(carrier.clone(), keyring.clone()), &others).await
+        > log.last().max(last_applied)
+    {
+        return Err(refuse(
+            DiskError::Damaged("it lacks entries that it acknowledged to the leader".to_owned()).into(),
+        ));
+    }
     // Before the replica speaks, so that it hears every answer.
     let questions = server::subscribe(&nats, id).await?;
-    let parts = Parts {
-        id,
-        config,
-        disk,
-        keyring,
-        log,
-        machine,
-        inbox,
-        leading,
-        carrier: Arc::new(nats.clone()),
-        clock,
-        random,
-    };
+    let parts = Parts { id, config, disk, keyring, log, machine, inbox, leading, carrier, clock, random };
     let (mut replica, server) = parts.join().await.map_err(StartError::Raft)?;
-    replica.tasks.push(tokio::spawn(server.run(nats, questions)).abort_handle());
+    replica.tasks.push(tokio::spawn(server.run(nats, questions, safeguards.epoch)).abort_handle());
+    replica.tasks.push(tokio::spawn(watermark.keep_synced()).abort_handle());
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
     warn_of_other_members(&replica, &options);
     replica.form_group(&options.members).await.map_err(StartError::Raft)?;
@@ -249,29 +171,5 @@ fn warn_of_other_members(replica: &Replica, options: &RaftOptions) {
     let asked: std::collections::BTreeSet<u64> = options.members.iter().copied().collect();
     if !known.is_empty() && !asked.is_empty() && !known.iter().copied().eq(asked.iter().copied()) {
         tracing::warn!(?known, ?asked, "the group has other members than asked for; it keeps its own");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_damaged_store_is_moved_away() {
-        let folder = || PathBuf::from("store");
-        let full = || std::io::Error::from(ErrorKind::StorageFull);
-        let table = [
-            (false, Damage::Load(DiskError::Failed("no space left on device".to_owned()).into())),
-            (true, Damage::Load(DiskError::Damaged("a part is missing".to_owned()).into())),
-            (true, Damage::Load(LoadError::Key)),
-            (true, Damage::Load(UnsealError::Damaged.into())),
-            (false, Damage::Open(OpenError::Io { folder: folder(), source: full() })),
-            (true, Damage::Open(OpenError::Damaged { folder: folder(), reason: "torn".to_owned() })),
-            (false, Damage::Refused(StartError::Prepare { path: folder(), source: full() })),
-        ];
-        for (row, (is_moved, damage)) in table.into_iter().enumerate() {
-            let verdict = verdict(1, damage);
-            assert_eq!(verdict.is_ok(), is_moved, "row {row}: {verdict:?}");
-        }
     }
 }

@@ -8,60 +8,17 @@ use futures::StreamExt;
 use kubus_proto::event::{Bookmark, Change};
 use kubus_proto::kinds::{config_map, secret};
 use kubus_proto::{KindRow, subject};
+use kubus_testbed::NatsServer;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A nats-server of this test's own.
-struct Nats {
-    process: Child,
-    address: String,
-    _folder: tempfile::TempDir,
-}
-
-impl Drop for Nats {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
-    }
-}
-
-impl Nats {
-    /// `None`, with a message, where there is no nats-server.
-    async fn start() -> Option<Self> {
-        let folder = tempfile::tempdir().expect("folder");
-        let ports = folder.path().to_str().expect("path").to_owned();
-        let started = Command::new("nats-server")
-            .args(["--addr", "127.0.0.1", "--port", "-1", "--ports_file_dir", &ports])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        let Ok(process) = started else {
-            eprintln!("skipped: this test needs nats-server in PATH");
-            return None;
-        };
-        let file = folder.path().join(format!("nats-server_{}.ports", process.id()));
-        let deadline = Instant::now() + PATIENCE;
-        let address = loop {
-            let text = std::fs::read_to_string(&file).unwrap_or_default();
-            let ports: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-            if let Some(address) = ports["nats"][0].as_str() {
-                break address.to_owned();
-            }
-            assert!(Instant::now() < deadline, "nats-server does not start");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        };
-        Some(Self { process, address, _folder: folder })
-    }
-
-    async fn connect(&self) -> async_nats::Client {
-        async_nats::connect(&self.address).await.expect("connects")
-    }
+pub(super) async fn connect(nats: &NatsServer) -> async_nats::Client {
+    async_nats::connect(nats.url()).await.expect("connects")
 }
 
 /// Seals Secrets with the first of the keys that these letters make; base64 has room for every fourth one.
@@ -74,47 +31,47 @@ fn keyring(letters: &[&str]) -> Arc<Keyring> {
     Arc::new(Keyring::parse(Path::new("keys.yaml"), &text.to_string()).expect("keys"))
 }
 
-struct Group {
-    nats: Nats,
-    folder: tempfile::TempDir,
-    keyring: Arc<Keyring>,
-    replicas: BTreeMap<u64, Arc<Replica>>,
+pub(super) struct Group {
+    pub(super) nats: NatsServer,
+    pub(super) folder: tempfile::TempDir,
+    pub(super) keyring: Arc<Keyring>,
+    pub(super) replicas: BTreeMap<u64, Arc<Replica>>,
 }
 
 impl Group {
-    async fn start(size: u64) -> Option<Self> {
-        let nats = Nats::start().await?;
+    pub(super) async fn start(size: u64) -> Self {
+        let nats = NatsServer::start(&[]);
         let folder = tempfile::tempdir().expect("folder");
         let mut group = Self { nats, folder, keyring: keyring(&["A"]), replicas: BTreeMap::new() };
         for id in 1..=size {
             group.start_one(id, size).await;
         }
-        Some(group)
+        group
     }
 
-    async fn start_one(&mut self, id: u64, size: u64) {
+    pub(super) async fn start_one(&mut self, id: u64, size: u64) {
         let replica = self.try_start(id, size).await.expect("starts");
         self.replicas.insert(id, replica);
     }
 
-    async fn try_start(&self, id: u64, size: u64) -> Result<Arc<Replica>, StartError> {
+    pub(super) async fn try_start(&self, id: u64, size: u64) -> Result<Arc<Replica>, StartError> {
         let data_dir = self.folder.path().join(id.to_string());
-        let options = RaftOptions::new(id, (1..=size).collect(), data_dir, self.nats.connect().await);
+        let options = RaftOptions::new(id, (1..=size).collect(), data_dir, connect(&self.nats).await);
         Replica::start(RaftOptions { keyring: self.keyring.clone(), ..options }).await
     }
 
-    async fn stop_one(&mut self, id: u64) {
+    pub(super) async fn stop_one(&mut self, id: u64) {
         self.replicas.remove(&id).expect("runs").stop().await;
     }
 
-    async fn stop(mut self) {
+    pub(super) async fn stop(mut self) {
         while let Some((_, replica)) = self.replicas.pop_first() {
             replica.stop().await;
         }
     }
 
     /// Waits for a leader.
-    async fn leader(&self) -> Arc<Replica> {
+    pub(super) async fn leader(&self) -> Arc<Replica> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(leader) = self.replicas.values().find(|replica| replica.is_leader()) {
@@ -126,7 +83,7 @@ impl Group {
     }
 
     /// Proposes until somebody takes it, as a client does.
-    async fn write(&self, transaction: Transaction) -> Outcome {
+    pub(super) async fn write(&self, transaction: Transaction) -> Outcome {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let leader = self.leader().await;
@@ -137,7 +94,7 @@ impl Group {
         }
     }
 
-    async fn all_equal(&self) {
+    pub(super) async fn all_equal(&self) {
         for replica in self.replicas.values() {
             let deadline = Instant::now() + PATIENCE;
             while let Err(error) = replica.barrier().await {
@@ -149,11 +106,11 @@ impl Group {
     }
 }
 
-fn put(i: u64, name: &str) -> Transaction {
+pub(super) fn put(i: u64, name: &str) -> Transaction {
     put_sized(i, name, 1)
 }
 
-fn put_sized(i: u64, name: &str, size: usize) -> Transaction {
+pub(super) fn put_sized(i: u64, name: &str, size: usize) -> Transaction {
     put_text(&config_map::ROW, i, name, &"x".repeat(size))
 }
 
@@ -168,7 +125,7 @@ fn put_text(row: &KindRow, i: u64, name: &str, text: &str) -> Transaction {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_survive_the_death_of_leaders_and_a_restart_of_all() {
-    let Some(mut group) = Group::start(3).await else { return };
+    let mut group = Group::start(3).await;
     let mut next = 0;
     for _ in 0..3 {
         for _ in 0..20 {
@@ -209,7 +166,7 @@ async fn writes_survive_the_death_of_leaders_and_a_restart_of_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_far_behind_is_given_a_snapshot() {
-    let Some(mut group) = Group::start(3).await else { return };
+    let mut group = Group::start(3).await;
     let leader = group.leader().await.status().id;
     let behind = leader % 3 + 1;
     group.write(put(0, "before")).await;
@@ -260,7 +217,7 @@ const OPEN: &str = "to be or not to be";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_are_changed_while_the_group_goes_on() {
-    let Some(mut group) = Group::start(3).await else { return };
+    let mut group = Group::start(3).await;
     group.write(put_text(&secret::ROW, 0, "s", SECRET)).await;
     group.write(put_text(&config_map::ROW, 1, "c", OPEN)).await;
     let mut next = 2;
@@ -300,8 +257,8 @@ async fn keys_are_changed_while_the_group_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_and_bookmarks_are_published_by_the_leader_alone() {
-    let Some(group) = Group::start(3).await else { return };
-    let nats = group.nats.connect().await;
+    let group = Group::start(3).await;
+    let nats = connect(&group.nats).await;
     let mut events = nats.subscribe(subject::events_of("", "configmaps", None)).await.expect("subscribes");
     let mut bookmarks = nats.subscribe(subject::BOOKMARKS).await.expect("subscribes");
     nats.flush().await.expect("flushes");
@@ -329,7 +286,7 @@ async fn changes_and_bookmarks_are_published_by_the_leader_alone() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_member_alone_leads_at_once_and_comes_back() {
-    let Some(mut group) = Group::start(1).await else { return };
+    let mut group = Group::start(1).await;
     for round in 0..3 {
         assert_eq!(group.write(put(round, &format!("n{round}"))).await, Outcome::Done { revisions: vec![round + 1] });
         group.replicas[&1].barrier().await.expect("reads");
@@ -342,7 +299,7 @@ async fn one_member_alone_leads_at_once_and_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over_when_a_leader_stops_in_order() {
-    let Some(mut group) = Group::start(3).await else { return };
+    let mut group = Group::start(3).await;
     group.write(put(0, "a")).await;
     let leader = group.leader().await.status().id;
     let stopped = Instant::now();
@@ -354,27 +311,27 @@ async fn leadership_is_handed_over_when_a_leader_stops_in_order() {
 
 #[tokio::test]
 async fn a_damaged_store_is_moved_away_and_its_member_stays_away() {
-    let Some(nats) = Nats::start().await else { return };
+    let nats = NatsServer::start(&[]);
     let folder = tempfile::tempdir().expect("folder");
     let start = |path: &Path, nats| Replica::start(RaftOptions::new(1, vec![1], path, nats));
     std::fs::create_dir_all(folder.path().join("store")).expect("folder");
     std::fs::write(folder.path().join("store/conf"), "these are not the settings of a database").expect("file");
-    let first = start(folder.path(), nats.connect().await).await.err();
+    let first = start(folder.path(), connect(&nats).await).await.err();
     assert!(
         matches!(&first, Some(StartError::Damaged { moved_to, .. }) if moved_to.join("conf").exists()),
         "{first:?}"
     );
-    let second = start(folder.path(), nats.connect().await).await.err();
+    let second = start(folder.path(), connect(&nats).await).await.err();
     assert!(matches!(second, Some(StartError::WasDamaged { .. })), "{second:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_remembers_that_it_began_with_a_backup() {
-    let Some(group) = Group::start(1).await else { return };
+    let group = Group::start(1).await;
     group.write(put(0, "a")).await;
     let file = group.folder.path().join("backup");
     std::fs::write(&file, group.leader().await.backup().await.expect("a backup")).expect("a file");
-    let options = RaftOptions::new(7, vec![7], group.folder.path().join("7"), group.nats.connect().await);
+    let options = RaftOptions::new(7, vec![7], group.folder.path().join("7"), connect(&group.nats).await);
     let options = RaftOptions { keyring: group.keyring.clone(), restore: Some(file), ..options };
     for round in 0..3 {
         let replica = Replica::start(options.clone()).await.expect("starts");

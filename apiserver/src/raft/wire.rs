@@ -26,6 +26,8 @@ pub mod rpc {
     pub const READ: &str = "read";
     /// A leader without space asks another member whether it has some.
     pub const ROOM: &str = "room";
+    /// Asks for a member's progress and state digest.
+    pub const HEALTH: &str = "health";
 }
 
 /// Length of a frame's head in bytes: transfer, index, count.

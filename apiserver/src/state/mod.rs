@@ -6,6 +6,7 @@
 mod apply;
 pub mod claims;
 mod command;
+mod digest;
 mod image;
 mod key;
 mod log;

@@ -98,7 +98,7 @@ impl Draft {
     }
 
     /// The object this draft becomes at `revision`.
-    pub(super) fn complete(self, revision: u64) -> Object {
+    pub(crate) fn complete(self, revision: u64) -> Object {
         Object {
             bytes: splice(&self.bytes, self.hole as usize, revision),
             hole: self.hole,

@@ -30,6 +30,13 @@ fn allowed(row_bytes: u64, slack_bytes: u64) -> u64 {
     2 * row_bytes + slack_bytes
 }
 
+/// The file size at which to check again: a quarter more, but within three times the rows. Even a fresh copy can be close to
+/// that, depending on when sled reuses segments.
+fn next_check(size: u64, allowed_bytes: u64, slack_bytes: u64) -> u64 {
+    let (grown, ceiling) = (size + size / 4, allowed_bytes + (allowed_bytes - slack_bytes) / 2);
+    if size < ceiling { grown.clamp(allowed_bytes, ceiling) } else { grown }
+}
+
 /// Whether a file has more than twice the size of what is in it, and enough of it to be worth the work.
 pub fn is_bloated(disk: &SledDisk, slack_bytes: u64) -> Result<bool, DiskError> {
     let file = disk.file_bytes()?;
@@ -161,9 +168,9 @@ impl Shared {
             }
         };
         // Each look reads all rows, and is of no use before the file has what they allow; that they have become less is seen
-        // in time. A file that may grow by a quarter before it is looked at again stays below three times its rows.
+        // in time.
         let size = self.disk.load().file_bytes().unwrap_or_default();
-        let next = ((size + size / 4).max(allowed_bytes), Instant::now() + self.look_pause);
+        let next = (next_check(size, allowed_bytes, self.slack_bytes), Instant::now() + self.look_pause);
         *self.next_look.lock().unwrap_or_else(PoisonError::into_inner) = next;
     }
 
@@ -363,6 +370,11 @@ mod tests {
         disk.0.work();
         let (next_bytes, _) = *disk.0.next_look.lock().expect("nobody panicked");
         assert!(next_bytes >= (16 << 20) + SLACK, "{next_bytes}");
+    }
+
+    #[test]
+    fn a_large_copy_is_checked_before_it_passes_the_limit() {
+        assert_eq!([20, 28, 36, 48].map(|size| next_check(size, allowed(12, 4), 4)), [28, 35, 40, 60]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! | key | value |
 //! |---|---|
 //! | `l` index | an entry of the Raft log |
-//! | `m` name | vote, purged log id, [`Applied`] |
+//! | `m` name | vote, purged log id, [`Applied`], digest, format, store id |
 //! | `s` generation `o` resource 0 namespace 0 name | an object |
 //! | `s` generation `u` revision | an [`Undo`] record of the change log |
 //! | `s` generation `c` resource 0 scope | last revision of a scope |
@@ -40,6 +40,11 @@ pub const VOTE: &str = "vote";
 pub const PURGED: &str = "purged";
 const ENCRYPTION: &str = "encryption";
 const APPLIED: &str = "applied";
+const DIGEST: &str = "digest";
+/// The store's format version. Format 1 has no such row.
+pub(crate) const FORMAT: &str = "format";
+/// A random number that tells this store from every other.
+pub(crate) const STORE_ID: &str = "id";
 
 /// Up to where the state on disk goes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,6 +205,29 @@ pub fn mark(batch: &mut Batch, applied: &Applied) {
     batch.put(meta_key(APPLIED), encode(applied));
 }
 
+/// Reads one meta row.
+pub(crate) fn meta<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T>, LoadError> {
+    disk.get(&meta_key(name))?.map(|row| decode(&row)).transpose()
+}
+
+/// Adds one meta row.
+pub(crate) fn put_meta(batch: &mut Batch, name: &str, value: &impl Serialize) {
+    batch.put(meta_key(name), encode(value));
+}
+
+/// Adds the digest of the objects at `revision`.
+pub(crate) fn mark_digest(batch: &mut Batch, revision: u64, digest: u64) {
+    put_meta(batch, DIGEST, &(revision, digest));
+}
+
+/// The digest of the stored objects. There is none if a format 1 binary wrote them last.
+pub(crate) fn digest(disk: &dyn Disk) -> Result<Option<u64>, LoadError> {
+    let Some(applied) = meta::<Applied>(disk, APPLIED)? else { return Ok(Some(0)) };
+    Ok(meta::<(u64, u64)>(disk, DIGEST)?
+        .filter(|(revision, _)| *revision == applied.revision)
+        .map(|(_, digest)| digest))
+}
+
 /// Writes a whole state under `applied.generation` and makes it the state.
 pub fn replace(disk: &dyn Disk, image: &Image, applied: &Applied, keyring: &Keyring) -> Result<(), DiskError> {
     // What a crash left of an earlier attempt under this generation must not mix with it.
@@ -227,6 +255,7 @@ pub fn replace(disk: &dyn Disk, image: &Image, applied: &Applied, keyring: &Keyr
         put(row, value)?;
     }
     mark(&mut batch, applied);
+    mark_digest(&mut batch, applied.revision, image.digest());
     disk.write(batch)?;
     remove_other_generations(disk, generation)
 }
@@ -295,6 +324,9 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     let resources = resources.into_values().collect();
     let Applied { revision, now_ms, began, .. } = applied;
     let image = Image { revision, now_ms, resources, objects, undo, began };
+    if digest(disk)?.is_some_and(|digest| digest != image.digest()) {
+        return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
+    }
     Ok((State::restore(image, limits)?, applied))
 }
 

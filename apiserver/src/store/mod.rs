@@ -17,12 +17,13 @@ pub use compaction::{CompactingDisk, LOOK_PAUSE, SLACK_BYTES, is_bloated};
 pub use local::Local;
 pub use place::Place;
 pub use sled_disk::{OpenError, SledDisk};
+pub(crate) use space::Space;
 
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kubus_proto::request::Holding;
-use kubus_proto::server_status::ServerStatus;
+use kubus_proto::server_status::{Health, Member, ServerStatus};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -97,6 +98,18 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// What this replica knows of itself and its group.
     fn status(&self) -> ServerStatus;
+
+    /// The health of every member. The default suits a store with one replica.
+    fn members(&self) -> BoxFuture<'_, Vec<Member>> {
+        let own = Member {
+            id: self.status().id,
+            is_voter: true,
+            is_leader: self.is_leader(),
+            health: Health::Healthy,
+            lag: Some(0),
+        };
+        Box::pin(std::future::ready(vec![own]))
+    }
 
     /// Whether this replica is the leader and may take writes.
     fn is_leader(&self) -> bool {

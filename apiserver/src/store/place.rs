@@ -35,6 +35,11 @@ impl Place {
         Ok(self.0.join(FOLDERS[self.number()?]))
     }
 
+    /// Size of the store's file.
+    pub(crate) fn file_bytes(&self) -> io::Result<u64> {
+        Ok(self.current()?.join(super::sled_disk::FILE).metadata()?.len())
+    }
+
     /// Only where no folder was ever named it is the first: a guess could have the store removed as the other one.
     fn number(&self) -> io::Result<usize> {
         let [first, second] = FOLDERS;

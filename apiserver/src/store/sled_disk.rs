@@ -37,7 +37,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// How often a locked file is tried.
 const LOCK_POLL: Duration = Duration::from_millis(20);
 /// sled's file in its folder.
-const FILE: &str = "db";
+pub(super) const FILE: &str = "db";
 /// sled's settings beside it.
 const SETTINGS: &str = "conf";
 
@@ -76,7 +76,7 @@ type StoredRow = sled::Result<(sled::IVec, sled::IVec)>;
 
 fn failed(error: sled::Error) -> DiskError {
     match &error {
-        sled::Error::Corruption { .. } => DiskError::Damaged(error.to_string()),
+        sled::Error::Corruption { .. } | sled::Error::ReportableBug(_) => DiskError::Damaged(error.to_string()),
         // The file ends before what should be in it.
         sled::Error::Io(source) if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
             DiskError::Damaged(error.to_string())
@@ -181,8 +181,14 @@ impl SledDisk {
                 Err(sled::Error::Io(source)) if source.kind() == ErrorKind::Other && Instant::now() < deadline => {
                     std::thread::sleep(LOCK_POLL);
                 }
-                Err(error @ sled::Error::Corruption { .. }) => return Err(damaged(error.to_string())),
-                Err(sled::Error::Io(source)) if source.kind() == ErrorKind::InvalidData => {
+                Err(
+                    error @ (sled::Error::Corruption { .. }
+                    | sled::Error::ReportableBug(_)
+                    | sled::Error::Unsupported(_)),
+                ) => return Err(damaged(error.to_string())),
+                Err(sled::Error::Io(source))
+                    if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
+                {
                     return Err(damaged(source.to_string()));
                 }
                 Err(sled::Error::Io(source)) => return Err(io(source)),

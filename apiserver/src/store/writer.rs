@@ -135,6 +135,8 @@ struct Thread {
     generation: u32,
     undo_first: u64,
     stop: Arc<AtomicBool>,
+    /// Digest of the objects on the disk, if the store has one.
+    digest: Option<u64>,
     /// Why something could not be written.
     failed: Option<DiskError>,
 }
@@ -149,6 +151,7 @@ impl Thread {
         stop: Arc<AtomicBool>,
     ) -> Self {
         Self {
+            digest: layout::digest(&*disk).ok().flatten(),
             disk,
             keyring,
             queue,
@@ -279,6 +282,10 @@ impl Thread {
                     layout::forget(&mut batch, self.generation, self.undo_first, log_first);
                     self.undo_first = self.undo_first.max(log_first);
                     layout::mark(&mut batch, &applied);
+                    if let Some(digest) = &mut self.digest {
+                        *digest = entries.iter().map(|entry| entry.digest_delta()).fold(*digest, u64::wrapping_add);
+                        layout::mark_digest(&mut batch, applied.revision, *digest);
+                    }
                 }
                 Some(Write::Replace { image, mut applied, done }) => {
                     self.state(std::mem::take(&mut batch));
@@ -289,6 +296,7 @@ impl Thread {
                     let result = self.change(|disk| replace(disk).and_then(|()| disk.sync()));
                     if result.is_ok() {
                         self.generation = applied.generation;
+                        self.digest = Some(image.digest());
                         self.undo_first = image.undo.first().map_or(image.revision + 1, |undo| undo.revision);
                     }
                     done(result);

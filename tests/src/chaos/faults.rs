@@ -1,5 +1,6 @@
 //! What happens to hosts: drawn from a seed, carried out on a testbed.
 
+use super::operator;
 use crate::testbed::{Delay, Link, Testbed};
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
@@ -43,6 +44,10 @@ pub enum Fault {
     Freeze(usize),
     /// All hosts lose power, and get it back one after another in this order.
     Blackout(Vec<usize>),
+    /// It loses power, and a block of its store is zeroed at this percentage of the file. An operator repairs the member.
+    Corruption(usize, u8),
+    /// It loses power, and an operator tries to remove the other host's member instead.
+    Mistake(usize, usize),
 }
 
 /// A fault and the times around it.
@@ -74,6 +79,8 @@ impl fmt::Display for Fault {
             Fault::FullDisk(on) => write!(f, "disk of {} full", host(on)),
             Fault::Clock(on, ahead_s) => write!(f, "clock of {} off by {ahead_s} s", host(on)),
             Fault::Freeze(on) => write!(f, "{} frozen", host(on)),
+            Fault::Corruption(on, _) => write!(f, "store of {} corrupted", host(on)),
+            Fault::Mistake(on, to) => write!(f, "{} without power, operator removes {}", host(on), host(to)),
             Fault::Blackout(_) => write!(f, "all control planes without power"),
         }
     }
@@ -97,6 +104,8 @@ impl Fault {
             Fault::FullDisk(_) => "disk is full",
             Fault::Clock(..) => "clock is wrong",
             Fault::Freeze(_) => "host frozen",
+            Fault::Corruption(..) => "store corrupted",
+            Fault::Mistake(..) => "operator removes the wrong member",
             Fault::Blackout(_) => "all control planes without power",
         }
     }
@@ -109,6 +118,7 @@ impl Fault {
                 Some(on)
             }
             Fault::SlowDisk(on, _) | Fault::FullDisk(on) | Fault::Clock(on, _) | Fault::HangApiserver(on) => Some(on),
+            Fault::Corruption(on, _) | Fault::Mistake(on, _) => Some(on),
             Fault::Blackout(_) | Fault::Nothing => None,
         }
     }
@@ -120,7 +130,7 @@ pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
     let step = |_| {
         let on = random.random_range(0..hosts);
         let to = (on + random.random_range(1..hosts.max(2))) % hosts;
-        let fault = match random.random_range(0..21) {
+        let fault = match random.random_range(0..23) {
             0..=2 => Fault::KillApiserver(on),
             3 | 4 => Fault::KillBus(on),
             5 | 6 => Fault::PowerCut(on),
@@ -134,6 +144,8 @@ pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
             17 => Fault::HangApiserver(on),
             18 => Fault::FullDisk(on),
             19 => Fault::Apart(on, to),
+            20 if hosts >= 3 => Fault::Corruption(on, random.random_range(0..100)),
+            21 if hosts == 3 => Fault::Mistake(on, to),
             _ => {
                 let mut order: Vec<usize> = (0..hosts).collect();
                 order.shuffle(&mut random);
@@ -195,6 +207,16 @@ impl Fault {
             Fault::FullDisk(on) => hosts[on].fill_disk(begins),
             Fault::Clock(on, ahead_s) => hosts[on].set_clock(if begins { ahead_s } else { 0 }),
             Fault::Freeze(on) => hosts[on].freeze(begins),
+            Fault::Corruption(on, percent) if begins => {
+                power(on).and_then(|()| operator::corrupt(&hosts[on], on + 1, percent))
+            }
+            Fault::Corruption(on, _) => {
+                power(on).and_then(|()| operator::repair_if_refused(testbed, &hosts[on], on + 1))
+            }
+            Fault::Mistake(on, to) if begins => {
+                power(on).and_then(|()| operator::remove_wrong_member(testbed, &hosts[to], to + 1))
+            }
+            Fault::Mistake(on, _) => power(on),
             Fault::Blackout(ref order) => order.iter().try_for_each(|on| power(*on)),
         }
     }

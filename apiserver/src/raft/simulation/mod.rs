@@ -294,3 +294,27 @@ fn slow_disks_elect_a_leader() {
         }
     }
 }
+
+/// Here a commit outlasts the lease, and also the attempts of the simulated clients, so the write goes straight to the leader.
+#[test]
+fn disks_that_take_seconds_elect_a_leader() {
+    log();
+    for seed in 0..number("KUBUS_SEEDS").unwrap_or(6) {
+        simulate(seed, async {
+            let group = founded(seed).await;
+            let commit = Duration::from_millis(if seed % 3 == 0 { 800 } else { 2_000 });
+            group.slow_disks(commit);
+            let leader = group.leader().expect("a leader").id;
+            let disk = group.end(leader, true).expect("it ran");
+            if seed % 2 == 0 {
+                group.start(leader, disk).await;
+            }
+            let write = async || group.leader()?.replica.propose(vec![super::tests::put(0, "a")]).await.ok();
+            while write().await.is_none() {
+                assert!(runtime::elapsed() < Duration::from_secs(90), "no write, seed {seed}");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            println!("commits of {commit:?}: a write after {:?}", runtime::elapsed());
+        });
+    }
+}

@@ -1,0 +1,67 @@
+//! `kubus-apiserver backup`: verifies a backup, or creates one from a store's files. The CLI calls it.
+
+use crate::encryption::Keyring;
+use crate::raft::{Mark, backup, guarded};
+use crate::store::{Place, SledDisk};
+use anyhow::Context;
+use bytes::Bytes;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The first argument that selects this command.
+pub const COMMAND: &str = "backup";
+
+/// Verify a backup, after creating it if --store is given
+#[derive(Debug, clap::Parser)]
+pub struct Offline {
+    /// The backup
+    file: PathBuf,
+    /// The cluster's EncryptionConfiguration
+    #[arg(long, value_name = "FILE")]
+    encryption_provider_config: Option<PathBuf>,
+    /// A member's data directory and watermark; of several members, the intact one with the newest log is used
+    #[arg(long, num_args = 2, value_names = ["DIR", "WATERMARK"])]
+    store: Vec<PathBuf>,
+}
+
+impl Offline {
+    /// Prints a line that describes the backup.
+    pub fn run(&self) -> anyhow::Result<()> {
+        let keyring = self.encryption_provider_config.as_deref().map(Keyring::load).transpose()?.unwrap_or_default();
+        let keyring = Arc::new(keyring);
+        if !self.store.is_empty() {
+            let backups = self.store.chunks_exact(2).filter_map(|store| {
+                let backup = self.read_store(&store[0], &store[1], keyring.clone());
+                backup.inspect_err(|error| eprintln!("cannot back up {}: {error:#}", store[0].display())).ok()
+            });
+            let (_, bytes) = backups.max_by_key(|(mark, _)| mark.last).context("this host has no intact store")?;
+            kubus_client::credentials::write_private(&self.file, &bytes)?;
+        }
+        let (format, image) = backup::read(&self.file, &keyring)?;
+        let checksum = if format == 1 { "format 1 has no checksum" } else { "checksum verified" };
+        let time = jiff::Timestamp::from_millisecond(image.now_ms)?;
+        println!("{} objects at revision {}, last written {time:.0}; {checksum}", image.objects.len(), image.revision);
+        Ok(())
+    }
+
+    /// Reads a copy, because sled locks a store and rewrites it on opening.
+    fn read_store(&self, data_dir: &Path, watermark: &Path, keyring: Arc<Keyring>) -> anyhow::Result<(Mark, Bytes)> {
+        // Before the copy: a running member may move on.
+        let (watermark, place) = (Mark::read(watermark)?, Place::within(data_dir));
+        let copy = tempfile::tempdir_in(self.file.with_file_name("."))?;
+        copy_directory(&place.current()?, copy.path())?;
+        let path = copy.path().to_owned();
+        let backup =
+            guarded(place.file_bytes()?, move || backup::of_store(&SledDisk::open(&path)?, watermark, &keyring));
+        backup.ok().context("sled panicked or hung while reading it")?
+    }
+}
+
+fn copy_directory(from: &Path, to: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(to)?;
+    std::fs::read_dir(from)?.try_for_each(|entry| {
+        let entry = entry?;
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() { copy_directory(&from, &to) } else { std::fs::copy(from, to).map(drop) }
+    })
+}

@@ -1,0 +1,63 @@
+//! Periodic backups with retention. API servers that share a directory take turns.
+
+use crate::store::{Consensus, Space};
+use anyhow::ensure;
+use jiff::Timestamp;
+use kubus_client::backups;
+use kubus_client::credentials::write_private;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the directory is checked. Also the delay before the first backup and before a retry.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Free space that a backup needs, as a multiple of its size. The store may share the disk and needs room to compact.
+const SPACE_FACTOR: u64 = 4;
+
+/// When and where backups are written.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Schedule {
+    /// Existing directory for scheduled backups; without it none are taken.
+    #[arg(long, value_name = "DIR")]
+    pub backup_dir: Option<PathBuf>,
+    /// Seconds between scheduled backups, 0 for none.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3_600, requires = "backup_dir")]
+    backup_interval: u64,
+    /// How many scheduled backups are kept.
+    #[arg(long, value_name = "N", default_value = "24", requires = "backup_dir")]
+    backup_retention: std::num::NonZeroUsize,
+}
+
+impl Schedule {
+    /// Takes backups until it is dropped.
+    pub async fn run(self, store: Arc<dyn Consensus>) {
+        let Some(directory) = self.backup_dir.as_ref().filter(|_| self.backup_interval > 0) else { return };
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL.min(Duration::from_secs(self.backup_interval))).await;
+            if let Err(error) = self.back_up_if_due(directory, &*store).await {
+                tracing::error!(%error, directory = %directory.display(), "the scheduled backup failed; retrying");
+            }
+        }
+    }
+
+    async fn back_up_if_due(&self, directory: &Path, store: &dyn Consensus) -> anyhow::Result<()> {
+        let lock = std::fs::File::open(directory)?;
+        if matches!(lock.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
+            return Ok(());
+        }
+        let (now, existing) = (Timestamp::now(), backups::list(directory));
+        // In both directions, so that a backup from a wrong clock does not stop the schedule.
+        if existing.iter().any(|(time, _)| now.as_second().abs_diff(time.as_second()) < self.backup_interval) {
+            return Ok(());
+        }
+        let (bytes, file) = (store.backup().await?, directory.join(backups::name(now)));
+        ensure!(Space::of(directory).has_room_for(SPACE_FACTOR * bytes.len() as u64), "not enough free space");
+        let kept = self.backup_retention.get() - 1;
+        let write = move || {
+            write_private(&file, &bytes)?;
+            lock.sync_all()?;
+            existing.iter().rev().skip(kept).try_for_each(|(_, old)| std::fs::remove_file(old))
+        };
+        Ok(tokio::task::spawn_blocking(write).await??)
+    }
+}

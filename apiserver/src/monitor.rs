@@ -1,0 +1,76 @@
+//! Checks the members periodically, logs divergence, and exports what `kubus status` shows as metrics.
+
+use crate::store::{Consensus, Place};
+use kubus_client::{backups, certificate};
+use kubus_proto::server_status::{Health, Member};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often members are compared. Each comparison reads every object.
+const INTERVAL: Duration = Duration::from_secs(30);
+/// Delay before the first comparison, for members that start together.
+const FIRST_DELAY: Duration = Duration::from_secs(3);
+
+/// Publishes the health of the members until it is dropped.
+pub async fn run(store: Arc<dyn Consensus>, latest: watch::Sender<Vec<Member>>) {
+    tokio::time::sleep(FIRST_DELAY).await;
+    loop {
+        let members = store.members().await;
+        for Member { id, .. } in members.iter().filter(|member| member.health == Health::Diverged) {
+            tracing::error!(
+                "the state of member {id} differs from the others; on its host run: kubus member repair {id}"
+            );
+        }
+        latest.send_replace(members);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Where the metrics come from.
+#[derive(Debug)]
+pub struct Metrics {
+    pub members: watch::Receiver<Vec<Member>>,
+    pub leadership: watch::Receiver<bool>,
+    pub store: Place,
+    pub backups: Option<PathBuf>,
+    pub certificates: Option<PathBuf>,
+}
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let last_backup = self.backups.as_deref().and_then(|directory| backups::list(directory).pop());
+        let certificates = self.certificates.as_deref().map(certificate::list).unwrap_or_default();
+        let expiry = certificates.values().map(|certificate| certificate.not_after.as_second()).min();
+        let members = self.members.borrow().clone();
+        let count = |health| Some(members.iter().filter(|member| member.health == health).count() as i64);
+        for (name, help, value) in [
+            ("kubus_raft_is_leader", "Whether this API server leads.", Some(i64::from(*self.leadership.borrow()))),
+            ("kubus_raft_members", "Members of the Raft cluster.", Some(members.len() as i64)),
+            ("kubus_raft_members_healthy", "Members that respond and accept writes.", count(Health::Healthy)),
+            ("kubus_raft_members_diverged", "Members whose state digest differs.", count(Health::Diverged)),
+            (
+                "kubus_raft_lag_revisions",
+                "Lag of the slowest reachable member.",
+                members.iter().filter_map(|member| member.lag).max().map(u64::cast_signed),
+            ),
+            ("kubus_store_size_bytes", "Size of the store's file.", self.store.file_bytes().ok().map(u64::cast_signed)),
+            (
+                "kubus_last_backup_timestamp_seconds",
+                "Time of the last scheduled backup, or 0.",
+                Some(last_backup.map_or(0, |(time, _)| time.as_second())),
+            ),
+            ("kubus_certificate_expiry_timestamp_seconds", "Earliest expiry of this host's certificates.", expiry),
+        ] {
+            if let Some(value) = value {
+                encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,187 @@
+//! Damaged stores either open whole or are refused.
+
+use super::tests::{Group, connect, put, put_sized};
+use super::*;
+use crate::state::Require;
+use crate::store::disk::Batch;
+use crate::store::{SledDisk, layout};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// `KUBUS_SEEDS` asks for more.
+const CORRUPTIONS: u64 = 24;
+const SEGMENT_BYTES: usize = 2 << 20;
+
+fn copy(from: &Path, to: &Path) {
+    _ = std::fs::remove_dir_all(to);
+    kubus_testbed::command::output(std::process::Command::new("cp").arg("-a").arg(from).arg(to)).expect("copies");
+}
+
+/// Flips a bit, zeroes a block or truncates. Segment headers and the tail are hit more often than by chance.
+fn corrupt(file: &Path, random: &mut StdRng) {
+    let mut bytes = std::fs::read(file).expect("reads");
+    let anywhere = random.random_range(0..bytes.len());
+    let at = match random.random_range(0..8) {
+        0 => (anywhere / SEGMENT_BYTES * SEGMENT_BYTES + anywhere % 20).min(anywhere),
+        1 => bytes.len() - 1 - anywhere % 20_000,
+        _ => anywhere,
+    };
+    match random.random_range(0..3) {
+        0 => bytes[at] ^= 1 << random.random_range(0..8),
+        1 => bytes.iter_mut().skip(at / 4_096 * 4_096).take(4_096).for_each(|byte| *byte = 0),
+        _ => bytes.truncate(at),
+    }
+    std::fs::write(file, bytes).expect("writes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_corruption_loses_a_write_silently() {
+    let mut group = Group::start(1).await;
+    let root = group.folder.path().to_owned();
+    let mut originals = Vec::new();
+    // After a restart sled reads from its snapshot file, which is another code path.
+    for life in 0..2 {
+        for i in life * 150..(life + 1) * 150 {
+            let mut write = put_sized(i, &format!("n{}", i % 110), i as usize * 37 % 6_000);
+            write.ops[0].require = Require::default();
+            group.write(write).await;
+        }
+        let image = group.leader().await.state().image();
+        // The files of a running replica are what kill -9 leaves.
+        let [killed, stopped] = ["killed", "stopped"].map(|name| root.join(format!("{name}-{life}")));
+        copy(&root.join("1"), &killed);
+        group.stop_one(1).await;
+        copy(&root.join("1"), &stopped);
+        originals.extend([(killed, image.clone()), (stopped, image)]);
+        group.start_one(1, 1).await;
+    }
+    group.stop_one(1).await;
+
+    let seeds = std::env::var("KUBUS_SEEDS").map_or(CORRUPTIONS, |count| count.parse().expect("a number"));
+    let intact = originals.iter().map(|original| (None, original));
+    let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
+    for (seed, (original, image)) in intact.chain((0..seeds).map(Some).zip(originals.iter().cycle())) {
+        let directory = tempfile::tempdir().expect("a directory");
+        copy(original, directory.path());
+        if let Some(seed) = seed {
+            let mut random = StdRng::seed_from_u64(seed);
+            let files = std::fs::read_dir(directory.path().join("store")).expect("lists").flatten();
+            let mut files: Vec<_> = files.map(|file| file.path()).filter(|file| file.is_file()).collect();
+            files.sort();
+            files.resize(20, directory.path().join("store/db"));
+            corrupt(&files[random.random_range(0..files.len())], &mut random);
+        }
+        let options = RaftOptions::new(1, vec![1], directory.path(), connect(&group.nats).await);
+        let outcome = match Replica::start(RaftOptions { keyring: group.keyring.clone(), ..options }).await {
+            Ok(replica) => {
+                let leads =
+                    tokio::time::timeout(Duration::from_secs(20), replica.leadership().wait_for(|leads| *leads))
+                        .await
+                        .is_ok();
+                assert!(
+                    leads && replica.state().image() == *image,
+                    "seed {seed:?}: the store opened with other content"
+                );
+                replica.stop().await;
+                "whole"
+            }
+            Err(error) => {
+                assert!(
+                    seed.is_some() && error.to_string().contains("kubus recover --backup"),
+                    "seed {seed:?}: {error}"
+                );
+                if matches!(error, StartError::Damaged { .. }) { "refused" } else { "refused after a timeout" }
+            }
+        };
+        *outcomes.entry(outcome).or_default() += u64::from(seed.is_some());
+    }
+    println!("{outcomes:?}");
+    assert!(outcomes["refused"] > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_rows_are_named() {
+    let mut group = Group::start(1).await;
+    for i in 0..3 {
+        group.write(put(i, &format!("n{i}"))).await;
+    }
+    group.stop_one(1).await;
+    let [data, original] = ["1", "original"].map(|name| group.folder.path().join(name));
+    copy(&data, &original);
+    for (key, value, expected) in [
+        (layout::log_key(2), None, "log entries before 3 are missing"),
+        (layout::meta_key(layout::VOTE), None, "lost its last vote"),
+        (layout::meta_key(layout::STORE_ID), Some(vec![7]), "another member or cluster"),
+        (b"s\0\0\0\0o/configmaps\0d\0n1".to_vec(), None, "do not match their digest"),
+        (layout::meta_key(layout::FORMAT), Some(vec![3]), "the store has format 3"),
+    ] {
+        copy(&original, &data);
+        let disk = SledDisk::open(&data.join("store")).expect("opens");
+        disk.write(Batch { writes: [(key, value)].into(), ..Batch::default() })
+            .and_then(|()| disk.sync())
+            .expect("writes");
+        drop(disk);
+        let error = group.try_start(1, 1).await.err().expect(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(data.join("store/db").exists(), "a newer store stays in place");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_members_cannot_undo_a_restore() {
+    let mut group = Group::start(3).await;
+    group.write(put(0, "old")).await;
+    let file = group.folder.path().join("backup");
+    std::fs::write(&file, group.leader().await.backup().await.expect("a backup")).expect("writes");
+    group.stop_one(1).await;
+    let options = RaftOptions::new(1, vec![1], group.folder.path().join("new"), connect(&group.nats).await);
+    let options = RaftOptions { keyring: group.keyring.clone(), restore: Some(file), ..options };
+    let restored = start(options, Safeguards { epoch: 1, ..Safeguards::default() }).await.expect("starts");
+    group.write(put(1, "late")).await;
+    let call = group.replicas[&2].peers.call::<(), ()>(1, wire::rpc::ROOM, &(), Duration::from_secs(20)).await;
+    assert!(call.expect_err("another epoch").to_string().contains("kubus leave --force"));
+    assert_eq!((restored.status().members, restored.state().len()), (vec![1], 1));
+    restored.stop().await;
+    group.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn peers_notice_a_rollback_that_includes_the_watermark() {
+    let mut group = Group::start(3).await;
+    let id = group.leader().await.id % 3 + 1;
+    let [data, old] = [id.to_string(), "old".to_owned()].map(|name| group.folder.path().join(name));
+    group.stop_one(id).await;
+    copy(&data, &old);
+    group.start_one(id, 3).await;
+    for i in 0..3 {
+        group.write(put(i, &format!("n{i}"))).await;
+        group.all_equal().await;
+    }
+    group.stop_one(id).await;
+    copy(&old, &data);
+    let error = group.try_start(id, 3).await.err().expect("rolled back").to_string();
+    assert!(error.contains("acknowledged to the leader"), "{error}");
+    group.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_other_objects_is_reported() {
+    use kubus_proto::server_status::Health::{Diverged, Healthy};
+    let group = Group::start(3).await;
+    group.write(put(0, "a")).await;
+    let earlier = group.leader().await.state();
+    group.write(put(1, "b")).await;
+    group.all_equal().await;
+    let health = async || group.replicas[&1].members().await.iter().map(|member| member.health).collect::<Vec<_>>();
+    assert_eq!(health().await, [Healthy; 3]);
+    let state = group.replicas[&2].state();
+    assert_eq!(state.digest_at(earlier.revision()), Some(earlier.digest()));
+    let mut image = state.image();
+    image.objects.pop();
+    group.replicas[&2].shown.state.store(State::restore(image, Default::default()).expect("a state").into());
+    assert_eq!(health().await, [Healthy, Diverged, Healthy]);
+    group.stop().await;
+}

@@ -1,0 +1,100 @@
+//! Members report their progress and state digests to each other. This needs no quorum.
+
+use super::machine::Shown;
+use super::network::{CallError, Peers};
+use super::types::{LogId, Raft};
+use super::wire::rpc;
+use crate::store::disk::Disk;
+use futures::future::join_all;
+use kubus_proto::server_status::{Health, Member};
+use openraft::async_runtime::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a member may take to report.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it waits to reach the revision whose digest is wanted.
+const CATCH_UP: Duration = Duration::from_millis(300);
+
+/// What one member says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    revision: u64,
+    is_leader: bool,
+    is_full: bool,
+    digest: Option<u64>,
+    /// From a leader: the last entry that each member acknowledged.
+    acknowledged: BTreeMap<u64, Option<LogId>>,
+}
+
+/// The source of this member's reports.
+#[derive(Clone)]
+pub(super) struct Reporter {
+    pub raft: Raft,
+    pub shown: Arc<Shown>,
+    pub disk: Arc<dyn Disk>,
+    pub leadership: watch::Receiver<bool>,
+}
+
+impl Reporter {
+    /// The report, with the digest at the revision `digest_at`.
+    pub async fn report(&self, digest_at: Option<u64>) -> Report {
+        let mut position = self.shown.position.subscribe();
+        let caught_up = position.wait_for(|_| Some(self.shown.state.load().revision()) >= digest_at);
+        _ = tokio::time::timeout(CATCH_UP, caught_up).await;
+        let state = self.shown.state.load_full();
+        let revision = state.revision();
+        let digest = tokio::task::spawn_blocking(move || state.digest_at(digest_at?)).await.ok().flatten();
+        let acknowledged = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
+        Report {
+            revision,
+            is_leader: *self.leadership.borrow(),
+            is_full: self.disk.full().is_some(),
+            digest,
+            acknowledged,
+        }
+    }
+}
+
+/// Asks every member, this one too, for its report at `revision`.
+pub(super) async fn members(raft: &Raft, peers: &Peers, revision: u64) -> Vec<Member> {
+    let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
+    let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
+    judge(&ask(peers, &ids, Some(revision)).await, &membership.voter_ids().collect::<Vec<_>>())
+}
+
+async fn ask(peers: &Peers, ids: &[u64], digest_at: Option<u64>) -> Vec<(u64, Result<Report, CallError>)> {
+    join_all(ids.iter().map(|id| async move { (*id, peers.call(*id, rpc::HEALTH, &digest_at, TIMEOUT).await) })).await
+}
+
+/// The last entry that member `id` acknowledged, if one of `others` is the leader and knows.
+pub(super) async fn acknowledged_by(id: u64, peers: &Peers, others: &[u64]) -> Option<LogId> {
+    let reports = ask(peers, others, None).await.into_iter().filter_map(|(_, report)| report.ok());
+    reports.filter(|report| report.is_leader).find_map(|report| *report.acknowledged.get(&id)?)
+}
+
+fn judge(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec<Member> {
+    let received = || reports.iter().filter_map(|(_, report)| report.as_ref().ok());
+    let newest = received().map(|report| report.revision).max().unwrap_or(0);
+    let digests: Vec<u64> = received().filter_map(|report| report.digest).collect();
+    // In a tie either side may be wrong, so both are reported.
+    let is_outvoted = |own: u64| digests.iter().filter(|digest| **digest == own).count() * 2 <= digests.len();
+    let member = |(id, report): &(u64, Result<Report, CallError>)| Member {
+        id: *id,
+        is_voter: voters.contains(id),
+        is_leader: report.as_ref().is_ok_and(|report| report.is_leader),
+        lag: report.as_ref().ok().map(|report| newest - report.revision),
+        health: match report {
+            Ok(report) if report.digest.is_some_and(is_outvoted) => Health::Diverged,
+            Ok(report) if report.is_full => Health::DiskFull,
+            Ok(_) => Health::Healthy,
+            // A release without this RPC.
+            Err(CallError::Refused(_, reason)) if reason.starts_with("unknown request") => Health::Healthy,
+            Err(_) => Health::Unreachable,
+        },
+    };
+    reports.iter().map(member).collect()
+}
