@@ -98,6 +98,16 @@ impl Authority {
         })
     }
 
+    /// Whether this authority signed `token`.
+    pub fn has_signed(&self, token: &str) -> bool {
+        let Some((text, Ok(signature))) =
+            token.rsplit_once('.').map(|(text, rest)| (text, URL_SAFE_NO_PAD.decode(rest)))
+        else {
+            return false;
+        };
+        KeyPair::from_seed(&self.account).and_then(|account| account.verify(text.as_bytes(), &signature)).is_ok()
+    }
+
     /// A token for whoever holds the other half of `public_key`; good for `life`, or for ever.
     pub fn vouch(
         &self,
@@ -119,9 +129,21 @@ impl Authority {
 
 /// Whose token it is. Whoever asks must know that it is a good one.
 pub fn identity(token: &str) -> Option<String> {
-    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
-    let claims: Value = serde_json::from_slice(&claims).ok()?;
-    claims["name"].as_str().map(str::to_owned)
+    claims(token)?["name"].as_str().map(str::to_owned)
+}
+
+/// The public key that a token is for, unverified.
+pub fn public_key(token: &str) -> Option<String> {
+    claims(token)?["sub"].as_str().map(str::to_owned)
+}
+
+/// When a token expires, unverified.
+pub fn expiry(token: &str) -> Option<jiff::Timestamp> {
+    jiff::Timestamp::from_second(claims(token)?["exp"].as_i64()?).ok()
+}
+
+fn claims(token: &str) -> Option<Value> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
 }
 
 fn since_1970(time: SystemTime) -> Duration {

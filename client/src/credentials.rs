@@ -79,12 +79,12 @@ pub fn write_private(path: &Path, content: &[u8]) -> std::io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut temporary = path.as_os_str().to_owned();
     // An agent and a command may write the same file at the same moment.
-    temporary.push(format!(".{}.new", std::process::id()));
+    temporary.push(format!(".{}.new", uuid::Uuid::new_v4().simple()));
     let temporary = PathBuf::from(temporary);
     let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, path)
+    let written =
+        file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&temporary, path));
+    written.inspect_err(|_| _ = std::fs::remove_file(&temporary))
 }
 
 impl std::fmt::Debug for Credentials {

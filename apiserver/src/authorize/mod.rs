@@ -10,7 +10,7 @@ pub use access::Access;
 use crate::authenticate::Caller;
 use components::{Role, Verdict};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
-use kubus_proto::server_status::STATUS_PATH;
+use kubus_proto::server_status::{IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, Reason};
 use rbac::{Answer, Index};
@@ -115,7 +115,7 @@ const OWN_PATHS: &str = "/kubus";
 fn is_common(path: &str) -> bool {
     // Requests find their way without the slash at the end, too.
     let path = path.trim_end_matches('/');
-    !path.starts_with(OWN_PATHS) || path == STATUS_PATH || path.starts_with(DEFINITIONS_PATH)
+    !path.starts_with(OWN_PATHS) || [STATUS_PATH, IDENTITY_PATH].contains(&path) || path.starts_with(DEFINITIONS_PATH)
 }
 
 /// Decides about a path that is no resource (`/version`). `verb` is the HTTP method in lower case.

@@ -5,6 +5,7 @@ use super::commit::Decision;
 use super::conduct::Conduct;
 use super::consult::Memo;
 use super::options::Query;
+use crate::aggregation;
 use crate::audit::policy::Target;
 use crate::authenticate::Caller;
 use crate::authorize::{self, Access, Attributes, Sight, guards};
@@ -142,7 +143,10 @@ impl Call {
             custom = registry::find(state, group, version, plural);
             custom.as_ref().map(Custom::row)
         });
-        let Some(path) = path else {
+        let is_claimed = |path: &ResourcePath| {
+            path.row.group == aggregation::METRICS_GROUP && aggregation::find(state, &request.path).is_some()
+        };
+        let Some(path) = path.filter(|path| !is_claimed(path)) else {
             let ApiRequest { id, path, query, method, accept, content_type, body, .. } = request;
             let call = PathCall { caller, access, id, path, query, method, accept, content_type, body };
             return Ok(Wanted::Path(Box::new(call)));
@@ -172,6 +176,12 @@ impl Call {
         let selects = matches!(verb, Verb::List | Verb::Watch);
         let required = |field: &str| fields.required(field).filter(|_| selects).map(str::to_owned);
         let (selected_node, selected_name) = (required("spec.nodeName"), required("metadata.name"));
+        if kubus_proto::kinds::review::is_one(path.row)
+            && request.accept.split(',').all(|form| form.contains("as=Table"))
+        {
+            let message = format!("the resource {} does not support being converted to a Table", path.row.plural);
+            return Err(ApiError::new(Reason::NotAcceptable, message));
+        }
         let accept = Accept::parse(&request.accept, query.text("includeObject"));
         let ApiRequest { id, content_type, user_agent, duplicate_fields: duplicates, body, .. } = request;
         Ok(Wanted::Resource(Box::new(Self {
@@ -239,13 +249,20 @@ impl Call {
         if self.body.is_empty() { Ok(Value::Null) } else { self.value() }
     }
 
-    /// 400 for fields given twice, where the client wants its object read strictly.
-    pub fn refuse_duplicates(&self) -> Result<(), ApiError> {
+    /// Decodes an object that was sent and returns the warnings. Strict validation names unknown and duplicate fields together.
+    pub fn receive(
+        &self,
+        path: &ResourcePath,
+        verb: Verb,
+        object: &mut Value,
+        validation: FieldValidation,
+    ) -> Result<Vec<String>, ApiError> {
         if self.duplicates.is_empty() || self.query.field_validation()? != FieldValidation::Strict {
-            return Ok(());
+            return self.conduct().receive(path, verb, object, validation);
         }
+        let unknown = self.conduct().receive(path, verb, object, FieldValidation::Warn)?;
         let (kind, version) = (self.row().kind, &self.path.version);
-        let found = duplicate_warnings(&self.duplicates).join(", ");
+        let found = [unknown, duplicate_warnings(&self.duplicates)].concat().join(", ");
         Err(ApiError::new(
             Reason::BadRequest,
             format!("{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {found}"),

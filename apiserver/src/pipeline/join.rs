@@ -5,16 +5,20 @@ use super::{Api, answer, call, internal};
 use crate::webhook::trust::OwnCertificate;
 use kubus_client::bus_token::Authority;
 use kubus_client::identity::Role;
+use kubus_proto::credentials::{LIFETIME_S, Owner, Registration};
 use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE, JoinAnswer, JoinRequest, JoiningNode, SHARED_FILES};
 use kubus_proto::kinds::node;
 use kubus_proto::selector::is_dns_subdomain;
 use kubus_proto::{ApiError, ApiResponse, Reason, subject};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// What lets others in: the bus' authority, and the folder with what all control planes share.
 pub struct Doorkeeper {
-    authority: Authority,
+    pub(super) authority: Authority,
+    /// How long renewed tokens are valid.
+    pub(crate) lifetime: Duration,
     folder: PathBuf,
 }
 
@@ -38,7 +42,11 @@ impl Doorkeeper {
         let text = std::fs::read(file).map_err(|error| DoorkeeperError::Read(file.to_owned(), error))?;
         let authority =
             serde_json::from_slice(&text).map_err(|error| DoorkeeperError::Parse(file.to_owned(), error))?;
-        Ok(Self { authority, folder: file.parent().unwrap_or(Path::new("")).to_owned() })
+        Ok(Self {
+            authority,
+            lifetime: Duration::from_secs(LIFETIME_S),
+            folder: file.parent().unwrap_or(Path::new("")).to_owned(),
+        })
     }
 
     /// A certificate by which other servers of the API know this one.
@@ -68,19 +76,29 @@ impl Api {
         let Some(doorkeeper) = &self.doorkeeper else {
             return Err(ApiError::new(Reason::BadRequest, "this apiserver was started without --bus-authority"));
         };
+        self.refuse_deleted_token(identity)?;
         let request: JoinRequest = call::decode(&asked.body)?;
         let mut answer = JoinAnswer::default();
+        if request.control_plane.is_some() && !may_control {
+            let text = "forbidden: this token is for nodes; make another with: kubus token create --control-plane";
+            return Err(ApiError::new(Reason::Forbidden, text));
+        }
         if let Some(node) = &request.node {
             self.check_name(node)?;
+            if !node.public_key.starts_with('U') || nkeys::KeyPair::from_public_key(&node.public_key).is_err() {
+                return Err(ApiError::new(Reason::BadRequest, "the node's public key is not a NATS user key"));
+            }
+            self.register(&Registration {
+                owner: Owner::Node(node.name.clone()),
+                keys: [node.public_key.clone()].into(),
+            })
+            .await?;
             let (name, role) = (subject::node_identity(&node.name), Role::Node(node.name.clone()));
+            // It does not expire, because older releases cannot renew. Newer ones exchange it at once.
             let token = doorkeeper.authority.vouch(&name, &role, &node.public_key, None);
             answer.node_token = token.map_err(|error| internal("a token cannot be signed", &error))?;
         }
         if let Some(address) = request.control_plane {
-            if !may_control {
-                let text = "forbidden: this token is for nodes; make another with: kubus token create --control-plane";
-                return Err(ApiError::new(Reason::Forbidden, text));
-            }
             answer.files = doorkeeper.files().map_err(|error| internal("the cluster's keys cannot be read", &error))?;
             answer.id = Some(self.add_control_plane(address).await?);
         }

@@ -1,31 +1,54 @@
 //! Apiservers that come into their Raft group and leave it, and where control planes are.
 
 use super::{Api, answer, store_error};
+use crate::state::{Key, State};
 use crate::store::MemberChange;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_proto::join::{CONTROL_PLANES, MEMBERS_PATH, NEXT_ID};
 use kubus_proto::request::Method;
+use kubus_proto::server_status::{Health, Member};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// How often the list of control planes is written anew because somebody else changed it.
-const ATTEMPTS: u32 = 8;
+pub(super) const ATTEMPTS: u32 = 8;
+/// How long a member list waits for the leader.
+const LIST_BARRIER: std::time::Duration = std::time::Duration::from_millis(300);
 /// In whose name the list is kept.
 const IDENTITY: &str = "admin";
 
 impl Api {
-    /// `PUT` and `DELETE` of one member.
+    /// `GET` lists the members. `PUT` adds one and `DELETE` removes it. `POST` takes one out of Raft for a repair, and keeps its
+    /// address and credentials.
     pub(super) async fn change_member(&self, method: Method, path: &str) -> Result<ApiResponse, ApiError> {
+        if method == Method::Get && path == MEMBERS_PATH {
+            // So that a follower shows the latest membership. Without a quorum it shows what it knows.
+            _ = tokio::time::timeout(LIST_BARRIER, self.store.barrier()).await;
+            return answer::value(200, &self.store.members().await);
+        }
         let id = path.strip_prefix(MEMBERS_PATH).and_then(|id| id.strip_prefix('/')?.parse::<u64>().ok());
         let id = id.ok_or_else(|| {
             ApiError::new(Reason::BadRequest, format!("{path}: a member is named by its number: {MEMBERS_PATH}/4"))
         })?;
         let change = match method {
             Method::Put => MemberChange::Add(id),
-            Method::Delete => MemberChange::Remove(id),
-            Method::Get | Method::Post | Method::Patch => return Err(super::call::not_allowed()),
+            Method::Delete | Method::Post => {
+                let members = self.store.members().await;
+                // A join that failed halfway leaves only an address.
+                let is_known = members.iter().any(|member| member.id == id)
+                    || self.control_planes().await.is_ok_and(|all| all.contains_key(&id));
+                if !is_known {
+                    return Err(ApiError::new(
+                        Reason::NotFound,
+                        format!("there is no member {id}; see: kubus member list"),
+                    ));
+                }
+                check_quorum_without(id, &members)?;
+                MemberChange::Remove(id)
+            }
+            Method::Get | Method::Patch => return Err(super::call::not_allowed()),
         };
         self.store.change_members(change).await.map_err(store_error)?;
         if method == Method::Delete {
@@ -53,7 +76,7 @@ impl Api {
     }
 
     /// A request within a request.
-    fn ask(&self, request: ApiRequest) -> BoxFuture<'_, ApiResponse> {
+    pub(super) fn ask(&self, request: ApiRequest) -> BoxFuture<'_, ApiResponse> {
         self.handle(IDENTITY, request).boxed()
     }
 
@@ -91,11 +114,33 @@ impl Api {
     }
 }
 
+/// Refuses a removal after which the healthy voters would be no majority.
+fn check_quorum_without(id: u64, members: &[Member]) -> Result<(), ApiError> {
+    let remaining = members.iter().filter(|member| member.is_voter && member.id != id);
+    let (healthy, failed): (Vec<_>, Vec<_>) = remaining.partition(|member| member.health == Health::Healthy);
+    let reason = match failed.first() {
+        _ if healthy.len() > failed.len() => return Ok(()),
+        Some(first) => format!(
+            "removing member {id} would lose quorum: member {} is {:?}; fix or remove that one first",
+            first.id, first.health
+        ),
+        None => "the last apiserver cannot be removed".to_owned(),
+    };
+    Err(ApiError::new(Reason::Conflict, reason))
+}
+
+/// The ids in the list of control planes.
+pub(super) fn listed(state: &State) -> Vec<u64> {
+    let list = state.get(&Key::new(kubus_proto::kinds::config_map::ROW.resource_key(), "kube-system", CONTROL_PLANES));
+    let list: Value = list.and_then(|list| codec::decode(&list.bytes).ok()).unwrap_or_default();
+    list["data"].as_object().into_iter().flatten().filter_map(|(id, _)| id.parse().ok()).collect()
+}
+
 fn list_path() -> String {
     format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}")
 }
 
-fn read(response: &ApiResponse) -> Result<Value, ApiError> {
+pub(super) fn read(response: &ApiResponse) -> Result<Value, ApiError> {
     let value = codec::decode(&response.body).map_err(|error| super::internal("an answer is damaged", &error))?;
     if response.code >= 300 { Err(ApiError::from_status(&value)) } else { Ok(value) }
 }

@@ -17,6 +17,7 @@ mod connect;
 pub mod consult;
 mod continuation;
 mod create;
+mod credentials;
 mod custom_kinds;
 mod delete;
 mod delete_collection;
@@ -37,6 +38,7 @@ mod removal;
 mod reviews;
 mod revise;
 mod scale;
+mod selectable_fields;
 mod sender;
 pub mod service_ranges;
 mod surroundings;
@@ -56,6 +58,7 @@ use crate::authenticate::Caller;
 use crate::authenticate::tokens::Tokens;
 use crate::authorize::Access;
 use crate::convert;
+use crate::flow_control::{self, FlowControl};
 use crate::openapi::OpenApi;
 use crate::state::State;
 use crate::store::{Consensus, StoreError};
@@ -90,6 +93,8 @@ pub struct Api {
     doorkeeper: Option<Arc<Doorkeeper>>,
     usage: Arc<UsageBoard>,
     aggregation: Arc<Aggregation>,
+    flow_control: Arc<FlowControl>,
+    epoch: u64,
 }
 
 impl Api {
@@ -109,7 +114,14 @@ impl Api {
             doorkeeper: None,
             usage: Arc::default(),
             aggregation: Arc::default(),
+            flow_control: Arc::default(),
+            epoch: 0,
         }
+    }
+
+    /// The same for a cluster that was restored.
+    pub(crate) fn with_epoch(self, epoch: u64) -> Self {
+        Self { epoch, ..self }
     }
 
     /// The same with an audit log.
@@ -154,6 +166,9 @@ impl Api {
 
     /// Answers a request of `identity`, which the bus vouches for. Every failure becomes a `Status`.
     pub async fn handle(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
+        if let Some(response) = self.aggregated_watch(&mut request).await {
+            return response;
+        }
         let mut trail = Trail::begin(self.auditor.as_ref(), &mut request);
         let answered = match request.holding.take() {
             Some(holding) => self.while_holding(holding).route(identity, request, &mut trail).await,
@@ -176,15 +191,19 @@ impl Api {
         let sender = self.sender(identity, request.on_behalf.as_ref()).await?;
         let caller = Arc::new(Caller { notes: trail.notes(), ..sender });
         trail.sent_by(&caller);
+        self.refuse_removed_node(identity, &request)?;
         let state = self.state_with(&request.path).await;
         let call = match Call::read(caller, self.access.clone(), request, &state)? {
             Wanted::Resource(call) => call,
             Wanted::Path(path) => {
                 trail.about_path(path.target());
+                let _seat = self.admit_path(&path, &state).await?;
                 return self.path(*path).await;
             }
         };
         trail.about(&call.path, call.verb, &call.attributes());
+        let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
+        let _seat = self.flow_control.admit(flow, &state).await?;
         drop(state);
         let response = self.carry_out(&call).await;
         let response = match response {

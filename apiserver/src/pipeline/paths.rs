@@ -4,20 +4,41 @@ use super::call::{PathCall, not_allowed, nothing_here};
 use super::{Api, answer, store_error};
 use crate::aggregation;
 use crate::authenticate::service_accounts;
+use crate::authorize::Attributes;
 use crate::bootstrap;
 use crate::discovery::{self, Document};
+use crate::flow_control::{Request, Seat};
 use crate::openapi::Answer;
-use crate::state::State;
+use crate::state::{Key, State};
+use kubus_client::etag;
 use kubus_proto::binding::BINDINGS_PATH;
+use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
 use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
-use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, STATUS_PATH};
+use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::{ApiError, ApiResponse, Reason, VERSION};
 use serde_json::json;
 use std::sync::Arc;
 
 impl Api {
+    /// Applies flow control to a request that is not for a local resource. The components' own endpoints are exempt.
+    pub(super) async fn admit_path(&self, call: &PathCall, state: &State) -> Result<Option<Seat<'_>>, ApiError> {
+        if call.caller.part.is_some() {
+            return Ok(None);
+        }
+        let (user, aggregated) = (&call.caller.user, aggregation::Wanted::of(call.method, &call.path, &call.query));
+        let request = match &aggregated {
+            Some(resource) => Request { user, attributes: resource.attributes(), path: None },
+            None => Request {
+                user,
+                attributes: Attributes { verb: call.method.verb(), ..Attributes::default() },
+                path: Some(&call.path),
+            },
+        };
+        self.flow_control.admit(request, state).await
+    }
+
     /// Answers a request for a path that is no resource.
     pub(super) async fn path(&self, call: PathCall) -> Result<ApiResponse, ApiError> {
         let path = call.path.trim_end_matches('/').to_owned();
@@ -27,10 +48,16 @@ impl Api {
         if path == JOIN_PATH && call.method == Method::Post {
             return self.join(&call).await;
         }
+        if path == RENEW_PATH && call.method == Method::Post {
+            return self.renew(&call).await;
+        }
         if let Some(remote) = aggregation::find(&self.store.state(), &path) {
             return self.pass_on(&call, &remote).await;
         }
         self.authorized(|state| call.authorize(state)).await?;
+        if path == CREDENTIALS_PATH {
+            return self.credentials(&call).await;
+        }
         if path.starts_with(MEMBERS_PATH) {
             return self.change_member(call.method, &path).await;
         }
@@ -51,6 +78,7 @@ impl Api {
             path if path == "/metrics" || path.starts_with("/metrics/") => answer::value(200, "ok"),
             BACKUP_PATH => Ok(answer::bytes(200, self.store.backup().await.map_err(store_error)?)),
             STATUS_PATH => answer::value(200, &self.store.status()),
+            IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {
                 // Who asks for all of them deletes what is left of a namespace: none may be missing.
                 self.store.barrier().await.map_err(store_error)?;
@@ -63,6 +91,9 @@ impl Api {
                     return answer;
                 }
                 if let Some(Answer { content_type, body }) = self.openapi.answer(&path, &call.accept, &state).await {
+                    if let Some(tag) = unchanged(&call.query, &body) {
+                        return Ok(answer::bytes(304, tag.into()));
+                    }
                     return Ok(ApiResponse { content_type: content_type.to_owned(), ..answer::bytes(200, body) });
                 }
                 let document = discovery::answer(&path, &call.accept, discovery::kinds(&state));
@@ -81,6 +112,14 @@ impl Api {
         self.store.state()
     }
 
+    fn identity(&self) -> Result<ApiResponse, ApiError> {
+        let key = Key::new(kubus_proto::kinds::namespace::ROW.resource_key(), "", "kube-system");
+        match self.store.state().get(&key) {
+            Some(namespace) => answer::value(200, &ClusterIdentity { uid: namespace.uid.clone(), epoch: self.epoch }),
+            None => Err(ApiError::new(Reason::ServiceUnavailable, "the cluster is not initialized yet")),
+        }
+    }
+
     /// Whether this apiserver can answer requests: it knows a leader.
     fn ready(&self) -> Result<ApiResponse, ApiError> {
         match self.store.status().leader {
@@ -96,6 +135,12 @@ impl Api {
             false => Err(ApiError::new(Reason::ServiceUnavailable, "readyz check failed: default roles are missing")),
         }
     }
+}
+
+/// The document's entity tag, if the query says that the client has it.
+fn unchanged(query: &str, document: &[u8]) -> Option<String> {
+    let (_, known) = kubus_proto::path::query_pairs(query).into_iter().find(|(name, _)| name == etag::IF_NONE_MATCH)?;
+    Some(etag::of(document)).filter(|tag| etag::matches(&known, tag))
 }
 
 /// A document of discovery; one with a media type of its own goes out as the bytes of its JSON.

@@ -1,19 +1,25 @@
-//! The ranges that addresses of Services come from. The one of IPv4 is the same in every cluster; the ServiceCIDR `kubernetes`
-//! says whether there is one of IPv6.
+//! The ranges that addresses of Services come from: those of the ServiceCIDR `kubernetes`.
 //! <https://kubernetes.io/docs/reference/networking/service-cidr/>
 
 use crate::state::{Key, State};
 use ipnet::IpNet;
 use kubus_proto::kinds::service_cidr;
-use kubus_proto::network::SERVICE_CIDR;
+use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The network that IPv4 addresses of Services come from.
+/// The network that IPv4 addresses of Services come from by default.
 pub const SERVICE_NETWORK: &str = "10.96.0.0/12";
 /// Addresses at the beginning that are left to those who choose for themselves, for as long as there are others.
 pub const CHOSEN_ADDRESSES: u64 = 256;
 /// Bits of an address that are chosen from: more would be more than anybody needs.
 const CHOSEN_BITS: u8 = 32;
+
+/// The cluster's stored Service CIDR of one family.
+pub(crate) fn stored(state: &State, is_ipv6: bool) -> Option<IpNet> {
+    let object = state.get(&Key::new(service_cidr::ROW.resource_key(), "", SERVICE_CIDR))?.decode().ok()?;
+    let ranges = object["spec"]["cidrs"].as_array()?.iter().filter_map(|range| range.as_str()?.parse().ok());
+    ranges.into_iter().find(|range: &IpNet| range.addr().is_ipv6() == is_ipv6)
+}
 
 /// A range of addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,13 +28,7 @@ pub struct Range(IpNet);
 impl Range {
     /// The range that addresses of this family come from; none where the cluster has none.
     pub fn of(state: &State, is_ipv6: bool) -> Option<Self> {
-        if !is_ipv6 {
-            return SERVICE_NETWORK.parse().ok().map(Self);
-        }
-        let key = Key::new(service_cidr::ROW.resource_key(), "", SERVICE_CIDR);
-        let object = state.get(&key)?.decode().ok()?;
-        let ranges = object["spec"]["cidrs"].as_array().into_iter().flatten().filter_map(|range| range.as_str());
-        ranges.filter_map(|range| range.parse().ok()).find(|range: &IpNet| range.addr().is_ipv6()).map(Self)
+        stored(state, is_ipv6).or((!is_ipv6).then_some(DEFAULT_SERVICE_CIDR.into())).map(Self)
     }
 
     /// The last address that a Service may have, counted from the beginning of the range. The first is nobody's, nor is the

@@ -6,54 +6,98 @@ use super::home::write_private;
 use super::identity::identities;
 use super::spec::ClusterSpec;
 use anyhow::Context;
-use kubus_client::Credentials;
-use kubus_client::bus_token::Authority;
+use jiff::Timestamp;
+use kubus_client::bus_token::{self, Authority};
+use kubus_client::{Credentials, certificate};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
+use std::time::Duration;
 
 /// File of the bus' authority.
 const BUS: &str = "bus.json";
 
-/// Makes what a control plane's machine needs and does not have, and keeps what is there.
+/// The CA's common name.
+pub const CA_NAME: &str = "kubus-ca";
+const CA_LIFETIME: Duration = Duration::from_secs(10 * kubus_proto::credentials::LIFETIME_S);
+
+/// Whether a credential is past half its lifetime, or was issued for much longer, as those of format 1 were.
+fn is_due(expiry: Option<Timestamp>, life: Duration) -> bool {
+    let now = Timestamp::now();
+    !expiry.is_some_and(|expiry| (now + life / 2..now + life * 2).contains(&expiry))
+}
+
+fn expire_after(parameters: &mut CertificateParams, life: Duration) {
+    parameters.not_after = (std::time::SystemTime::now() + life).into();
+}
+
+/// The key in `file`, created if it is missing. Renewals keep their key, so that revoking it covers them all.
+fn key(home: &Home, file: &str) -> anyhow::Result<KeyPair> {
+    if !home.pki(file).exists() {
+        write_private(&home.pki(file), KeyPair::generate()?.serialize_pem().as_bytes())?;
+    }
+    Ok(KeyPair::from_pem(&std::fs::read_to_string(home.pki(file))?)?)
+}
+
+/// Creates the credentials that a control plane lacks, and renews those that are due.
 pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if !home.pki("ca.crt").exists() {
         make_authority(home).context("cannot make the cluster's authority")?;
     }
-    if !home.pki("server.crt").exists() {
+    let life = spec.settings.lifetime();
+    let needs = |file: &str| is_due(certificate::read(&home.pki(file)).map(|found| found.not_after), life);
+    if needs("server.crt") {
         make_server(spec, home).context("cannot make the bus servers' certificate")?;
     }
     if !home.pki("service-account.key").exists() {
         write_private(&home.pki("service-account.key"), KeyPair::generate()?.serialize_pem().as_bytes())?;
     }
     let authority = std::fs::read_to_string(home.pki("ca.crt"))?;
-    if !home.pki("admin.crt").exists() {
-        make_admin(home, &authority).context("cannot make the admin user's certificate")?;
+    if needs("admin.crt") {
+        make_admin(home, &authority, life).context("cannot make the admin user's certificate")?;
     }
     let bus = bus(home)?;
     for (position, (identity, role)) in identities(spec).into_iter().enumerate() {
         let servers = spec.servers(nearest(&identity, position, spec));
-        let credentials = match Credentials::load(&home.credentials(&identity)) {
-            Ok(existing) if knows(&existing, &servers) => continue,
-            Ok(existing) => Credentials { servers, ..existing },
-            Err(_) => {
-                let pair = nkeys::KeyPair::new_user();
-                let token = bus.vouch(&identity, &role, &pair.public_key(), None)?;
-                Credentials { identity, servers, certificate_authority: authority.clone(), seed: pair.seed()?, token }
-            }
+        let (seed, servers) = match Credentials::load(&home.credentials(&identity)) {
+            Ok(existing) if !knows(&existing, &servers) => (existing.seed, servers),
+            Ok(existing) if is_due(bus_token::expiry(&existing.token), life) => (existing.seed, existing.servers),
+            Ok(_) => continue,
+            Err(_) => (nkeys::KeyPair::new_user().seed()?, servers),
         };
-        keep(home, &credentials)?;
+        let token = bus.vouch(&identity, &role, &nkeys::KeyPair::from_seed(&seed)?.public_key(), Some(life))?;
+        keep(home, &Credentials { identity, servers, certificate_authority: authority.clone(), seed, token })?;
     }
     Ok(())
 }
 
 /// Lets the next [`ensure`] make the one certificate anew that names an address.
 pub fn forget_address(home: &Home) -> anyhow::Result<()> {
-    match std::fs::remove_file(home.pki("server.crt")) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
-        _ => Ok(()),
-    }
+    super::home::remove(&home.pki("server.crt"))
+}
+
+/// Lets the next [`ensure`] issue admin credentials with new keys.
+pub fn forget_admin(home: &Home) -> anyhow::Result<()> {
+    [home.pki("admin.crt"), home.pki("admin.key"), home.credentials("admin")]
+        .iter()
+        .try_for_each(|file| super::home::remove(file))
+}
+
+/// What revokes the admin certificate.
+pub fn admin_key_id(home: &Home) -> anyhow::Result<String> {
+    Ok(certificate::read(&home.pki("admin.crt")).context("cannot read the admin certificate")?.key_id)
+}
+
+/// The identities that have a credentials file here, in use or not.
+pub fn stored_identities(home: &Home) -> anyhow::Result<Vec<String>> {
+    let names = super::home::names(&home.credentials_folder())?;
+    Ok(names
+        .iter()
+        .filter_map(|name| name.strip_suffix(".json"))
+        .filter(|name| super::identity::is_identity(name))
+        .map(str::to_owned)
+        .collect())
 }
 
 /// Whether a file leads to these servers, the nearest first. Agents add others that they hear of.
@@ -104,17 +148,18 @@ fn name(text: &str) -> DistinguishedName {
 }
 
 /// The certificate in the kubeconfig: the user and the group that kubeadm gives.
-fn make_admin(home: &Home, authority: &str) -> anyhow::Result<()> {
+fn make_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<()> {
     let ca_key = KeyPair::from_pem(&std::fs::read_to_string(home.pki("ca.key"))?)?;
     let issuer = Issuer::from_ca_cert_pem(authority, ca_key)?;
-    let key = KeyPair::generate()?;
+    let key = key(home, "admin.key")?;
     let mut admin = CertificateParams::new(Vec::<String>::new())?;
     admin.distinguished_name = name("kubernetes-admin");
     admin.distinguished_name.push(DnType::OrganizationName, "system:masters");
+    admin.use_authority_key_identifier_extension = true;
     admin.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     admin.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    expire_after(&mut admin, life);
     let certificate = admin.signed_by(&key, &issuer)?;
-    write_private(&home.pki("admin.key"), key.serialize_pem().as_bytes())?;
     write_private(&home.pki("admin.crt"), certificate.pem().as_bytes())?;
     Ok(())
 }
@@ -122,9 +167,10 @@ fn make_admin(home: &Home, authority: &str) -> anyhow::Result<()> {
 fn make_authority(home: &Home) -> anyhow::Result<()> {
     let ca_key = KeyPair::generate()?;
     let mut ca = CertificateParams::new(Vec::<String>::new())?;
-    ca.distinguished_name = name("kubus-ca");
+    ca.distinguished_name = name(CA_NAME);
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    expire_after(&mut ca, CA_LIFETIME);
     let ca_certificate = ca.self_signed(&ca_key)?;
     write_private(&home.pki("ca.key"), ca_key.serialize_pem().as_bytes())?;
     // Last, since its presence says that both are there.
@@ -135,19 +181,19 @@ fn make_authority(home: &Home) -> anyhow::Result<()> {
 fn make_server(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let ca_key = KeyPair::from_pem(&std::fs::read_to_string(home.pki("ca.key"))?)?;
     let issuer = Issuer::from_ca_cert_pem(&std::fs::read_to_string(home.pki("ca.crt"))?, ca_key)?;
-    let key = KeyPair::generate()?;
+    let key = key(home, "server.key")?;
     let mut names = ["127.0.0.1", "::1", "localhost"].map(str::to_owned).to_vec();
     if !spec.is_on_one_machine() {
         names.push(spec.address.to_string());
     }
     let mut server = CertificateParams::new(names)?;
     server.distinguished_name = name("kubus-bus");
+    server.use_authority_key_identifier_extension = true;
     server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // Routes between bus servers are mutual: the same certificate serves both sides.
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    expire_after(&mut server, spec.settings.lifetime());
     let certificate = server.signed_by(&key, &issuer)?;
-    write_private(&home.pki("server.key"), key.serialize_pem().as_bytes())?;
-    // Last, as above.
     write_private(&home.pki("server.crt"), certificate.pem().as_bytes())?;
     Ok(())
 }

@@ -5,6 +5,7 @@ use super::{Credentials, CredentialsError};
 use crate::{Bus, BusError};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::endpoint_slice;
+use kubus_proto::network::NODE_LOCAL_LABEL;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
@@ -49,7 +50,7 @@ pub async fn follow_servers(bus: Bus, file: PathBuf) {
 
 /// Where control planes are, each of which has a bus server: what the Service `kubernetes` leads to.
 async fn control_planes(bus: &Bus) -> Result<Vec<IpAddr>, BusError> {
-    let query = format!("labelSelector={}", encode(&format!("{SERVICE_LABEL}=kubernetes")));
+    let query = format!("labelSelector={}", encode(&format!("{SERVICE_LABEL}=kubernetes,!{NODE_LOCAL_LABEL}")));
     let path = ResourcePath::of(&endpoint_slice::ROW, "default", "", "");
     let slices = bus.request_ok(ApiRequest { query, ..ApiRequest::new(Method::Get, path) }).await?;
     Ok(addresses(&codec::decode(&slices)?))

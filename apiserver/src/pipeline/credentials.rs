@@ -1,0 +1,160 @@
+//! Keeps the registry of keys in a ConfigMap and renews nodes' tokens. Each control plane's supervisor applies the revocations.
+
+use super::call::{self, PathCall};
+use super::members::{ATTEMPTS, read};
+use super::{Api, answer, internal, store_error};
+use crate::state::{Key, State};
+use kubus_client::bus_token;
+use kubus_client::identity::Role;
+use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
+use kubus_proto::kinds::{config_map, node};
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, subject};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The ConfigMap in `kube-system`. Its size limit allows about 6,000 keys.
+const NAME: &str = "kubus-credentials";
+/// How often the leader checks for removed nodes and members.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long an expired token stays listed, for NATS servers whose clocks are behind.
+const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
+
+/// The registry and its revision.
+fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
+    let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", NAME)) else {
+        return Ok(Default::default());
+    };
+    let map: Value = call::decode(&object.bytes)?;
+    let registry = serde_json::from_str(map["data"]["keys"].as_str().unwrap_or("{}"));
+    Ok((
+        registry.map_err(|error| internal("the ConfigMap kubus-credentials is damaged", &error))?,
+        Some(object.revision),
+    ))
+}
+
+fn node_uid(state: &State, name: &str) -> Option<String> {
+    state.get(&Key::new(node::ROW.resource_key(), "", name)).map(|node| node.uid.clone())
+}
+
+fn removed(node: &str) -> ApiError {
+    ApiError::new(
+        Reason::Forbidden,
+        format!("node {node:?} was removed from the cluster; add it again with: kubus join TOKEN"),
+    )
+}
+
+impl Api {
+    /// Serves the registry to administrators.
+    pub(super) async fn credentials(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
+        match call.method {
+            Method::Put => self.register(&call::decode(&call.body)?).await?,
+            // Without a quorum, the revocations that are known here still apply.
+            Method::Get => _ = self.store.barrier().await,
+            _ => return Err(call::not_allowed()),
+        }
+        answer::value(200, &stored(&self.current())?.0)
+    }
+
+    pub(super) async fn register(&self, registration: &Registration) -> Result<(), ApiError> {
+        self.change_registry(&|registry, _| registry.register(registration)).await
+    }
+
+    /// Issues new tokens for the calling node's key.
+    pub(super) async fn renew(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
+        let (identity, token): (_, String) = (&call.caller.identity, call::decode(&call.body)?);
+        let issuer = self.doorkeeper.as_ref().filter(|issuer| issuer.authority.has_signed(&token));
+        let node = subject::node_of(identity).or(identity.strip_prefix(RENEWER));
+        let key = bus_token::public_key(&token).filter(|_| bus_token::identity(&token).as_ref() == Some(identity));
+        let (Some(issuer), Some(node), Some(key)) = (issuer, node, key) else {
+            return Err(ApiError::new(Reason::Forbidden, "only a node can renew, and only its own token"));
+        };
+        self.store.barrier().await.map_err(store_error)?;
+        let (state, owner) = (self.current(), Owner::Node(node.to_owned()));
+        let (Registry(grants), _) = stored(&state)?;
+        match grants.get(&key) {
+            Some(grant) if !grant.revoked => {}
+            // The node joined before there was a registry, or after the backup that was restored.
+            None if grants.values().all(|grant| grant.owner != owner) => {
+                self.register(&Registration { owner, keys: [key.clone()].into() }).await?;
+            }
+            _ => return Err(removed(node)),
+        }
+        let sign = |name: String, role, life| {
+            issuer
+                .authority
+                .vouch(&name, &role, &key, life)
+                .map_err(|error| internal("a token cannot be signed", &error))
+        };
+        let token = sign(subject::node_identity(node), Role::Node(node.to_owned()), Some(issuer.lifetime))?;
+        answer::value(200, &Renewed { token, renewal_token: sign(format!("{RENEWER}{node}"), Role::Joining, None)? })
+    }
+
+    /// Stops the agent of a deleted worker from registering it again in the seconds before NATS disconnects the agent.
+    pub(super) fn refuse_removed_node(&self, identity: &str, request: &ApiRequest) -> Result<(), ApiError> {
+        let registers = request.method == Method::Post && request.path == "/api/v1/nodes";
+        let Some(node) = subject::node_of(identity).filter(|_| registers) else { return Ok(()) };
+        let (state, owner) = (self.current(), Owner::Node(node.to_owned()));
+        let (Registry(grants), _) = stored(&state)?;
+        let mut own = grants.values().filter(|grant| grant.owner == owner).peekable();
+        let is_removed = own.peek().is_some()
+            && own.all(|grant| grant.revoked || (grant.uid.is_some() && grant.uid != node_uid(&state, node)));
+        if is_removed { Err(removed(node)) } else { Ok(()) }
+    }
+
+    /// The same for a join token.
+    pub(super) fn refuse_deleted_token(&self, identity: &str) -> Result<(), ApiError> {
+        let (Registry(grants), _) = stored(&self.current())?;
+        if grants
+            .values()
+            .any(|grant| grant.revoked && matches!(&grant.owner, Owner::Token { name, .. } if name == identity))
+        {
+            return Err(ApiError::new(
+                Reason::Forbidden,
+                "this token was deleted; make another with: kubus token create",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Revokes the keys of removed nodes and members while this API server leads.
+    pub(crate) async fn revoke_removed(self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if !self.store.is_leader() || stored(&self.current()).is_ok_and(|(_, revision)| revision.is_none()) {
+                continue;
+            }
+            let reconcile = |registry: &mut Registry, state: &State| {
+                // A member that joins or is repaired is listed without being a voter.
+                let members = [self.store.status().members, super::members::listed(state)].concat();
+                registry.reconcile(&members, |name| node_uid(state, name), jiff::Timestamp::now() - CLOCK_SKEW);
+            };
+            if let Err(error) = self.change_registry(&reconcile).await {
+                tracing::warn!(%error, "cannot revoke credentials; retrying");
+            }
+        }
+    }
+
+    async fn change_registry(&self, change: &(dyn Fn(&mut Registry, &State) + Sync)) -> Result<(), ApiError> {
+        for _ in 0..ATTEMPTS {
+            let state = self.current();
+            let (before, revision) = stored(&state)?;
+            let mut registry = before.clone();
+            change(&mut registry, &state);
+            if registry == before {
+                return Ok(());
+            }
+            let metadata = json!({"name": NAME, "resourceVersion": revision.map(|revision| revision.to_string())});
+            let body = codec::encode(&json!({"metadata": metadata, "data": {"keys": json!(registry).to_string()}}));
+            let body = body.map_err(|error| internal("the registry cannot be encoded", &error))?.into();
+            let (method, name) = if revision.is_some() { (Method::Put, NAME) } else { (Method::Post, "") };
+            let path = ResourcePath::of(&config_map::ROW, "kube-system", name, "");
+            let response = self.ask(ApiRequest { body, ..ApiRequest::new(method, path) }).await;
+            if response.code != 409 {
+                return read(&response).map(drop);
+            }
+        }
+        Err(ApiError::new(Reason::ServiceUnavailable, "many hosts are registering keys at once; try again"))
+    }
+}

@@ -1,0 +1,58 @@
+//! This host's side of the cluster's key registry.
+
+use super::spec::ClusterSpec;
+use super::{Home, home, pki, ready};
+use anyhow::Context;
+use kubus_client::{Bus, Credentials, bus_token};
+use kubus_proto::credentials::{CREDENTIALS_PATH, Owner, RENEW_PATH, Registration, Registry, Renewed};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec};
+use std::collections::BTreeSet;
+
+/// A worker's renewal token in `pki/`.
+pub const RENEWAL_TOKEN: &str = "renewal.jwt";
+
+pub async fn registry(bus: &Bus) -> anyhow::Result<Registry> {
+    Ok(codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, CREDENTIALS_PATH)).await?)?)
+}
+
+/// Sets an owner's keys, which revokes its others.
+pub async fn register(bus: &Bus, registration: &Registration) -> anyhow::Result<()> {
+    let body = codec::encode(registration)?.into();
+    bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Put, CREDENTIALS_PATH) }).await?;
+    Ok(())
+}
+
+/// Registers this control plane's keys, unless `known` has exactly those.
+pub async fn register_host(spec: &ClusterSpec, home: &Home, bus: &Bus, known: &Registry) -> anyhow::Result<()> {
+    let owner = Owner::Member(spec.local().next().context("this host is not a control plane")?.id);
+    let mut keys = BTreeSet::from([pki::admin_key_id(home)?]);
+    for identity in pki::stored_identities(home)? {
+        keys.extend(bus_token::public_key(&Credentials::load(&home.credentials(&identity))?.token));
+    }
+    let (registration, mut expected) = (Registration { owner, keys }, known.clone());
+    expected.register(&registration);
+    if expected == *known { Ok(()) } else { register(bus, &registration).await }
+}
+
+/// Gets a new token for this worker's agent, and returns its expiry.
+pub async fn renew_node(spec: &ClusterSpec, home: &Home) -> anyhow::Result<jiff::Timestamp> {
+    let file = home.credentials(&ready::own_node(spec)?);
+    let mut caller = Credentials::load(&file)?;
+    if let Ok(token) = std::fs::read_to_string(home.pki(RENEWAL_TOKEN))
+        && bus_token::public_key(&token) == bus_token::public_key(&caller.token)
+    {
+        caller = Credentials { identity: bus_token::identity(&token).unwrap_or_default(), token, ..caller };
+    }
+    let bus =
+        Bus::connect(&caller).await.context("if this node was removed or the CA was rotated, run: kubus join TOKEN")?;
+    let body = codec::encode(&caller.token)?.into();
+    let Renewed { token, renewal_token } =
+        codec::decode(&bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, RENEW_PATH) }).await?)?;
+    let (expiry, current) =
+        (bus_token::expiry(&token).context("the new token has no expiry")?, Credentials::load(&file)?);
+    anyhow::ensure!(current.seed == caller.seed, "the node joined again meanwhile");
+    home::write_private(&home.pki(RENEWAL_TOKEN), renewal_token.as_bytes())?;
+    Credentials { token, ..current }.save(&file)?;
+    Ok(expiry)
+}

@@ -1,0 +1,82 @@
+//! The supervisor's periodic work: log rotation, renewal of credentials, and applying the cluster's revocations.
+
+use super::spec::ClusterSpec;
+use super::{Home, credentials, hosts, logs, process, up};
+use jiff::Timestamp;
+use kubus_client::{Bus, Credentials};
+use std::time::Duration;
+
+/// Also bounds how long a revocation takes to reach this host.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The longest time between two checks of the credentials' expiry.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How long the cluster may take to respond in one round.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs until it is dropped.
+pub async fn run(home: Home) {
+    let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Ok(spec) = ClusterSpec::existing(&home) else { continue };
+        let rotated = process::known(&home).iter().try_for_each(|name| logs::rotate(&home.log(name)));
+        let renewed = renew(&spec, &home, &mut renew_at).await;
+        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, &home, &mut bus)).await;
+        let results = [
+            ("rotate logs", rotated.map_err(Into::into)),
+            ("renew credentials", renewed),
+            ("apply revocations", followed.unwrap_or_else(|timeout| Err(timeout.into()))),
+        ];
+        let errors: Vec<String> = results
+            .into_iter()
+            .filter_map(|(task, result)| Some(format!("Cannot {task}, retrying: {:#}", result.err()?)))
+            .collect();
+        errors.iter().filter(|error| !printed.contains(*error)).for_each(|error| eprintln!("{error}"));
+        printed = errors;
+    }
+}
+
+/// Goes by the wall clock, which unlike timers advances while a machine is suspended.
+async fn renew(spec: &ClusterSpec, home: &Home, at: &mut Timestamp) -> anyhow::Result<()> {
+    let (now, longest) = (Timestamp::now(), RENEWAL_INTERVAL.min(spec.settings.lifetime() / 10));
+    if (now..=now + longest).contains(at) {
+        return Ok(());
+    }
+    if !spec.is_control_plane() {
+        let expiry = credentials::renew_node(spec, home).await?;
+        *at = now + longest.min(now.duration_until(expiry).unsigned_abs() / 2);
+    } else if let Some(_lock) = up::try_lock(home) {
+        up::write_configuration(&ClusterSpec::existing(home)?, home)?;
+        *at = now + longest;
+    }
+    Ok(())
+}
+
+/// Registers this control plane's keys, and takes over the revoked keys and the other control planes' addresses.
+async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>) -> anyhow::Result<()> {
+    if spec.is_on_one_machine() || !spec.is_control_plane() || spec.restore.is_some() {
+        return Ok(());
+    }
+    // After a failure the connection is made anew, since the CA or the address may have changed.
+    let bus = match kept.take().filter(Bus::is_connected) {
+        Some(bus) => bus,
+        None => Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?.with_deadline(TIMEOUT / 4),
+    };
+    let mut next = spec.clone();
+    let registry = credentials::registry(&bus).await?;
+    next.revoked.extend(registry.revoked().cloned());
+    next.revoked.sort_unstable();
+    next.revoked.dedup();
+    // Both need a quorum, which the revocations must not wait for.
+    let registered = credentials::register_host(spec, home, &bus, &registry).await;
+    let learned = hosts::learn_from(&mut next, &bus).await;
+    if next != *spec
+        && let Some(_lock) = up::try_lock(home)
+        && ClusterSpec::existing(home)? == *spec
+    {
+        up::write_configuration(&next, home)?;
+        next.save(home)?;
+    }
+    *kept = Some(bus);
+    registered.and(learned)
+}

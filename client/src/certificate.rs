@@ -1,0 +1,45 @@
+//! Facts about certificates that the CLI, the gateway and the API server share.
+
+use jiff::Timestamp;
+use sha2::{Digest, Sha256};
+use std::path::Path;
+use x509_parser::prelude::{X509Certificate, parse_x509_pem};
+
+/// File beside the CA certificate with the [`key_id`] of each revoked client certificate, one per line.
+pub const REVOKED_FILE: &str = "revoked-certificates";
+/// What tells a [`key_id`] from a NATS key.
+pub const KEY_ID_PREFIX: &str = "x509-";
+
+/// Names the key of a certificate, and so all its renewals too.
+pub fn key_id(certificate: &X509Certificate<'_>) -> String {
+    format!("{KEY_ID_PREFIX}{:x}", Sha256::digest(certificate.public_key().raw))
+}
+
+/// The first certificate of a PEM file.
+#[derive(Clone, Debug)]
+pub struct Summary {
+    /// When it expires.
+    pub not_after: Timestamp,
+    /// See [`key_id`].
+    pub key_id: String,
+    /// Its issuer's distinguished name.
+    pub issuer: String,
+}
+
+/// Reads a certificate; `None` if the file is missing or holds none.
+pub fn read(file: &Path) -> Option<Summary> {
+    let (_, pem) = parse_x509_pem(&std::fs::read(file).ok()?).ok()?;
+    let certificate = pem.parse_x509().ok()?;
+    let not_after = Timestamp::from_second(certificate.validity().not_after.timestamp()).unwrap_or(Timestamp::MAX);
+    Some(Summary { not_after, key_id: key_id(&certificate), issuer: certificate.issuer().to_string() })
+}
+
+/// The `.crt` files of a directory by name.
+pub fn list(directory: &Path) -> std::collections::BTreeMap<String, Summary> {
+    let names =
+        std::fs::read_dir(directory).into_iter().flatten().filter_map(|file| file.ok()?.file_name().into_string().ok());
+    names
+        .filter(|name| name.ends_with(".crt"))
+        .filter_map(|name| read(&directory.join(&name)).map(|found| (name, found)))
+        .collect()
+}

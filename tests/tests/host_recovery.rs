@@ -1,0 +1,182 @@
+//! Recovery and credentials in a cluster of several hosts.
+#![allow(clippy::unwrap_used)]
+
+use jiff::Timestamp;
+use kubus_client::{Bus, BusError, Credentials, bus_token};
+use kubus_tests::cluster::program;
+use kubus_tests::testbed::command::{output, run};
+use kubus_tests::testbed::{Host, Size, Testbed};
+use std::path::PathBuf;
+use std::process::Command;
+
+fn testbed(control_planes: u8, flags: &[&str]) -> Testbed {
+    Testbed::up_with(Size { control_planes, workers: 1, ..Size::default() }, program("kubus").parent().unwrap(), flags)
+        .unwrap()
+}
+
+#[track_caller]
+fn kubus(host: &Host, line: &str) -> String {
+    host.kubus(&line.split_whitespace().collect::<Vec<_>>()).unwrap()
+}
+
+fn admin_key(host: &Host) -> Credentials {
+    Credentials::load(&host.home().join("credentials/admin.json")).unwrap()
+}
+
+fn node_key(host: &Host) -> Credentials {
+    Credentials::load(&host.home().join(format!("credentials/node:{}.json", host.name))).unwrap()
+}
+
+fn copy_kubeconfig(host: &Host) -> PathBuf {
+    let copy = host.folder.join("copied-kubeconfig");
+    std::fs::copy(host.home().join("kubeconfig"), &copy).unwrap();
+    copy
+}
+
+fn kubectl(config: PathBuf, server: &Host) -> anyhow::Result<String> {
+    let server = format!("--server=https://{}:6443", server.address);
+    output(
+        Command::new("kubectl-1.36")
+            .args(["get", "--raw=/api/v1/nodes", &server])
+            .env("KUBECONFIG", config)
+            .env("NO_PROXY", "*"),
+    )
+}
+
+/// Waits until the NATS server of each of `hosts` refuses `key`.
+fn await_refusal(testbed: &Testbed, key: &Credentials, hosts: &[&Host]) {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for host in hosts {
+        let key = Credentials { servers: vec![format!("tls://{}:4222", host.address)], ..key.clone() };
+        let is_refused = || Ok(matches!(runtime.block_on(Bus::connect(&key)), Err(BusError::Refused { .. })));
+        testbed.wait(&format!("the refusal of {key:?}"), is_refused).unwrap();
+    }
+}
+
+/// Waits until the agent on `worker` runs a new pod.
+fn runs_a_pod(testbed: &Testbed, admin: &Host, worker: &Host, name: &str) {
+    kubus(admin, &format!(r#"run {name} --image=nginx --overrides={{"spec":{{"nodeName":"{}"}}}}"#, worker.name));
+    testbed.wait(name, || Ok(admin.kubus(&["get", "pod", name])?.contains("Running"))).unwrap();
+}
+
+/// Waits until the cluster knows the keys of the control plane on `host`.
+fn await_registration(testbed: &Testbed, host: &Host) {
+    let key = bus_token::public_key(&admin_key(host).token).unwrap();
+    testbed.wait("its keys", || Ok(testbed.kubus(&["get", "--raw=/kubus/credentials"])?.contains(&key))).unwrap();
+}
+
+fn join_again(worker: &Host, through: &Host) {
+    kubus(worker, kubus(through, "token create").trim_start_matches("kubus"));
+}
+
+#[test]
+fn a_survivor_recovers_and_refuses_the_old_members() {
+    let testbed = testbed(3, &[]);
+    let [first, second, survivor, worker] = &testbed.hosts[..] else { panic!("four hosts") };
+    await_registration(&testbed, second);
+    kubus(first, "create configmap before");
+    testbed.wait("replication", || Ok(kubus(first, "member list").matches(" 0\n").count() == 3)).unwrap();
+    assert!(survivor.kubus(&["recover"]).unwrap_err().to_string().contains("has a quorum"));
+    [first, second].iter().for_each(|host| host.power_off().unwrap());
+    kubus(survivor, "backup create without-quorum");
+    kubus(survivor, "recover");
+    kubus(survivor, "create configmap after");
+    runs_a_pod(&testbed, survivor, worker, "recovered");
+    await_refusal(&testbed, &admin_key(second), &[survivor]);
+
+    [first, second].iter().for_each(|host| host.power_on().unwrap());
+    testbed
+        .wait("the old quorum", || first.kubus(&["label", "configmap", "before", "stale=yes"]).map(|_| true))
+        .unwrap();
+    assert!(!kubus(survivor, "get configmap before after --show-labels").contains("stale"));
+    kubus(first, "leave --force");
+    kubus(survivor, &format!("delete node {}", first.name));
+    testbed.join(first, survivor, true).unwrap();
+    assert_eq!(kubus(first, "member list").matches("Healthy").count(), 2);
+    kubus(first, "get configmap after");
+}
+
+#[test]
+fn removed_and_rotated_credentials_stop_working_everywhere() {
+    let testbed = testbed(3, &[]);
+    let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };
+    [second, third].iter().for_each(|host| await_registration(&testbed, host));
+    runs_a_pod(&testbed, first, worker, "joined");
+    let (runtime, old) = (tokio::runtime::Runtime::new().unwrap(), node_key(worker));
+    let connected = runtime.block_on(Bus::connect(&old)).unwrap();
+    kubus(first, &format!("delete node {}", worker.name));
+    let deleted = std::time::Instant::now();
+    await_refusal(&testbed, &old, &[first, second, third]);
+    println!("revoked on three servers after {:?}", deleted.elapsed());
+    testbed.wait("the open connection to be closed", || Ok(!connected.is_connected())).unwrap();
+    assert!(!kubus(first, "get nodes").contains(&worker.name));
+
+    let line = kubus(first, "token create");
+    let (token, before) = (line.split_whitespace().last().unwrap(), kubus(second, "token list").lines().count());
+    kubus(second, &format!("token delete {token}"));
+    assert_eq!(kubus(third, "token list").lines().count(), before - 1);
+    assert!(worker.kubus(&["join", token]).unwrap_err().to_string().contains("was deleted"));
+
+    for (host, operator, line) in [(second, second, "rotate admin"), (third, first, "member remove 3")] {
+        let (key, config) = (admin_key(host), copy_kubeconfig(host));
+        kubectl(config.clone(), first).unwrap();
+        kubus(operator, line);
+        await_refusal(&testbed, &key, &[first, second]);
+        assert!(kubectl(config, first).unwrap_err().to_string().contains("Unauthorized"), "{line}");
+    }
+
+    let old = admin_key(first);
+    kubus(first, "rotate ca");
+    kubus(second, &format!("rotate ca --from {}/pki", first.home().display()));
+    let authority = admin_key(first).certificate_authority;
+    await_refusal(&testbed, &Credentials { certificate_authority: authority.clone(), ..old }, &[first, second]);
+    let published = || first.kubus(&["get", "configmap", "kube-root-ca.crt", r"-o=jsonpath={.data.ca\.crt}"]);
+    testbed.wait("the new CA for pods", || Ok(published()? == authority)).unwrap();
+    kubectl(copy_kubeconfig(second), first).unwrap();
+    join_again(worker, second);
+    runs_a_pod(&testbed, first, worker, "rotated");
+}
+
+#[test]
+fn credentials_renew_while_running_and_after_expiry() {
+    let testbed = testbed(1, &["--credential-lifetime=20s"]);
+    let [control, worker] = &testbed.hosts[..] else { panic!("two hosts") };
+    testbed.wait("an expiring token", || Ok(bus_token::expiry(&node_key(worker).token).is_some())).unwrap();
+    let processes = || {
+        [
+            control.process("apiserver-1").unwrap(),
+            control.process("nats-1").unwrap(),
+            worker.process("nodeagent-sim").unwrap(),
+        ]
+    };
+    let before = processes();
+    await_refusal(&testbed, &node_key(worker), &[control]);
+    runs_a_pod(&testbed, control, worker, "renewed");
+    kubectl(copy_kubeconfig(control), control).unwrap();
+    assert_eq!(processes(), before);
+
+    [control, worker].iter().for_each(|host| host.power_off().unwrap());
+    let expiry = bus_token::expiry(&admin_key(control).token).max(bus_token::expiry(&node_key(worker).token)).unwrap();
+    testbed.wait("the expiry", || Ok(Timestamp::now().as_second() > expiry.as_second())).unwrap();
+    [worker, control].iter().for_each(|host| host.power_on().unwrap());
+    testbed.wait("the control plane", || control.kubus(&["status"]).map(|_| true)).unwrap();
+    runs_a_pod(&testbed, control, worker, "restarted");
+}
+
+#[test]
+fn hosts_change_their_addresses() {
+    let testbed = testbed(2, &[]);
+    let [first, second, worker] = &testbed.hosts[..] else { panic!("three hosts") };
+    let knows_second =
+        || Ok(std::fs::read_to_string(first.home().join("cluster.json"))?.contains(&second.address.to_string()));
+    testbed.wait("the list of control planes", knows_second).unwrap();
+    for host in [first, worker] {
+        let (name, old, new) = (&host.name, host.address, format!("{}0", host.address));
+        run(&format!("ip -n {name} address del {old}/24 dev eth0")).unwrap();
+        run(&format!("ip -n {name} address add {new}/24 dev eth0")).unwrap();
+        kubus(host, &format!("up --address {new}"));
+    }
+    let members = kubus(second, "member list");
+    assert!(members.contains(&format!("{}0 ", first.address)) && members.matches("Healthy").count() == 2, "{members}");
+    runs_a_pod(&testbed, first, worker, "moved");
+}
