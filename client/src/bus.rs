@@ -3,6 +3,7 @@
 mod dial;
 mod link;
 pub mod medium;
+mod recent;
 mod replies;
 mod request;
 mod retry;
@@ -62,12 +63,17 @@ pub struct Bus {
 impl Bus {
     /// Connects, or says within 5 s why not.
     pub async fn connect(credentials: &Credentials) -> Result<Self, BusError> {
-        Ok(Self::over(dial::connect(credentials).await?))
+        Ok(Self::over(dial::connect(credentials, None).await?))
     }
 
     /// Connects, however long it takes: for daemons, which start before their servers or outlive them.
     pub async fn connect_patiently(credentials: &Credentials) -> Self {
-        Self::over(dial::connect_patiently(credentials).await)
+        Self::over(dial::connect_patiently(credentials, None).await)
+    }
+
+    /// Like [`Bus::connect_patiently`], but every reconnect reads `file` again and so picks up a renewed token.
+    pub async fn connect_renewing(credentials: &Credentials, file: &std::path::Path) -> Self {
+        Self::over(dial::connect_patiently(credentials, Some(file)).await)
     }
 
     fn over(connection: dial::Connection) -> Self {

@@ -4,7 +4,7 @@ mod decision;
 
 use crate::Bus;
 use crate::watch::Progress;
-use decision::{Action, Memory, Record, valid_until};
+use decision::{Action, LONGEST_LEASE, Memory, Record, next_lease, valid_until};
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a lease lasts unrenewed, in milliseconds, unless said otherwise.
+/// How long a lease lasts unrenewed, in milliseconds, unless said otherwise. This default grows while renewals are slow.
 pub const LEASE_MS: u64 = 4_000;
 /// Reason of the cause in an error that says that a write came from one that has lost its lease.
 pub const LEASE_LOST: &str = "LeaseLost";
@@ -115,11 +115,23 @@ impl Election {
 /// process' monotonic clock. In the Lease the holder is `config.holder` with a random suffix (`scheduler-1_8f3a…`):
 /// a replica that was killed and started again must not take its old self's lease for its own.
 pub fn start(bus: &Bus, config: ElectionConfig) -> Election {
+    start_after(bus, config, async {})
+}
+
+/// Like [`start`], but competes only after `ready`, so that a replica that cannot work does not hold the Lease.
+pub fn start_after(bus: &Bus, config: ElectionConfig, ready: impl Future<Output = ()> + Send + 'static) -> Election {
     let (sender, leads) = watch::channel(false);
     let candidate = Candidate::new(bus, config, sender);
     let since = candidate.since.clone();
     let holding = Holding { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
-    let task = tokio::spawn(candidate.compete());
+    let task = tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = ready => {}
+            () = candidate.leads.closed() => return,
+        }
+        candidate.compete().await;
+    });
     Election { leads, since, holding, task }
 }
 
@@ -149,7 +161,10 @@ impl Candidate {
         let lease = Duration::from_millis(config.lease_ms);
         Self {
             // A request that outlives the lease helps nobody.
-            leases: Api::namespaced(bus.with_deadline(lease).kube(), NAMESPACE),
+            leases: Api::namespaced(
+                bus.with_deadline(if config.lease_ms == LEASE_MS { LONGEST_LEASE } else { lease }).kube(),
+                NAMESPACE,
+            ),
             me: format!("{}_{}", config.holder, chance::uuid().simple()),
             lease,
             config,
@@ -168,6 +183,7 @@ impl Candidate {
 
     async fn compete(mut self) {
         loop {
+            let (began, before) = (self.now(), self.valid_until);
             let pause = match self.valid_until {
                 // A step that hangs must not let the lease run out unnoticed.
                 Some(until) => {
@@ -176,6 +192,10 @@ impl Candidate {
                 }
                 None => self.step().await,
             };
+            if self.config.lease_ms == LEASE_MS && before.or(self.valid_until).is_some() {
+                let shortest = if self.valid_until == before { self.lease } else { Duration::from_millis(LEASE_MS) };
+                self.lease = next_lease(shortest, self.lease, self.now() - began);
+            }
             self.tell();
             let wake = match self.valid_until {
                 Some(until) => (self.now() + pause).min(until),
@@ -217,7 +237,7 @@ impl Candidate {
                 }
             }
         }
-        let action = self.memory.decide(&self.me, self.lease, self.now());
+        let action = self.memory.decide(&self.me, self.holders_lease(), self.now());
         if let Action::Wait(left) = action {
             // Another has it although this replica's time is not over: somebody has deleted the Lease, say.
             self.valid_until = None;
@@ -245,6 +265,13 @@ impl Candidate {
         }
     }
 
+    /// How long the current holder's lease lasts.
+    fn holders_lease(&self) -> Duration {
+        let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
+        let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
+        Duration::from_secs(stated.into()).min(LONGEST_LEASE).max(Duration::from_millis(self.config.lease_ms))
+    }
+
     fn remember(&mut self, object: Option<Lease>) {
         let record = object.as_ref().map(|lease| {
             let spec = lease.spec.as_ref();
@@ -265,7 +292,7 @@ impl Candidate {
         let transitions = self.memory.record().map_or(0, |record| record.transitions);
         let spec = LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: i32::try_from(self.config.lease_ms.div_ceil(1_000)).ok(),
+            lease_duration_seconds: i32::try_from(self.lease.as_millis().div_ceil(1_000)).ok(),
             renew_time: Some(now.clone()),
             acquire_time: if action == Action::Renew { before.acquire_time.clone() } else { Some(now) },
             lease_transitions: Some(transitions + i32::from(action == Action::Take)),

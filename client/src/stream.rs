@@ -2,6 +2,7 @@
 
 mod connection;
 mod incoming;
+mod pacing;
 mod pump;
 
 pub use connection::Connection;
@@ -11,7 +12,7 @@ use crate::{Bus, BusError};
 use bytes::Bytes;
 use futures::StreamExt;
 use incoming::{Allowance, Heard, Order};
-use kubus_proto::stream::{FRAME_BYTES, Frame, KEEPALIVE_MS, OPEN_TIMEOUT_MS, OpenStream, STREAM_ACCEPT, StreamTicket};
+use kubus_proto::stream::{Frame, KEEPALIVE_MS, OPEN_TIMEOUT_MS, OpenStream, STREAM_ACCEPT, StreamTicket};
 use kubus_proto::{ApiRequest, codec, subject};
 use pump::{Outlet, Pump, READY_LIMIT, Shared};
 use std::sync::Arc;
@@ -67,6 +68,7 @@ pub enum Received {
 pub struct StreamSender {
     shared: Arc<Shared>,
     outlet: watch::Receiver<Outlet>,
+    pacing: pacing::Pacing,
 }
 
 impl StreamSender {
@@ -78,7 +80,7 @@ impl StreamSender {
     /// Sends `data` in as many frames as it takes. Waits as long as the other side does not read.
     pub async fn send(&mut self, channel: u8, mut data: Bytes) -> Result<(), StreamError> {
         while !data.is_empty() {
-            let part = data.split_to(data.len().min(FRAME_BYTES));
+            let part = data.split_to(self.pacing.next(data.len()));
             self.put(|sequence| Frame::Data { sequence, channel, data: part }).await?;
         }
         Ok(())
@@ -257,6 +259,6 @@ fn halves(
     let pump =
         Pump { shared: shared.clone(), frames, ready: ready_sender, outlet: outlet_sender, order, heard, keepalive };
     tokio::spawn(pump.run());
-    let sender = StreamSender { shared: shared.clone(), outlet };
+    let sender = StreamSender { shared: shared.clone(), outlet, pacing: pacing::Pacing::new() };
     (sender, StreamReceiver { shared, ready, allowance: Allowance::new() })
 }

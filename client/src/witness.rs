@@ -51,7 +51,8 @@ async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
             && known.as_ref() != Some(&servers)
         {
             // The old connection ends when the new one stands, or it would look like the agent's end.
-            if let Ok(new) = Bus::connect(&Credentials { servers: servers.clone(), ..credentials }).await {
+            let credentials = Credentials { servers: servers.clone(), ..credentials };
+            if let Ok(new) = tokio::time::timeout(PERIOD, Bus::connect_renewing(&credentials, &file)).await {
                 tracing::debug!(?servers, "another bus server will know when this agent ends");
                 witness.send_replace(Some(new));
                 known = Some(servers);

@@ -7,6 +7,8 @@ use serde::Deserialize;
 
 /// Most messages of one payload: 2 GiB at [`CHUNK_BYTES`] each. A larger count is a damaged message.
 pub const CHUNKS_LIMIT: u32 = 4_096;
+/// An eighth of a second at 1 Mbit/s.
+const FINE_CHUNK_BYTES: usize = 16 << 10;
 /// What the envelope of an answer takes beside its texts and its body, in bytes, generously.
 const ENVELOPE_BYTES: usize = 64;
 
@@ -28,13 +30,26 @@ pub enum ChunkError {
 
 /// The messages that carry `payload`, in order; one for everything up to [`CHUNK_BYTES`], an empty payload too.
 pub fn split(payload: &Bytes) -> Result<Vec<Bytes>, CodecError> {
+    split_by(payload, CHUNK_BYTES)
+}
+
+/// The messages of a response over a link that may be slow, where each must arrive before the receiver's ping timeout.
+pub fn split_response_finely(response: &ApiResponse) -> Result<Vec<Bytes>, CodecError> {
+    if response.body.len() <= FINE_CHUNK_BYTES {
+        return split_response(response);
+    }
+    let payload: Bytes = codec::encode(response)?.into();
+    split_by(&payload, FINE_CHUNK_BYTES.max(payload.len().div_ceil(CHUNKS_LIMIT as usize)))
+}
+
+fn split_by(payload: &Bytes, size: usize) -> Result<Vec<Bytes>, CodecError> {
     if payload.is_empty() {
         return Ok(vec![envelope(0, 1, payload)?]);
     }
-    let count = payload.len().div_ceil(CHUNK_BYTES) as u32;
+    let count = payload.len().div_ceil(size) as u32;
     let part = |index: u32| {
-        let start = index as usize * CHUNK_BYTES;
-        payload.slice(start..payload.len().min(start + CHUNK_BYTES))
+        let start = index as usize * size;
+        payload.slice(start..payload.len().min(start + size))
     };
     (0..count).map(|index| envelope(index, count, &part(index))).collect()
 }

@@ -4,9 +4,9 @@
 
 use async_nats::{Client, Subscriber};
 use futures::StreamExt;
+use kubus_testbed::NatsServer;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// How badly events are treated, in percent.
@@ -25,7 +25,7 @@ const DELAY_MS: u64 = 300;
 
 /// The bad bus; its server ends with it.
 pub struct Relay {
-    server: Child,
+    server: NatsServer,
     url: String,
     tasks: Vec<tokio::task::JoinHandle<()>>,
 }
@@ -33,14 +33,8 @@ pub struct Relay {
 impl Relay {
     /// Starts a server on a free port and copies `upstream`'s events to it, harmed by `faults` in the order of `seed`.
     pub async fn start(upstream: Client, faults: Faults, seed: u64) -> Self {
-        let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
-        let server = Command::new("nats-server")
-            .args(["--addr", "127.0.0.1", "--port", &port.to_string()])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("nats-server runs");
-        let url = format!("nats://127.0.0.1:{port}");
+        let server = NatsServer::start(&[]);
+        let url = server.url();
         let options = async_nats::ConnectOptions::new().retry_on_initial_connect();
         let local = options.connect(&url).await.expect("the relay's server answers");
         local.flush().await.expect("connected");
@@ -62,23 +56,13 @@ impl Relay {
 
     /// Drops every connection: the server is killed and started again on its port.
     pub fn bounce(&mut self) {
-        let port = self.url.rsplit(':').next().expect("a port").to_owned();
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-        self.server = Command::new("nats-server")
-            .args(["--addr", "127.0.0.1", "--port", &port])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("nats-server runs again");
+        self.server.restart();
     }
 }
 
 impl Drop for Relay {
     fn drop(&mut self) {
         self.tasks.iter().for_each(tokio::task::JoinHandle::abort);
-        let _ = self.server.kill();
-        let _ = self.server.wait();
     }
 }
 

@@ -3,11 +3,15 @@
 use super::BusError;
 use super::link::{Link, LinkEvents};
 use super::medium::Medium;
+use super::recent::Recent;
 use super::replies::Replies;
 use crate::Credentials;
 use crate::watch::Bookmarks;
 use async_nats::{ConnectErrorKind, ConnectOptions, Subject};
+use kubus_proto::credentials::RENEWER;
+use kubus_proto::join::JOIN_NODE;
 use kubus_proto::{chance, subject};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -15,8 +19,13 @@ use tokio::sync::watch;
 /// How often the client asks whether its server is there, in milliseconds; it gives a server up after two pings
 /// without an answer. NATS' default of a minute would leave requests on a dead connection for as long.
 const PING_INTERVAL_MS: u64 = 250;
+/// The same where a slow link or a busy machine is likelier than a dead server. Only a whole message counts as a sign of life,
+/// so each must arrive within three intervals. With a reconnect, that is still less than a node's grace period.
+const SLOW_PING_INTERVAL_MS: u64 = 1_500;
 /// How long one server may take to accept a connection, in milliseconds.
 const SERVER_TIMEOUT_MS: u64 = 2_000;
+/// The same for a daemon that has no other host to try. On an overloaded machine, restarting handshakes only adds to the load.
+const SLOW_HANDSHAKE_MS: u64 = 20_000;
 /// How long [`connect`] tries altogether, in milliseconds.
 const CONNECT_TIMEOUT_MS: u64 = 5_000;
 /// Longest pause before a reconnect, in milliseconds.
@@ -36,6 +45,8 @@ pub(crate) struct Connection {
     pub(super) read_subject: Subject,
     pub(super) write_subject: Subject,
     pub(super) replies: Arc<Replies>,
+    /// When a read last got no response.
+    pub(super) read_timed_out: Recent,
     pub(super) link: watch::Sender<Link>,
     dispatcher: tokio::task::AbortHandle,
     bookmarks: tokio::sync::OnceCell<Bookmarks>,
@@ -80,6 +91,7 @@ impl Connection {
             identity: identity.to_owned(),
             servers: servers.to_owned(),
             replies,
+            read_timed_out: Recent::default(),
             link,
             bookmarks: tokio::sync::OnceCell::new(),
             hubs: crate::watch::Hubs::default(),
@@ -102,15 +114,15 @@ pub(super) async fn join(medium: Arc<dyn Medium>, identity: &str) -> Result<Conn
     Connection::begin(medium, identity, "a simulation", replies_to(identity), link).await
 }
 
-/// Connects, trying every server for at most [`CONNECT_TIMEOUT_MS`] in all.
-pub(super) async fn connect(credentials: &Credentials) -> Result<Connection, BusError> {
+/// Connects, trying every server for [`CONNECT_TIMEOUT_MS`] or two handshakes in all. Every attempt takes its key and token from `file`.
+pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> Result<Connection, BusError> {
     let servers = credentials.servers.join(",");
     let unreachable = |reason: String| BusError::Unreachable { servers: servers.clone(), reason };
     let identity = &credentials.identity;
     let replies = replies_to(identity);
     let (link, _) = watch::channel(Link { connected: true, losses: 0 });
     let events = Arc::new(LinkEvents::new(link.clone(), replies.clone()));
-    let options = options(credentials).map_err(&unreachable)?.event_callback(move |event| {
+    let options = options(credentials, file).map_err(&unreachable)?.event_callback(move |event| {
         events.hear(&event);
         std::future::ready(())
     });
@@ -125,15 +137,17 @@ pub(super) async fn connect(credentials: &Credentials) -> Result<Connection, Bus
         connection.nats = Some(nats);
         Ok(connection)
     };
-    let connected = tokio::time::timeout(Duration::from_millis(CONNECT_TIMEOUT_MS), dial).await;
+    let connected =
+        tokio::time::timeout(Duration::from_millis(CONNECT_TIMEOUT_MS.max(handshake_ms(credentials, file) * 2)), dial)
+            .await;
     connected.unwrap_or_else(|_| Err(unreachable("no server answered in time".to_owned())))
 }
 
 /// Connects, and tries again for ever where that fails.
-pub(super) async fn connect_patiently(credentials: &Credentials) -> Connection {
+pub(super) async fn connect_patiently(credentials: &Credentials, file: Option<&Path>) -> Connection {
     let mut said = String::new();
     loop {
-        match connect(credentials).await {
+        match connect(credentials, file).await {
             Ok(connection) => return connection,
             Err(error) => {
                 let text = error.to_string();
@@ -155,31 +169,46 @@ fn reconnect_pause(attempt: usize, random: f64) -> Duration {
     Duration::from_millis((RECONNECT_PAUSE_MS as f64 * (0.5 + 0.5 * random)) as u64)
 }
 
-fn options(credentials: &Credentials) -> Result<ConnectOptions, String> {
+fn handshake_ms(credentials: &Credentials, file: Option<&Path>) -> u64 {
+    if file.is_some() && credentials.names_all_servers() { SLOW_HANDSHAKE_MS } else { SERVER_TIMEOUT_MS }
+}
+
+fn authentication(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOptions, String> {
+    let seed = credentials.seed.trim();
+    if credentials.token.is_empty() {
+        return Ok(if seed.is_empty() { ConnectOptions::new() } else { ConnectOptions::with_nkey(seed.to_owned()) });
+    }
+    nkeys::KeyPair::from_seed(seed).map_err(|error| format!("the credentials' key is damaged: {error}"))?;
+    let (first, file) = (credentials.clone(), file.map(Path::to_owned));
+    Ok(ConnectOptions::with_auth_callback(move |nonce| {
+        let current = file.as_deref().and_then(|file| Credentials::load(file).ok()).unwrap_or_else(|| first.clone());
+        let signature = nkeys::KeyPair::from_seed(current.seed.trim()).and_then(|key| key.sign(&nonce));
+        std::future::ready(signature.map_err(async_nats::AuthError::new).map(|signature| {
+            let mut auth = async_nats::Auth::new();
+            (auth.jwt, auth.signature) = (Some(current.token), Some(signature));
+            auth
+        }))
+    }))
+}
+
+fn options(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOptions, String> {
     let encrypted = credentials.servers.iter().any(|server| server.starts_with("tls://"));
-    let mut options = ConnectOptions::new()
+    let identity = &credentials.identity;
+    let is_local_daemon = file.is_some() && credentials.names_all_servers();
+    let may_be_slow = is_local_daemon
+        || subject::node_of(identity).is_some()
+        || [RENEWER, JOIN_NODE].iter().any(|prefix| identity.starts_with(prefix));
+    let mut options = authentication(credentials, file)?
         .name(&credentials.identity)
         .custom_inbox_prefix(subject::inbox(&credentials.identity))
-        .ping_interval(Duration::from_millis(PING_INTERVAL_MS))
-        .connection_timeout(Duration::from_millis(SERVER_TIMEOUT_MS))
+        .ping_interval(Duration::from_millis(if may_be_slow { SLOW_PING_INTERVAL_MS } else { PING_INTERVAL_MS }))
+        .connection_timeout(Duration::from_millis(handshake_ms(credentials, file)))
         .reconnect_delay_callback(|attempt| reconnect_pause(attempt, chance::fraction()))
         .subscription_capacity(SUBSCRIPTION_CAPACITY)
         .client_capacity(SEND_CAPACITY)
         // The list names the nearest server first.
         .retain_servers_order()
         .require_tls(encrypted);
-    let seed = credentials.seed.trim();
-    if !credentials.token.is_empty() {
-        let key =
-            nkeys::KeyPair::from_seed(seed).map_err(|error| format!("the credentials' key is damaged: {error}"))?;
-        let key = Arc::new(key);
-        options = options.jwt(credentials.token.clone(), move |nonce| {
-            let key = key.clone();
-            async move { key.sign(&nonce).map_err(async_nats::AuthError::new) }
-        });
-    } else if !seed.is_empty() {
-        options = options.nkey(seed.to_owned());
-    }
     if credentials.names_all_servers() {
         // Elsewhere control planes come and go.
         options = options.ignore_discovered_servers();

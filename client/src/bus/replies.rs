@@ -1,6 +1,7 @@
 //! Answers on their way back: one inbox for all requests of a connection, and who waits for which answer.
 
 use super::medium::Subscription;
+use super::recent::Recent;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::chunk::Joiner;
@@ -24,6 +25,8 @@ pub(super) struct Replies {
     prefix: String,
     next: AtomicU64,
     waiting: Mutex<HashMap<u64, Waiting>>,
+    /// When a chunk of an incomplete response last arrived.
+    pub(super) progress: Recent,
 }
 
 struct Waiting {
@@ -36,7 +39,7 @@ struct Waiting {
 impl Replies {
     /// Answers come on `prefix` and two more tokens.
     pub(super) fn new(prefix: String) -> Arc<Self> {
-        Arc::new(Self { prefix, next: AtomicU64::new(0), waiting: Mutex::default() })
+        Arc::new(Self { prefix, next: AtomicU64::new(0), waiting: Mutex::default(), progress: Recent::default() })
     }
 
     /// The subject of all answers.
@@ -80,7 +83,7 @@ impl Replies {
         });
         match waiting.joiners[at].1.push(&message.payload) {
             Ok(Some(payload)) => waiting.give(Answer::Payload(payload)),
-            Ok(None) => {}
+            Ok(None) => self.progress.record(),
             Err(error) => tracing::warn!(%error, subject = %message.subject, "an answer is damaged"),
         }
     }

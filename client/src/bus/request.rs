@@ -9,7 +9,12 @@ use bytes::Bytes;
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, chance, codec};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
+
+/// How long reads prefer the leader after one got no response. NATS keeps a frozen API server in the queue group for a while.
+const LEADER_READS: Duration = Duration::from_secs(10);
+/// The longest gap between chunks on a slow link that still counts as progress.
+const CHUNK_GAP: Duration = Duration::from_secs(3);
 
 /// Why the last attempt gave no final answer.
 enum Failure {
@@ -59,17 +64,18 @@ async fn ask(
     deadline: Duration,
     started: Instant,
 ) -> Result<ApiResponse, BusError> {
-    let subject = if request.method.is_write() { &connection.write_subject } else { &connection.read_subject };
     let payload: Bytes = codec::encode(&request)?.into();
     check_size(request.body.len(), payload.len(), connection.medium.max_payload())?;
     let place = connection.replies.register();
     let mut succession = Succession::of(connection, request.method.is_write());
-    let (mut attempt, mut pauses) = (0, 0);
+    let (mut attempt, mut pauses, mut tried_leader) = (0, 0, false);
     loop {
         let failure = if wait_connected(connection, started + deadline).await {
             let (reply, answer) = place.attempt(attempt);
-            let left = deadline.saturating_sub(started.elapsed());
-            let patience = left.min(Duration::from_millis(ATTEMPT_TIMEOUT_MS));
+            let to_leader =
+                request.method.is_write() || (!tried_leader && connection.read_timed_out.is_within(LEADER_READS));
+            let subject = if to_leader { &connection.write_subject } else { &connection.read_subject };
+            tried_leader = to_leader;
             let exchange = async {
                 connection.medium.publish(subject.clone(), Some(reply.into()), payload.clone()).await.ok()?;
                 answer.await.ok()
@@ -77,7 +83,11 @@ async fn ask(
             let answered = tokio::select! {
                 // Here as elsewhere no die is cast where two things happen at once: simulations could not repeat it.
                 biased;
-                answered = timeout(patience, exchange) => answered,
+                answered = exchange => Ok(answered),
+                () = attempt_timeout(connection, started + deadline) => {
+                    if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
+                    Err(())
+                }
                 () = succession.next() => Ok(Some(Answer::Interrupted)),
             };
             match answered {
@@ -101,7 +111,10 @@ async fn ask(
         };
         let mut told = Duration::ZERO;
         if let Failure::Refusal(response) = &failure {
-            match again_after(response) {
+            // A gateway hands throttling to its HTTP client. Not after an earlier attempt at a write, which may have been
+            // carried out and would then be repeated under a new id.
+            let is_relayed = connection.identity.starts_with("gateway") && (attempt == 0 || !request.method.is_write());
+            match again_after(response).filter(|_| !(is_relayed && is_throttled(response))) {
                 Some(pause) => told = pause,
                 None => return finish(failure, connection, started),
             }
@@ -118,6 +131,22 @@ async fn ask(
         metrics::BUS.retries.inc();
         attempt += 1;
     }
+}
+
+/// Returns when an attempt should be given up. A node waits while a large response is arriving: its own response is behind that
+/// one, and a retry would add to the backlog.
+async fn attempt_timeout(connection: &Connection, deadline: Instant) {
+    let is_node = kubus_proto::subject::node_of(&connection.identity).is_some();
+    loop {
+        tokio::time::sleep_until(deadline.min(Instant::now() + Duration::from_millis(ATTEMPT_TIMEOUT_MS))).await;
+        if Instant::now() >= deadline || !(is_node && connection.replies.progress.is_within(CHUNK_GAP)) {
+            return;
+        }
+    }
+}
+
+fn is_throttled(response: &ApiResponse) -> bool {
+    api_error(response).causes.iter().any(|cause| cause.reason == kubus_proto::status::FLOW_CONTROL)
 }
 
 /// How long a refused request should wait at least, `None` where the refusal is final.

@@ -58,6 +58,15 @@ impl Memory {
     }
 }
 
+/// The longest that a slow cluster can make a lease.
+pub(super) const LONGEST_LEASE: Duration = Duration::from_secs(30);
+
+/// The duration of the next lease after a renewal that `took` so long. Two renewals must fit into a lease. It shrinks by less than
+/// the margin of [`valid_until`], so a shorter lease whose response is lost cannot end before the one that the holder relies on.
+pub(super) fn next_lease(shortest: Duration, current: Duration, took: Duration) -> Duration {
+    (took * 4).max(current * 9 / 10).clamp(shortest, LONGEST_LEASE)
+}
+
 /// Until when a renewal that was sent at `sent` lets its holder act: a fifth before the earliest moment at which
 /// another can take the lease, so that clocks which run at slightly different speeds do no harm.
 pub(super) fn valid_until(sent: Duration, lease: Duration) -> Duration {
@@ -76,6 +85,16 @@ mod tests {
 
     fn record(holder: &str, version: u32) -> Option<Record> {
         Some(Record { holder: holder.into(), transitions: 0, version: version.to_string() })
+    }
+
+    #[test]
+    fn a_lease_grows_with_latency_and_shrinks_slowly() {
+        let s = Duration::from_secs;
+        for (current, took, expected) in [(4, 0, 4), (4, 3, 12), (10, 0, 9), (4, 60, 30)] {
+            let next = next_lease(s(4), s(current), s(took));
+            assert_eq!(next, s(expected));
+            assert!(next > valid_until(Duration::ZERO, s(current)));
+        }
     }
 
     #[test]

@@ -1,30 +1,39 @@
-//! The cluster's API over the bus, through kube-rs.
+//! The cluster's API over the bus.
 
+use super::cluster_pin::ClusterPin;
+use super::large_objects::LargeObjects;
 use super::{ApiFailure, Change, NodeApi};
 use crate::pod::tokens::TokenNeed;
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
-use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::runtime::{WatchStreamExt, watcher};
-use kube::{Api, Client};
+use kube::Resource;
+use kube::runtime::watcher;
+use kubus_client::watch::{Progress, objects};
 use kubus_client::witness::Witness;
-use kubus_client::{Bus, touch};
+use kubus_client::{Bus, BusError, stored, touch};
 use kubus_proto::heartbeat::Heartbeat;
+use kubus_proto::path::encode;
+use kubus_proto::request::Method;
 use kubus_proto::usage::NodeUsage;
+use kubus_proto::{ApiRequest, Reason, codec};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use std::fmt::Debug;
+use serde_json::{Value, json};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Name the agent's writes are under.
 const FIELD_MANAGER: &str = "kubelet";
+const MERGE: &str = "application/merge-patch+json";
+const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// Pause before a subscription that failed is tried again.
 const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 
@@ -32,51 +41,92 @@ const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct KubeApi {
     bus: Bus,
-    client: Client,
     node: String,
     witness: Witness,
+    pin: Option<Arc<ClusterPin>>,
+    large: Arc<LargeObjects>,
 }
 
 impl KubeApi {
     /// For the node `node`, over `bus`; `witness` hears its heartbeats too.
     pub fn new(bus: Bus, node: &str, witness: Witness) -> Self {
-        Self { client: bus.kube(), bus, node: node.to_owned(), witness }
+        Self { bus, node: node.to_owned(), witness, pin: None, large: Arc::default() }
     }
 
-    fn pods(&self, namespace: &str) -> Api<Pod> {
-        Api::namespaced(self.client.clone(), namespace)
+    /// Takes pods only from the cluster that `file` names, or from the first one if there is no such file yet.
+    pub(crate) fn pinned(self, file: std::path::PathBuf) -> Self {
+        Self { pin: Some(ClusterPin::new(self.bus.clone(), file)), ..self }
     }
 
-    fn nodes(&self) -> Api<Node> {
-        Api::all(self.client.clone())
+    /// Sends a request and returns the body of a successful response. A null `body` stands for none.
+    fn send(
+        &self,
+        method: Method,
+        path: String,
+        content_type: &str,
+        body: &Value,
+    ) -> BoxFuture<'_, Result<Bytes, ApiFailure>> {
+        let mut request = ApiRequest { content_type: content_type.to_owned(), ..ApiRequest::new(method, path) };
+        if method == Method::Patch {
+            request.query = format!("fieldManager={FIELD_MANAGER}");
+        }
+        let body = if body.is_null() { Ok(Vec::new()) } else { codec::encode(body) };
+        async move { self.bus.request_ok(ApiRequest { body: body?.into(), ..request }).await }.map_err(failure).boxed()
     }
 
-    fn events(&self, namespace: &str) -> Api<Event> {
-        Api::namespaced(self.client.clone(), namespace)
+    fn get<K: Kind>(&self, namespace: &str, name: &str) -> BoxFuture<'_, Result<Option<K>, ApiFailure>> {
+        // An empty name would address the collection.
+        if name.is_empty() {
+            return Box::pin(std::future::ready(Ok(None)));
+        }
+        Box::pin(self.large.get(&self.bus, path::<K>(namespace, name)).map_err(failure).map(
+            |response| match response {
+                Err(ApiFailure::Gone) => Ok(None),
+                other => decode(other).map(Some),
+            },
+        ))
+    }
+
+    fn create<K: Kind + Serialize>(&self, object: &K) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        self.send(Method::Post, K::url_path(&(), object.meta().namespace.as_deref()), "", &json!(object))
+            .map_ok(drop)
+            .boxed()
+    }
+
+    fn patch(&self, path: String, content_type: &str, patch: &Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
+        self.send(Method::Patch, path, content_type, patch).map_ok(drop).boxed()
     }
 }
 
-fn failure(error: kube::Error) -> ApiFailure {
+trait Kind: kube::Resource<DynamicType = ()> + DeserializeOwned + Send + 'static {}
+impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned + Send + 'static> Kind for K {}
+
+/// The path of an object; `namespace` is empty for a cluster-scoped one.
+fn path<K: Kind>(namespace: &str, name: &str) -> String {
+    format!("{}/{}", K::url_path(&(), Some(namespace).filter(|namespace| !namespace.is_empty())), encode(name))
+}
+
+fn decode<T: DeserializeOwned>(response: Result<Bytes, ApiFailure>) -> Result<T, ApiFailure> {
+    stored::decode(&response?).map_err(|error| failure(error.into()))
+}
+
+fn failure(error: BusError) -> ApiFailure {
     match error {
-        kube::Error::Api(status) => match (status.code, status.reason.as_str()) {
+        BusError::Api(error) => match (error.reason.code(), error.reason) {
             (404, _) => ApiFailure::Gone,
-            (409, "AlreadyExists") => ApiFailure::Exists,
+            (_, Reason::AlreadyExists) => ApiFailure::Exists,
             // The only precondition the agent sends is the uid.
             (409, _) => ApiFailure::Gone,
-            (429 | 500.., _) => ApiFailure::Unavailable(status.message.clone()),
-            _ => ApiFailure::Refused(status.message.clone()),
+            (429 | 500.., _) => ApiFailure::Unavailable(error.message),
+            _ => ApiFailure::Refused(error.message),
         },
         other => ApiFailure::Unavailable(other.to_string()),
     }
 }
 
-/// Changes of one kind; what kube-rs says while it lists is gathered into one [`Change::All`].
-fn changes<K>(api: Api<K>, config: watcher::Config) -> BoxStream<'static, Change<K>>
-where
-    K: kube::Resource + Clone + DeserializeOwned + Debug + Send + 'static,
-{
-    let stream = watcher(api, config).default_backoff();
-    stream
+/// Changes of the objects that the field selector `fields` selects; a list is gathered into one [`Change::All`].
+fn changes<K: Kind>(bus: &Bus, fields: &str) -> BoxStream<'static, Change<K>> {
+    objects(bus, &format!("{}?fieldSelector={}", K::url_path(&(), None), encode(fields)), Progress::default())
         .scan(Vec::new(), |all: &mut Vec<K>, event| {
             let change = match event {
                 Ok(watcher::Event::Init) => {
@@ -101,39 +151,37 @@ where
         .boxed()
 }
 
-fn parameters() -> PatchParams {
-    PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
-}
-
 impl NodeApi for KubeApi {
     fn watch_pods(&self) -> BoxStream<'static, Change<Pod>> {
-        let config = watcher::Config::default().fields(&format!("spec.nodeName={}", self.node));
-        changes(Api::all(self.client.clone()), config)
+        let (bus, fields) = (self.bus.clone(), format!("spec.nodeName={}", self.node));
+        match &self.pin {
+            Some(pin) => pin.clone().guard(move || changes(&bus, &fields)),
+            None => changes(&bus, &fields),
+        }
     }
 
     fn watch_node(&self) -> BoxStream<'static, Change<Node>> {
-        changes(self.nodes(), watcher::Config::default().fields(&format!("metadata.name={}", self.node)))
+        changes(&self.bus, &format!("metadata.name={}", self.node))
     }
 
     fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
-        changes(self.nodes(), watcher::Config::default())
+        changes(&self.bus, "")
     }
 
     fn watch_services(&self) -> BoxStream<'static, Change<Service>> {
-        changes(Api::all(self.client.clone()), watcher::Config::default())
+        changes(&self.bus, "")
     }
 
     fn watch_endpoint_slices(&self) -> BoxStream<'static, Change<EndpointSlice>> {
-        changes(Api::all(self.client.clone()), watcher::Config::default())
+        changes(&self.bus, "")
     }
 
     fn watch_network_policies(&self) -> BoxStream<'static, Change<NetworkPolicy>> {
-        changes(Api::all(self.client.clone()), watcher::Config::default())
+        changes(&self.bus, "")
     }
 
     fn watch_volumes(&self) -> BoxStream<'static, Change<PersistentVolume>> {
-        let config = watcher::Config::default().fields(&format!("spec.nodeName={}", self.node));
-        changes(Api::all(self.client.clone()), config)
+        changes(&self.bus, &format!("spec.nodeName={}", self.node))
     }
 
     fn touches(&self, uid: &str) -> BoxStream<'static, ()> {
@@ -151,11 +199,7 @@ impl NodeApi for KubeApi {
     }
 
     fn create_pod(&self, pod: Pod) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        async move {
-            let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-            self.pods(&namespace).create(&PostParams::default(), &pod).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        self.create(&pod)
     }
 
     fn patch_pod_status<'a>(
@@ -164,11 +208,7 @@ impl NodeApi for KubeApi {
         name: &'a str,
         patch: Value,
     ) -> BoxFuture<'a, Result<Pod, ApiFailure>> {
-        async move {
-            let pods = self.pods(namespace);
-            pods.patch_status(name, &parameters(), &Patch::Strategic(patch)).await.map_err(failure)
-        }
-        .boxed()
+        self.send(Method::Patch, path::<Pod>(namespace, name) + "/status", STRATEGIC, &patch).map(decode).boxed()
     }
 
     fn delete_pod<'a>(
@@ -177,16 +217,8 @@ impl NodeApi for KubeApi {
         name: &'a str,
         uid: &'a str,
     ) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        async move {
-            let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
-            let how = DeleteParams {
-                grace_period_seconds: Some(0),
-                preconditions: Some(preconditions),
-                ..DeleteParams::default()
-            };
-            self.pods(namespace).delete(name, &how).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
+        self.send(Method::Delete, path::<Pod>(namespace, name), "", &options).map_ok(drop).boxed()
     }
 
     fn config_map<'a>(
@@ -194,13 +226,11 @@ impl NodeApi for KubeApi {
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<ConfigMap>, ApiFailure>> {
-        let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), namespace);
-        async move { api.get_opt(name).await.map_err(failure) }.boxed()
+        self.get(namespace, name)
     }
 
     fn secret<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Result<Option<Secret>, ApiFailure>> {
-        let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
-        async move { api.get_opt(name).await.map_err(failure) }.boxed()
+        self.get(namespace, name)
     }
 
     fn claim<'a>(
@@ -208,28 +238,32 @@ impl NodeApi for KubeApi {
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<PersistentVolumeClaim>, ApiFailure>> {
-        let api: Api<PersistentVolumeClaim> = Api::namespaced(self.client.clone(), namespace);
-        async move { api.get_opt(name).await.map_err(failure) }.boxed()
+        self.get(namespace, name)
     }
 
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<PersistentVolume>, ApiFailure>> {
-        let api: Api<PersistentVolume> = Api::all(self.client.clone());
-        async move { api.get_opt(name).await.map_err(failure) }.boxed()
+        self.get("", name)
     }
 
     fn runtime_class<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<RuntimeClass>, ApiFailure>> {
-        let api: Api<RuntimeClass> = Api::all(self.client.clone());
-        async move { api.get_opt(name).await.map_err(failure) }.boxed()
+        self.get("", name)
     }
 
     fn patch_volume<'a>(&'a self, name: &'a str, patch: Value) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        let api: Api<PersistentVolume> = Api::all(self.client.clone());
-        async move { api.patch(name, &parameters(), &Patch::Merge(patch)).await.map(drop).map_err(failure) }.boxed()
+        self.patch(path::<PersistentVolume>("", name), MERGE, &patch)
     }
 
     fn services<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, Result<Vec<Service>, ApiFailure>> {
-        let api: Api<Service> = Api::namespaced(self.client.clone(), namespace);
-        async move { Ok(api.list(&ListParams::default()).await.map_err(failure)?.items) }.boxed()
+        Box::pin(async move {
+            let list: Value =
+                decode(self.send(Method::Get, Service::url_path(&(), Some(namespace)), "", &Value::Null).await)?;
+            Ok(list["items"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|item| stored::from_value(item).ok())
+                .collect())
+        })
     }
 
     fn service_account_token<'a>(
@@ -237,21 +271,16 @@ impl NodeApi for KubeApi {
         pod: &'a Pod,
         need: &'a TokenNeed,
     ) -> BoxFuture<'a, Result<String, ApiFailure>> {
-        async move {
+        Box::pin(async move {
             let (namespace, account, request) = need.request(pod);
-            let api: Api<ServiceAccount> = Api::namespaced(self.client.clone(), &namespace);
-            let answer = api.create_token_request(&account, &PostParams::default(), &request).await;
-            Ok(answer.map_err(failure)?.status.and_then(|status| status.token).unwrap_or_default())
-        }
-        .boxed()
+            let path = path::<ServiceAccount>(&namespace, &account) + "/token";
+            let response: Value = decode(self.send(Method::Post, path, "", &json!(request)).await)?;
+            Ok(response["status"]["token"].as_str().unwrap_or_default().to_owned())
+        })
     }
 
     fn create_event(&self, event: Event) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        async move {
-            let namespace = event.metadata.namespace.clone().unwrap_or_default();
-            self.events(&namespace).create(&PostParams::default(), &event).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        self.create(&event)
     }
 
     fn patch_event<'a>(
@@ -260,39 +289,31 @@ impl NodeApi for KubeApi {
         name: &'a str,
         patch: Value,
     ) -> BoxFuture<'a, Result<(), ApiFailure>> {
-        async move {
-            let events = self.events(namespace);
-            events.patch(name, &parameters(), &Patch::Merge(patch)).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        self.patch(path::<Event>(namespace, name), MERGE, &patch)
     }
 
     fn node(&self) -> BoxFuture<'_, Result<Option<Node>, ApiFailure>> {
-        async move { self.nodes().get_opt(&self.node).await.map_err(failure) }.boxed()
+        self.get("", &self.node)
     }
 
     fn create_node(&self, node: Node) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        async move { self.nodes().create(&PostParams::default(), &node).await.map(drop).map_err(failure) }.boxed()
+        self.create(&node)
     }
 
     fn patch_node(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        async move {
-            let patch = Patch::Strategic(patch);
-            self.nodes().patch(&self.node, &parameters(), &patch).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        self.patch(path::<Node>("", &self.node), STRATEGIC, &patch)
     }
 
     fn patch_node_status(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>> {
-        async move {
-            let patch = Patch::Strategic(patch);
-            self.nodes().patch_status(&self.node, &parameters(), &patch).await.map(drop).map_err(failure)
-        }
-        .boxed()
+        self.patch(path::<Node>("", &self.node) + "/status", STRATEGIC, &patch)
     }
 
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>> {
         async move {
+            // That cluster should not schedule pods here.
+            if self.pin.as_ref().is_some_and(|pin| pin.is_refusing()) {
+                return Ok(());
+            }
             let (sent, ()) = tokio::join!(
                 kubus_client::heartbeat::publish(&self.bus, &heartbeat),
                 self.witness.publish(&heartbeat),

@@ -13,7 +13,9 @@ use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::usage::NodeUsage;
 use serde_json::Value;
 
+mod cluster_pin;
 pub mod kube_api;
+mod large_objects;
 
 pub use kube_api::KubeApi;
 
