@@ -9,7 +9,8 @@ use crate::object::Key;
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Node};
 use kubus_proto::join::CONTROL_PLANES;
-use kubus_proto::kinds::{config_map, endpoints, node};
+use kubus_proto::kinds::{config_map, endpoints, node, service};
+use kubus_proto::network::NODE_LOCAL_LABEL;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -28,6 +29,7 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch { row: Some(&config_map::ROW), keys: keys_of_map },
         Watch { row: Some(&endpoints::ROW), keys: keys_of_endpoints },
+        Watch { row: Some(&service::ROW), keys: keys_of_endpoints },
         Watch { row: Some(&node::ROW), keys: keys_of_node },
     ],
     plan: reconcile,
@@ -73,9 +75,27 @@ fn reachable(list: &Value, lost: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     if well.is_empty() { all } else { well }
 }
 
+/// Endpoints for gateways that listen on loopback, which no Endpoints may name. They name the Service's own address instead:
+/// every node forwards it to its gateways, and the serving certificate is valid for it.
+fn node_local(caches: &Caches, key: &Key) -> Option<Action> {
+    let service = caches.services.get(key).filter(|_| caches.endpoints.get(key).is_none())?;
+    let spec = service.spec.as_ref()?;
+    let Key { namespace, name } = key.clone();
+    let object = json!({
+        "apiVersion": "v1", "kind": "Endpoints",
+        "metadata": {"name": name, "namespace": namespace, "labels": {NODE_LOCAL_LABEL: "true"}},
+        "subsets": [{"addresses": [{"ip": spec.cluster_ip}], "ports": [{"name": PORT, "port": spec.ports.as_ref()?.first()?.port}]}],
+    });
+    Some(Action::Create { row: &endpoints::ROW, namespace, name, object })
+}
+
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let mut plan = Plan::nothing();
-    let Some(port) = o.settings.gateway_port.filter(|_| *key == service() && o.in_flight.is_empty()) else {
+    if *key != service() || !o.in_flight.is_empty() {
+        return plan;
+    }
+    let Some(port) = o.settings.gateway_port else {
+        node_local(o.caches, key).into_iter().for_each(|action| plan.act(action));
         return plan;
     };
     let lookup =
@@ -112,7 +132,12 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         }
         Some(existing) if existing.subsets.as_deref().unwrap_or_default() != subsets => {
             let target = Target::exact(&endpoints::ROW, &existing.metadata);
-            plan.act(Action::Patch { target, subresource: "", patch: json!({"subsets": subsets}) });
+            let mut patch = json!({"subsets": subsets});
+            // After a restore from the backup of a loopback cluster.
+            if existing.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(NODE_LOCAL_LABEL)) {
+                patch["metadata"] = json!({"labels": {NODE_LOCAL_LABEL: null}});
+            }
+            plan.act(Action::Patch { target, subresource: "", patch });
         }
         Some(_) => {}
     }

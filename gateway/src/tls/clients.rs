@@ -4,13 +4,14 @@
 //! expired gets a 401 that it can show to its user, and not a broken connection.
 
 use super::{TlsError, read_certificates};
+use kubus_client::certificate::{REVOKED_FILE, key_id};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -36,6 +37,8 @@ pub enum Shown {
 #[derive(Debug)]
 pub struct Clients {
     inner: Arc<dyn ClientCertVerifier>,
+    /// Read at each handshake.
+    revoked: PathBuf,
 }
 
 impl Clients {
@@ -46,7 +49,7 @@ impl Clients {
             roots.add(certificate)?;
         }
         let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-        Ok(Self { inner })
+        Ok(Self { inner, revoked: authority.with_file_name(REVOKED_FILE) })
     }
 
     /// What the certificates of a finished handshake are worth at this moment.
@@ -56,7 +59,13 @@ impl Clients {
             return Shown::Refused(error.to_string());
         }
         match X509Certificate::from_der(own) {
-            Ok((_, certificate)) => subject(&certificate),
+            Ok((_, certificate)) => match std::fs::read_to_string(&self.revoked) {
+                Ok(revoked) if revoked.contains(&key_id(&certificate)) => Shown::Refused("it is revoked".to_owned()),
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                    Shown::Refused(format!("cannot read {REVOKED_FILE}: {error}"))
+                }
+                _ => subject(&certificate),
+            },
             Err(error) => Shown::Refused(error.to_string()),
         }
     }

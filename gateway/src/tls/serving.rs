@@ -67,7 +67,8 @@ impl Validity {
 impl Serving {
     /// Reads the certificate, after making one where there is none or a new one is due.
     pub fn start(files: ServingFiles) -> Result<Self, TlsError> {
-        let usable = load(&files).ok().filter(|current| !current.validity.is_due(now_s()));
+        let usable =
+            load(&files).ok().filter(|current| !current.validity.is_due(now_s()) && !needs_reissue(current, &files));
         let current = match usable {
             Some(current) => current,
             None => renew(&files)?,
@@ -125,6 +126,20 @@ impl ResolvesServerCert for Serving {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.read().unwrap_or_else(PoisonError::into_inner).key.clone())
     }
+}
+
+/// Whether the certificate is the cluster CA's and lacks a name or an extension. One from another CA is the operator's and stays.
+fn needs_reissue(current: &Current, files: &ServingFiles) -> bool {
+    let Ok((_, own)) = X509Certificate::from_der(&current.key.cert[0]) else { return true };
+    let missing = issue::missing(&own, &files.names);
+    if missing.is_empty() {
+        return false;
+    }
+    let authorities = read_certificates(&files.authority).unwrap_or_default();
+    let reissue =
+        authorities.iter().any(|der| X509Certificate::from_der(der).is_ok_and(|(_, ca)| ca.subject() == own.issuer()));
+    tracing::warn!(?missing, reissue, "the serving certificate is incomplete");
+    reissue
 }
 
 fn now_s() -> i64 {

@@ -1,0 +1,91 @@
+# Prometheus and Traefik with nothing but their service account to find and verify the API.
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: addons}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: addons}
+rules:
+- apiGroups: ["", discovery.k8s.io, networking.k8s.io]
+  resources: [nodes, nodes/proxy, services, endpoints, pods, secrets, configmaps, namespaces, endpointslices, ingresses, ingressclasses]
+  verbs: [get, list, watch]
+- {nonResourceURLs: [/metrics], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: addons}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: addons}
+subjects: [{kind: ServiceAccount, name: addons, namespace: default}]
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: prometheus}
+data:
+  prometheus.yml: |
+    global: {scrape_interval: 2s}
+    scrape_configs:
+    - job_name: apiservers
+      scheme: https
+      tls_config: {ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: endpoints}]
+      relabel_configs:
+      - {source_labels: [__meta_kubernetes_service_name, __meta_kubernetes_endpoint_port_name], action: keep, regex: "kubernetes;https"}
+    - job_name: nodes
+      scheme: https
+      tls_config: {ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
+      relabel_configs:
+      - {target_label: __address__, replacement: "kubernetes.default.svc:443"}
+      - {source_labels: [__meta_kubernetes_node_name], target_label: __metrics_path__, replacement: "/api/v1/nodes/$1/proxy/metrics"}
+    - job_name: pods
+      kubernetes_sd_configs: [{role: pod}]
+      relabel_configs: [{source_labels: [__meta_kubernetes_pod_name], action: keep, regex: prometheus}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: prometheus, labels: {app: prometheus}}
+spec:
+  serviceAccountName: addons
+  containers:
+  - name: prometheus
+    image: prometheus:test
+    command: [prometheus, --config.file=/config/prometheus.yml, --storage.tsdb.path=/data]
+    ports: [{containerPort: 9090}]
+    volumeMounts: [{name: config, mountPath: /config}]
+  volumes: [{name: config, configMap: {name: prometheus}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: prometheus}
+spec: {selector: {app: prometheus}, ports: [{port: 9090}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: traefik, labels: {app: traefik}}
+spec:
+  serviceAccountName: addons
+  securityContext: {runAsUser: 65532}
+  containers:
+  - name: traefik
+    image: traefik:test
+    command: [traefik, --global.checknewversion=false, "--entrypoints.web.address=:8000", --providers.kubernetesingress]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: traefik}
+spec: {type: NodePort, selector: {app: traefik}, ports: [{port: 8000, nodePort: 30080}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {name: traefik}
+spec: {controller: traefik.io/ingress-controller}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: prometheus}
+spec:
+  ingressClassName: traefik
+  rules: [{http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: prometheus, port: {number: 9090}}}}]}}]
