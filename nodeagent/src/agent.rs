@@ -113,7 +113,7 @@ impl Agent {
         let (newest, samples) = watch::channel(None);
         tasks.spawn(usage::tell(context.clone(), newest));
         tasks.spawn(collector::run(context.clone(), config.images));
-        tasks.spawn(local_volumes::clean(api.clone(), volumes));
+        tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes));
         let evictor =
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
         tasks.spawn(evictor.run(samples, health_sender.clone()));

@@ -4,7 +4,6 @@ use super::conntrack::Backends;
 use super::frontend::Frontend;
 use super::protocol::Protocol;
 use super::seen::Key;
-use kubus_proto::network::DNS_ADDRESS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -40,14 +39,14 @@ impl Datagrams {
     }
 }
 
-/// Where datagrams to each address go; those to a port of the node have none. Names are asked for at a port that is led elsewhere.
+/// Where datagrams to each address go; those to a port of the node have none.
 fn backends(frontends: &[Frontend]) -> Backends {
     let mut found = Backends::new();
     for frontend in frontends.iter().filter(|frontend| frontend.protocol == Protocol::Udp) {
         let addresses = frontend.cluster_addresses.iter().chain(&frontend.external_addresses);
         let places = addresses.map(|address| (*address, frontend.port));
         let ports = frontend.node_ports.iter().map(|port| (Ipv4Addr::UNSPECIFIED, *port));
-        for place in places.chain(ports).filter(|(address, _)| *address != DNS_ADDRESS) {
+        for place in places.chain(ports) {
             let backends = frontend.backends.iter().chain(&frontend.external_backends).copied();
             found.insert(place.into(), backends.map(SocketAddr::from).collect::<BTreeSet<_>>());
         }

@@ -1,15 +1,20 @@
 //! What the host must allow for services to work, made when an agent starts and undone when its node is removed.
 
+use super::firewall::{self, Openings};
 use super::kernel::{self, KernelError};
 use super::protocol::Protocol;
+use super::status::{Fault, Status};
 use super::{subnet, tunnel};
-use ipnet::IpNet;
+use kubus_client::host::BRIDGE_NETFILTER;
 use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// Settings of the kernel: packets between pods of one bridge pass through the tables too, packets are passed on, and
 /// services answer on loopback.
 const SETTINGS: [(&str, &str); 3] = [
-    ("/proc/sys/net/bridge/bridge-nf-call-iptables", "1"),
+    (BRIDGE_NETFILTER, "1"),
     ("/proc/sys/net/ipv4/ip_forward", "1"),
     ("/proc/sys/net/ipv4/conf/all/route_localnet", "1"),
 ];
@@ -20,17 +25,14 @@ const IPV6_SETTINGS: [(&str, &str); 2] =
 
 /// The bridge that Docker puts containers on that are on no network of their own.
 pub const ENGINE_BRIDGE: &str = "docker0";
-/// Docker's chain for the rules of others, which come before its own.
-const CHAIN: &str = "DOCKER-USER";
-/// What changes that chain, for either family.
-const IPTABLES: &str = "iptables";
-const IP6TABLES: &str = "ip6tables";
+/// How often the host is checked: a firewall reload removes rules without notice.
+pub const CHECK: Duration = Duration::from_secs(5);
 
 /// This host cannot serve services.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     /// A setting of the kernel is not right and cannot be changed.
-    #[error("{path} must be {value} and cannot be set ({error}); run the agent as root, or set it before")]
+    #[error("{path} must be {value} and cannot be set ({error}); set it with sysctl")]
     Setting {
         /// Where it is.
         path: &'static str,
@@ -39,9 +41,9 @@ pub enum HostError {
         /// Why it is not.
         error: std::io::Error,
     },
-    /// The kernel's tables cannot be changed.
-    #[error(transparent)]
-    Kernel(#[from] KernelError),
+    /// Bridged packets would bypass the packet filter.
+    #[error("cannot load the br_netfilter kernel module ({0}); run: modprobe br_netfilter")]
+    Module(KernelError),
 }
 
 /// The table of a node.
@@ -64,51 +66,27 @@ pub fn allow_ipv6() -> Result<(), HostError> {
     set(&IPV6_SETTINGS)
 }
 
-/// Makes the host ready.
-pub async fn prepare(cluster: &str, node: &str) -> Result<(), HostError> {
-    set(&SETTINGS)?;
-    let table = table(cluster, node);
-    kernel::nft(&format!("add table ip {table}")).await?;
-    let_pass(IPTABLES, &table, &["-m", "conntrack", "--ctstate", "DNAT"]).await?;
-    Ok(())
-}
-
-/// Lets what comes from other hosts reach the pods with addresses of `range`.
-pub async fn admit(table: &str, range: &IpNet) -> Result<(), KernelError> {
-    let what = ["-d", &range.to_string()];
-    match range {
-        IpNet::V4(_) => let_pass(IPTABLES, table, &what).await,
-        // Engines that leave IPv6 alone have no chain for it, and drop nothing.
-        IpNet::V6(_) if kernel::output(IP6TABLES, &["-w", "-S", CHAIN]).await.is_err() => Ok(()),
-        IpNet::V6(_) => let_pass(IP6TABLES, table, &what).await,
+/// Loads the kernel module and sets the sysctls that Services and NetworkPolicy need.
+pub async fn prepare() -> Result<(), HostError> {
+    // Docker 27.3 and newer no longer load it.
+    if !Path::new(BRIDGE_NETFILTER).exists() {
+        kernel::run("modprobe", &["br_netfilter"], "").await.map_err(HostError::Module)?;
     }
+    set(&SETTINGS)
 }
 
-/// Docker drops what reaches its containers from outside, unless its chain lets it pass. The rule has the table's name.
-async fn let_pass(program: &'static str, table: &str, what: &[&str]) -> Result<(), KernelError> {
-    let rule = [&[CHAIN], what, &["-m", "comment", "--comment", table, "-j", "ACCEPT"]].concat();
-    if kernel::run(program, &[&["-w", "-C"], &rule[..]].concat(), "").await.is_err() {
-        kernel::run(program, &[&["-w", "-I"], &rule[..]].concat(), "").await?;
-    }
-    Ok(())
-}
-
-/// Takes back what [`let_pass`] made for a table.
-async fn close(table: &str) -> Result<(), KernelError> {
-    for program in [IPTABLES, IP6TABLES] {
-        let rules = kernel::output(program, &["-w", "-S", CHAIN]).await.unwrap_or_default();
-        for rule in rules.lines().filter_map(|line| own_rule(line, table)) {
-            kernel::run(program, &[&["-w", "-D"], &rule[..]].concat(), "").await?;
+/// Keeps the host prepared and its firewall open, until `openings` is closed. They are `None` until the pod bridge is known.
+pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option<Openings>>, status: Status) {
+    loop {
+        let wanted = openings.borrow_and_update().clone();
+        if wanted.is_some() {
+            status.report(Fault::FirewallSetupFailed, &firewall::apply(&table, wanted.as_ref()).await);
         }
+        if let Ok(Err(_)) = tokio::time::timeout(CHECK, openings.changed()).await {
+            return;
+        }
+        status.report(Fault::HostSetupFailed, &prepare().await);
     }
-    Ok(())
-}
-
-/// The words of a rule that `iptables -S` lists, where it has the table's name.
-fn own_rule<'a>(line: &'a str, table: &str) -> Option<Vec<&'a str>> {
-    let words: Vec<&str> = line.strip_prefix("-A ")?.split_whitespace().collect();
-    let comment = words.iter().position(|word| *word == "--comment").and_then(|i| words.get(i + 1))?;
-    (comment.trim_matches('"') == table).then(|| words.iter().map(|word| word.trim_matches('"')).collect())
 }
 
 /// Lets every pod on a bridge reach itself through a service: a bridge sends nothing back where it came from, unless a port
@@ -136,21 +114,23 @@ pub async fn has_device(name: &str) -> bool {
     kernel::output("ip", &["link", "show", "dev", name]).await.is_ok()
 }
 
-/// Whether the kernel has this table of a family (`ip` or `ip6`), as far as can be told.
+/// Whether this table of a family (`ip` or `ip6`) exists and still has its policy rules.
 pub async fn has_table(family: &str, name: &str) -> bool {
-    let (listed, own) = (kernel::output("nft", &["list", "tables", family]).await, format!("table {family} {name}"));
-    listed.map_or(true, |tables| tables.lines().any(|line| line == own))
+    let chain = kernel::output("nft", &["--terse", "list", "chain", family, name, "arrive"]).await;
+    chain.is_ok_and(|rules| rules.contains("ct state"))
 }
 
 /// Undoes what [`prepare`] and the agent did to the host's tables, for one node or, without its name, the whole cluster.
 pub async fn remove(cluster: &str, node: Option<&str>) {
     let wanted = table(cluster, node.unwrap_or_default());
-    let listed = tokio::process::Command::new("nft").args(["list", "tables", "ip"]).output().await;
-    let listed = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let listed = kernel::output("nft", &["list", "tables", "ip"]).await.unwrap_or_default();
+    // A firewall reload may have removed the table and left the iptables rules, or the reverse.
+    let rules = kernel::output("iptables", &["-w", "-S"]).await.unwrap_or_default();
     let tables = listed.lines().filter_map(|line| line.strip_prefix("table ip "));
-    for table in tables.filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
+    let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect();
+    for table in tables.into_iter().filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
         let script = format!("delete table ip {table}\nadd table ip6 {table}\ndelete table ip6 {table}\n");
-        let removed = [close(table).await, subnet::forget(table).await, kernel::nft(&script).await];
+        let removed = [firewall::apply(table, None).await, subnet::forget(table).await, kernel::nft(&script).await];
         for error in removed.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, table, "not everything of a node's network is removed");
         }
@@ -187,16 +167,6 @@ fn listener(line: &str, wanted: &str) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_rules_with_the_tables_name_are_ours() {
-        let line = |table: &str| format!("-A DOCKER-USER -d 10.244.0.0/24 -m comment --comment {table} -j ACCEPT");
-        let own = line("kubus-a-n1");
-        let rule = own_rule(&own, "kubus-a-n1").expect("ours");
-        assert_eq!((rule[0], rule[2], rule.len()), ("DOCKER-USER", "10.244.0.0/24", 9));
-        assert_eq!(own_rule(&line("kubus-a-n10"), "kubus-a-n1"), None);
-        assert_eq!(own_rule("-A DOCKER-USER -j RETURN", "kubus-a-n1"), None);
-    }
 
     #[test]
     fn ports_of_a_bridge_have_names() {

@@ -3,17 +3,17 @@
 
 use super::conntrack::{self, Backends};
 use super::dns::Knowledge;
-use super::host::{self, ENGINE_BRIDGE, let_reach_themselves};
+use super::host::{self, CHECK, ENGINE_BRIDGE, let_reach_themselves};
 use super::offer::Offer;
 use super::parting::Partings;
 use super::seen::{Seen, follow};
+use super::status::{Fault, Status};
 use super::subnet::Layout;
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, clients, kernel, routes, rules};
-use crate::api::{Change, NodeApi};
+use super::{NetworkConfig, Notice, Services, Shared, clients, dns, kernel, routes, rules};
+use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
-use kubus_proto::network::DNS_ADDRESS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -23,10 +23,8 @@ use tokio::time::Instant;
 const GATHERING: Duration = Duration::from_millis(15);
 /// Pause before rules that the kernel refused are tried again, from the beginning.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long policies are waited for once services are known: a node whose credentials are older than they may not hear of them.
-const POLICIES_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is looked whether the host still has what was made on it: other programs may flush its rules.
-const CHECK: Duration = Duration::from_secs(30);
+/// How long the first lists may take before the node reports that it is waiting for them.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 /// Label of a node: its zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -44,6 +42,8 @@ struct Heard {
 
 struct Keeper {
     config: NetworkConfig,
+    status: Status,
+    dns_address: std::net::Ipv4Addr,
     dns_port: u16,
     /// Name of the table.
     name: String,
@@ -60,14 +60,20 @@ struct Keeper {
 
 /// Runs until nobody can tell of pods any more.
 pub(super) async fn run(
-    config: NetworkConfig,
-    dns_port: u16,
-    api: Arc<dyn NodeApi>,
+    Shared { config, options, api, status }: Shared,
     known: Services,
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
     names: Arc<Knowledge>,
 ) {
+    let dns_port = loop {
+        let started = dns::server::start(names.clone()).await;
+        status.report(Fault::DnsSetupFailed, &started);
+        match started {
+            Ok(port) => break port,
+            Err(_) => tokio::time::sleep(RETRY).await,
+        }
+    };
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods, mut node) = (api.watch_network_policies(), api.watch_pods(), api.watch_node());
     let mut keeper = Keeper {
@@ -79,15 +85,23 @@ pub(super) async fn run(
         has_stale_guards: true,
         joining: Vec::new(),
         partings: Partings::default(),
+        status,
+        dns_address: options.cluster_dns,
         dns_port,
         config,
     };
-    keeper.table.set(Part::Names, &rules::names(DNS_ADDRESS, dns_port));
+    keeper.table.set(Part::Names, &rules::names(options.cluster_dns, dns_port));
     let mut heard = Heard::default();
-    let (mut due, mut patience) = (None, None);
+    let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
     let mut check = tokio::time::interval(CHECK);
+    check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let is_heard = heard.services && heard.slices && heard.policies && heard.pods && heard.own;
+        if is_heard {
+            keeper.status.clear(Fault::NotSynced);
+        } else if sync_deadline.is_elapsed() {
+            keeper.status.set(Fault::NotSynced, "the node agent is still listing them; see its log");
+        }
         let is_complete = is_heard && layouts.borrow().is_some();
         let soon = || due.or(Some(Instant::now() + GATHERING));
         tokio::select! {
@@ -103,7 +117,6 @@ pub(super) async fn run(
                 due = soon();
                 keeper.offer.look_at(keeper.seen.services.change(change));
                 heard.services = true;
-                patience = patience.or(Some(Instant::now() + POLICIES_TIMEOUT));
             }
             Some(change) = slices.next() => {
                 due = soon();
@@ -115,10 +128,7 @@ pub(super) async fn run(
                 follow(&mut keeper.seen.policies, change);
                 (heard.policies, keeper.has_stale_guards) = (true, true);
             }
-            () = tokio::time::sleep_until(patience.unwrap_or_else(Instant::now)), if patience.is_some() && !heard.policies => {
-                tracing::warn!("network policies are not heard of, and none is enforced until they are");
-                heard.policies = true;
-            }
+            () = &mut sync_deadline, if !is_heard && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {
                 if keeper.seen.follow_pods(change) {
                     due = soon();
@@ -200,7 +210,9 @@ impl Keeper {
                 tracing::debug!(%error, "not every pod reaches itself through services");
             }
         }
-        self.table.set(Part::Pods, &rules::pods(&self.seen.own.keys().copied().collect(), &inside));
+        let mut pods = rules::pods(&self.seen.own.keys().copied().collect(), &inside);
+        pods.put("peers", hosts.iter().map(ToString::to_string));
+        self.table.set(Part::Pods, &pods);
         let script = match self.is_loaded {
             true => self.table.changes(&self.name),
             false => {
@@ -210,27 +222,34 @@ impl Keeper {
         };
         let loaded = if script.is_empty() { Ok(()) } else { kernel::nft(&script).await };
         let had_table = std::mem::replace(&mut self.is_loaded, loaded.is_ok());
-        // A pod does not wait for what does not work: it starts, and is led right as soon as that is possible.
+        if let (Err(error), true) = (&loaded, had_table) {
+            tracing::warn!(%error, "cannot update the nftables table; reloading it");
+            return Some(Instant::now());
+        }
+        // Before waiting pods go on, because they check it.
+        self.status.report(Fault::RulesNotLoaded, &loaded);
         for done in self.joining.drain(..) {
             // Whoever waited may have given up.
             let _ = done.send(());
         }
-        if let Err(error) = loaded {
-            tracing::warn!(%error, "cannot lead packets to services, will try again");
-            // A change may fail where the whole does not.
-            return Some(Instant::now() + if had_table { Duration::ZERO } else { RETRY });
+        if loaded.is_err() {
+            return Some(Instant::now() + RETRY);
         }
         self.table.is_told();
         self.partings.answer(&self.seen.slices);
-        forget(self.offer.datagrams.take_changed());
+        let mut changed = self.offer.datagrams.take_changed();
+        // DNS queries are redirected to the agent, whatever endpoints that Service has.
+        changed.retain(|frontend, _| frontend.ip() != self.dns_address);
+        forget(changed);
         None
     }
 
-    /// Whether the kernel still has the table. Makes good what else the host needs.
+    /// Whether the kernel still has the table.
     async fn is_whole(&mut self) -> bool {
         self.is_loaded = host::has_table("ip", &self.name).await;
-        if let Err(error) = host::prepare(&self.config.cluster, &self.config.node).await {
-            tracing::warn!(%error, "the host does not let services work any more");
+        if !self.is_loaded {
+            let message = "another program removed the node's nftables rules; restoring Services and NetworkPolicy";
+            self.status.warn("NetworkRulesFlushed", message.to_owned());
         }
         self.is_loaded
     }

@@ -22,12 +22,16 @@ pub async fn nft(script: &str) -> Result<(), KernelError> {
 
 /// Runs a program to its end and gives what it says.
 pub async fn output(program: &'static str, arguments: &[&str]) -> Result<String, KernelError> {
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await;
+    let output = command(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await;
     let output = output.map_err(|error| KernelError::Missing(program, error))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(refused(program, &output.stderr))
+}
+
+fn command(program: &str) -> Command {
+    Command::new(kubus_client::host::find_tool(program).unwrap_or_else(|| program.into()))
 }
 
 fn refused(program: &'static str, errors: &[u8]) -> KernelError {
@@ -37,7 +41,7 @@ fn refused(program: &'static str, errors: &[u8]) -> KernelError {
 /// Runs a program to its end.
 pub async fn run(program: &'static str, arguments: &[&str], input: &str) -> Result<(), KernelError> {
     let missing = |error| KernelError::Missing(program, error);
-    let mut child = Command::new(program)
+    let mut child = command(program)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

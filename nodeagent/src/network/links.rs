@@ -16,11 +16,12 @@ pub const TUNNEL_BYTES: u32 = 50;
 pub struct Links {
     networks: Vec<Ipv4Net>,
     mtu: u32,
+    is_tunnelled: bool,
 }
 
 impl Default for Links {
     fn default() -> Self {
-        Self { networks: Vec::new(), mtu: MTU }
+        Self { networks: Vec::new(), mtu: MTU, is_tunnelled: false }
     }
 }
 
@@ -54,7 +55,12 @@ impl Links {
 
     /// Whether a host is reached without a router. Where nothing is known of networks, all are beside each other.
     pub fn reach(&self, host: Ipv4Addr) -> bool {
-        self.networks.is_empty() || self.networks.iter().any(|network| network.contains(&host))
+        !self.is_tunnelled && (self.networks.is_empty() || self.networks.iter().any(|network| network.contains(&host)))
+    }
+
+    /// The same links with every host treated as remote, for networks that drop packets with pod addresses.
+    pub(super) fn tunnelled(self) -> Self {
+        Self { is_tunnelled: true, ..self }
     }
 
     /// Longest packet of pods: it fits where it travels within another. The same on all hosts, since a host beyond a router may

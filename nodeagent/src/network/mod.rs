@@ -9,6 +9,7 @@ mod conntrack;
 pub mod content;
 mod datagrams;
 pub mod dns;
+mod firewall;
 pub mod frontend;
 pub mod health;
 mod host;
@@ -18,6 +19,7 @@ mod kernel;
 pub mod links;
 mod near;
 mod offer;
+mod options;
 mod parting;
 pub mod policy;
 pub mod protocol;
@@ -28,26 +30,32 @@ mod seen;
 mod services;
 mod slices;
 pub mod sources;
+mod status;
 pub mod subnet;
 mod table;
 mod tunnel;
+mod unenforced;
 
 use crate::api::NodeApi;
 use crate::runtime::{Runtime, SandboxSpec};
 use dns::Knowledge;
+use firewall::Openings;
 use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_proto::network_policy::Member;
 use parting::Parting;
 use seen::Joined;
 use services::Services;
+use status::{Fault, Status};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 use subnet::Layout;
 use tokio::sync::{mpsc, oneshot, watch};
+use unenforced::Unenforced;
 
 pub use host::remove;
+pub(crate) use options::Options;
 
 /// What names of the cluster end in.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -72,6 +80,15 @@ pub struct NetworkConfig {
     pub gateways: Vec<SocketAddrV4>,
     /// The node's pods have a range of addresses of their own, its podCIDR.
     pub has_own_range: bool,
+}
+
+/// What every task of the node's network starts with.
+#[derive(Clone)]
+struct Shared {
+    config: NetworkConfig,
+    options: Options,
+    api: Arc<dyn NodeApi>,
+    status: Status,
 }
 
 /// Pods cannot be started yet.
@@ -99,34 +116,63 @@ pub struct Network {
     layout: Option<watch::Receiver<Option<Layout>>>,
     ipv6: Ipv6,
     services: Services,
+    options: Options,
+    status: Option<Status>,
+    unenforced: Option<Unenforced>,
 }
 
 impl Network {
-    /// Starts serving services and names, or says why that is not possible here and leaves pods to the engine's network.
+    /// Starts Services, DNS and NetworkPolicy. What fails is retried and shown on the Node. An agent without privileges leaves
+    /// its pods on Docker's default network.
     pub async fn start(config: NetworkConfig, runtime: Arc<dyn Runtime>, api: Arc<dyn NodeApi>) -> Self {
-        if let Err(error) = host::prepare(&config.cluster, &config.node).await {
-            tracing::warn!(%error, "services and cluster names do not work on this node");
-            return Self::default();
+        Self::start_with(config, Options::default(), runtime, api).await
+    }
+
+    pub(crate) async fn start_with(
+        config: NetworkConfig,
+        options: Options,
+        runtime: Arc<dyn Runtime>,
+        api: Arc<dyn NodeApi>,
+    ) -> Self {
+        let status = Status::start(&api, &config.node);
+        if !kubus_client::host::can_manage_network() {
+            status.set(Fault::NotPrivileged, "the node agent needs root (CAP_NET_ADMIN); see kubus doctor");
+            let unenforced = Some(Unenforced::start(api, status.recorder.clone()));
+            return Self { status: Some(status), unenforced, ..Self::default() };
         }
+        status.report(Fault::HostSetupFailed, &host::prepare().await);
         let names = Arc::new(Knowledge::default());
-        let port = match dns::server::start(names.clone()).await {
-            Ok(port) => port,
-            Err(error) => {
-                tracing::warn!(%error, "cluster names do not work on this node");
-                0
-            }
-        };
         let (known, asks) = (names.clone(), api.clone());
         tokio::spawn(async move { known.outside.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         let (known, layout) = watch::channel((!config.has_own_range).then(Layout::default));
-        if config.has_own_range {
-            tokio::spawn(subnet::keep(config.clone(), runtime, api.clone(), known));
-        }
-        let ipv6 = Ipv6::start(config.clone(), api.clone(), layout.clone());
+        let (openings, wanted) = watch::channel(None::<Openings>);
+        tokio::spawn(host::maintain(host::table(&config.cluster, &config.node), wanted, status.clone()));
+        let shared = Shared { config, options, api, status: status.clone() };
+        tokio::spawn(subnet::keep(shared.clone(), runtime, known, openings));
+        let ipv6 = Ipv6::start(shared.clone(), layout.clone());
         let services = Services::default();
-        tokio::spawn(keeper::run(config, port, api, services.clone(), received, layout.clone(), names));
-        Self { notices: Some(notices), layout: Some(layout), ipv6, services }
+        tokio::spawn(keeper::run(shared, services.clone(), received, layout.clone(), names));
+        Self {
+            notices: Some(notices),
+            layout: Some(layout),
+            ipv6,
+            services,
+            options,
+            status: Some(status),
+            unenforced: None,
+        }
+    }
+
+    /// Refuses a pod whose networking or NetworkPolicies would not work.
+    pub(crate) async fn admit(&self, pod: &Pod) -> Result<(), String> {
+        if let Some(cause) = self.status.as_ref().and_then(Status::unavailable) {
+            return Err(format!("network is not ready: {cause}"));
+        }
+        match &self.unenforced {
+            Some(unenforced) => unenforced.admit(pod).await,
+            None => Ok(()),
+        }
     }
 
     /// Puts a pod on the node's network and lets its containers ask for names of the cluster, where somebody answers.
@@ -142,7 +188,7 @@ impl Network {
     fn name_servers(&self, pod: &Pod, sandbox: &mut SandboxSpec) {
         if self.notices.is_some() {
             let host = std::fs::read_to_string(dns::RESOLV_CONF).unwrap_or_default();
-            resolver::ask_cluster(pod, &resolver::host_domains(&host), sandbox);
+            resolver::use_cluster_dns(self.options.cluster_dns, pod, &resolver::host_domains(&host), sandbox);
         }
     }
 

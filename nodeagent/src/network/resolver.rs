@@ -11,6 +11,16 @@ const DOTS: &str = "ndots:5";
 
 /// Puts the cluster's name server and domains before what the pod asks for itself, where its policy wants them.
 pub fn ask_cluster(pod: &Pod, host_domains: &[String], sandbox: &mut SandboxSpec) {
+    use_cluster_dns(DNS_ADDRESS, pod, host_domains, sandbox);
+}
+
+/// The same for a cluster whose DNS Service has `address`.
+pub(super) fn use_cluster_dns(
+    address: std::net::Ipv4Addr,
+    pod: &Pod,
+    host_domains: &[String],
+    sandbox: &mut SandboxSpec,
+) {
     let spec = pod.spec.clone().unwrap_or_default();
     let wanted = match spec.dns_policy.as_deref().unwrap_or("ClusterFirst") {
         "ClusterFirst" => spec.host_network != Some(true),
@@ -28,7 +38,7 @@ pub fn ask_cluster(pod: &Pod, host_domains: &[String], sandbox: &mut SandboxSpec
             sandbox.dns_search.push(domain.clone());
         }
     }
-    sandbox.dns_servers.insert(0, DNS_ADDRESS.to_string());
+    sandbox.dns_servers.insert(0, address.to_string());
     if !sandbox.dns_options.iter().any(|option| option.starts_with("ndots")) {
         sandbox.dns_options.push(DOTS.to_owned());
     }

@@ -4,11 +4,12 @@
 
 use super::balance::{INSIDE, MASQUERADE_MARK, NODE, OUTSIDE};
 use super::content::Content;
+use super::firewall::PEER_MARK;
 use super::frontend::Frontend;
 use super::policy::Guards;
 use super::protocol::Protocol;
 use super::sources;
-use super::tunnel::DEVICE;
+use super::tunnel::{DEVICE, PORT};
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -115,6 +116,7 @@ pub fn frame(table: &str, dns_port: u16) -> String {
 delete table ip {table}
 table ip {table} {{
   set pods {{ type ipv4_addr; }}
+  set peers {{ type ipv4_addr; }}
   set inside {{ type ipv4_addr; flags interval; }}
   set selves {{ type ipv4_addr . ipv4_addr; }}
   set silent {{ type ipv4_addr . inet_proto . inet_service; }}
@@ -155,6 +157,7 @@ table ip {table} {{
     type filter hook input priority -5; policy accept;
 {names}    iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept
     iifname != \"lo\" ip daddr 127.0.0.0/8 ct state new,invalid drop
+    udp dport {PORT} ip saddr @peers meta mark set meta mark or {PEER_MARK:#x}
   }}
   chain forward {{
     type filter hook forward priority -5; policy accept;
@@ -285,6 +288,7 @@ mod tests {
             "meta l4proto { tcp, udp } th dport 5353 iifname != \"lo\" ip saddr != @pods drop",
             "iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept",
             "iifname != \"lo\" ip daddr 127.0.0.0/8 ct state new,invalid drop",
+            "udp dport 4790 ip saddr @peers meta mark set meta mark or 0x2000",
         ];
         assert_eq!(rules, expected);
         let tunnel = "    oifname \"kubus-vxlan\" fib saddr type local ct status dnat masquerade\n";

@@ -109,8 +109,10 @@ impl Seen {
         let place = Place { node: &config.node, addresses: &self.addresses, zone: &self.zone };
         let mut frontends = frontends([service], &slices, place);
         // Gateways are no pods: nobody but this node knows where it reaches them.
-        for api in frontends.iter_mut().filter(|f| f.name.starts_with("default/kubernetes/") && f.backends.is_empty()) {
-            api.backends.clone_from(&config.gateways);
+        for api in frontends.iter_mut().filter(|f| f.name.starts_with("default/kubernetes/")) {
+            if api.backends.iter().all(|backend| api.cluster_addresses.contains(backend.ip())) {
+                api.backends.clone_from(&config.gateways);
+            }
         }
         Served {
             names: Some(Names::new([service], &slices)),

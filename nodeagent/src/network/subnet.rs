@@ -1,10 +1,13 @@
 //! Puts the node's pods on a network of their own, with addresses that every host of the cluster has a way to. Follows the
 //! nodes: ways come and go with them.
 
+use super::firewall::Openings;
 use super::links::{self, Links};
+use super::options::Backend;
 use super::routes::{self, Routes, Surroundings, Way};
-use super::{NetworkConfig, host, kernel, tunnel};
-use crate::api::{Change, NodeApi};
+use super::status::Fault;
+use super::{NetworkConfig, Shared, host, kernel, tunnel};
+use crate::api::Change;
 use crate::runtime::{NetworkSpec, PodNetwork, Runtime};
 use futures::StreamExt;
 use ipnet::IpNet;
@@ -33,16 +36,24 @@ pub struct Layout {
 
 /// Runs as long as somebody wants to know the layout. It is none until the node has a range of addresses.
 pub(super) async fn keep(
-    config: NetworkConfig,
+    Shared { config, options, api, status }: Shared,
     runtime: Arc<dyn Runtime>,
-    api: Arc<dyn NodeApi>,
     layout: watch::Sender<Option<Layout>>,
+    openings: watch::Sender<Option<Openings>>,
 ) {
+    let open = |bridge: &str, pod_cidrs: &[IpNet]| {
+        let api_ports = config.gateways.iter().map(|gateway| gateway.port()).collect();
+        openings.send_replace(Some(Openings { bridge: bridge.to_owned(), pod_cidrs: pod_cidrs.to_vec(), api_ports }));
+    };
+    if !config.has_own_range {
+        open(host::ENGINE_BRIDGE, &[]);
+        return layout.closed().await;
+    }
     let table = host::table(&config.cluster, &config.node);
     let mut changes = api.watch_nodes();
     let mut nodes: BTreeMap<String, Node> = BTreeMap::new();
     let mut made: Option<(Vec<IpNet>, Option<PodNetwork>)> = None;
-    let mut links = links(&config).await;
+    let mut links = links(&config, options.network_backend).await;
     let mut due = Instant::now() + CHECK;
     let mut seen = Surroundings::default();
     loop {
@@ -57,7 +68,7 @@ pub(super) async fn keep(
             }
             () = tokio::time::sleep_until(due) => {
                 is_due = true;
-                links = self::links(&config).await;
+                links = self::links(&config, options.network_backend).await;
             }
             () = layout.closed() => return,
         }
@@ -73,21 +84,23 @@ pub(super) async fn keep(
         }
         if made.as_ref().is_none_or(|(ranges, _)| *ranges != seen.own) {
             let spec = NetworkSpec { ranges: seen.own.clone(), mtu: links.pod_mtu() };
-            match network(&*runtime, &spec, &table).await {
-                Ok(network) => made = Some((spec.ranges, network)),
-                Err(error) => {
-                    tracing::warn!(%error, ranges = ?spec.ranges, "cannot make the network of the node's pods, will try again");
-                    continue;
-                }
+            let network = network(&*runtime, &spec).await;
+            status.report(Fault::PodNetworkFailed, &network);
+            let Ok(network) = network else {
+                due = Instant::now() + host::CHECK;
+                continue;
+            };
+            match &network {
+                Some(network) => open(&network.bridge, &spec.ranges),
+                None => open(host::ENGINE_BRIDGE, &[]),
             }
+            made = Some((spec.ranges, network));
         }
         let Some((_, Some(network))) = &made else {
             layout.send_replace(Some(Layout { hosts: seen.hosts.clone(), ..Layout::default() }));
             continue;
         };
-        if let Err(error) = lead_from(&seen, &links, routes::metric(&table)).await {
-            tracing::warn!(%error, "cannot lead to the pods of every host, will try again");
-        }
+        status.report(Fault::RouteSetupFailed, &lead_from(&seen, &links, routes::metric(&table)).await);
         let (inside, hosts) = (seen.inside.clone(), seen.hosts.clone());
         let new = Some(Layout { network: Some(network.clone()), inside, hosts });
         layout.send_if_modified(|known| std::mem::replace(known, new.clone()) != new);
@@ -95,30 +108,27 @@ pub(super) async fn keep(
 }
 
 /// The networks that the host is on now.
-async fn links(config: &NetworkConfig) -> Links {
+async fn links(config: &NetworkConfig, backend: Backend) -> Links {
     let listed = match kernel::output("ip", &links::LIST).await {
         Ok(json) => Links::read(&json, config.node_ip.parse().ok()).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
-    listed.unwrap_or_else(|error| {
+    let links = listed.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot tell which hosts are beyond a router, and take none for it");
         Links::default()
-    })
+    });
+    if backend == Backend::Vxlan { links.tunnelled() } else { links }
 }
 
 /// The pods' own network; none where the engine has none for them, or has it on another host than the agent's.
 async fn network(
     runtime: &dyn Runtime,
     spec: &NetworkSpec,
-    table: &str,
-) -> Result<Option<PodNetwork>, Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<Option<PodNetwork>, crate::runtime::RuntimeError> {
     let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
     if !host::has_device(&network.bridge).await {
         tracing::warn!("the engine is on another host: pods of other hosts are not reached");
         return Ok(None);
-    }
-    for range in &spec.ranges {
-        host::admit(table, range).await?;
     }
     Ok(Some(network))
 }

@@ -2,11 +2,12 @@
 //! that waited for it.
 
 use crate::api::{ApiFailure, Change, NodeApi};
+use crate::runtime::Runtime;
+use crate::runtime::sim::{SimConfig, SimRuntime};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_proto::storage::{LOCAL_FINALIZER, VOLUME_PROTECTION};
 use serde_json::json;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,11 @@ pub fn directory(data_dir: &Path) -> PathBuf {
 
 /// Removes the folders of deleted volumes for ever.
 pub async fn clean(api: Arc<dyn NodeApi>, directory: PathBuf) {
+    clean_with(api, Arc::new(SimRuntime::new(SimConfig::default())), directory).await;
+}
+
+/// The same with a runtime, whose helper removes the files of other users.
+pub(crate) async fn clean_with(api: Arc<dyn NodeApi>, runtime: Arc<dyn Runtime>, directory: PathBuf) {
     let mut changes = api.watch_volumes();
     let mut left: Vec<PersistentVolume> = Vec::new();
     loop {
@@ -40,7 +46,7 @@ pub async fn clean(api: Arc<dyn NodeApi>, directory: PathBuf) {
         left.retain(is_to_go);
         let mut failed = Vec::new();
         for volume in left {
-            if let Err(error) = remove(api.as_ref(), &volume, &directory).await {
+            if let Err(error) = remove(api.as_ref(), runtime.as_ref(), &volume, &directory).await {
                 let name = volume.metadata.name.as_deref().unwrap_or_default();
                 tracing::warn!(volume = name, %error, "cannot remove a volume, will try again");
                 failed.push(volume);
@@ -64,12 +70,14 @@ fn folder(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
     (own && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")).then_some(path)
 }
 
-async fn remove(api: &dyn NodeApi, volume: &PersistentVolume, directory: &Path) -> Result<(), String> {
+async fn remove(
+    api: &dyn NodeApi,
+    runtime: &dyn Runtime,
+    volume: &PersistentVolume,
+    directory: &Path,
+) -> Result<(), String> {
     if let Some(folder) = folder(volume, directory) {
-        match tokio::fs::remove_dir_all(&folder).await {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.to_string()),
-            _ => {}
-        }
+        crate::pod::volumes::helper::remove(runtime, &folder).await?;
     }
     let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != LOCAL_FINALIZER);
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,

@@ -95,8 +95,11 @@ pub async fn prepare_volumes(context: &Context, pod: &Pod) -> Result<(), String>
         .await
         .map_err(|e| format!("Unable to attach or mount volumes: {e}"))?;
     let around = context.surroundings(&SandboxInfo::default());
-    let plan = volumes::plan(pod, |_| true, &sources, &around).map_err(|e| e.to_string())?;
+    let mut plan = volumes::plan(pod, |_| true, &sources, &around).map_err(|e| e.to_string())?;
     let (directory, ownership) = (pod_directory(context, pod), volumes::ownership(pod));
+    if let Some(ownership) = ownership.filter(|_| volumes::helper::is_needed()) {
+        volumes::helper::apply_ownership(context.runtime.as_ref(), &directory, &mut plan, ownership).await?;
+    }
     blocking(move || volumes::apply(&directory, &plan, ownership).map_err(|e| e.to_string())).await
 }
 
@@ -110,6 +113,11 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         Err(why) => return Event::SandboxStarted(Err(why)),
     };
     let mut spec = SandboxSpec { handler, ..container::sandbox(pod, attempt) };
+    // Static pods must start without the API, and so without a list of policies.
+    let is_gated = !spec.host_network && !context.mirrors.is_static(uid(pod));
+    if is_gated && let Err(refusal) = context.network.admit(pod).await {
+        return Event::SandboxStarted(Err(refusal));
+    }
     if let Err(error) = context.network.place(pod, &mut spec).await {
         return Event::SandboxStarted(Err(error.to_string()));
     }
@@ -132,6 +140,14 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         } else {
             joining.await;
         }
+        // Loading this pod's rules may have failed.
+        if is_gated && let Err(refusal) = context.network.admit(pod).await {
+            context.network.leave(uid(pod)).await;
+            if let Err(error) = context.runtime.remove(&sandbox.id).await {
+                tracing::warn!(%error, "cannot remove a sandbox without networking");
+            }
+            return Event::SandboxStarted(Err(refusal));
+        }
     }
     Event::SandboxStarted(started)
 }
@@ -153,13 +169,12 @@ pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, parted
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
 pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
     context.network.leave(uid(pod)).await;
-    let emptied = match is_last {
-        true => {
-            let (pod, directory) = (pod.clone(), pod_directory(context, pod));
-            blocking(move || volumes::remove_scratch(&pod, &directory).map_err(|error| error.to_string())).await
+    let mut emptied = Ok(());
+    if is_last {
+        for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
+            emptied = emptied.and(remove_directory(context, pod, &directory).await);
         }
-        false => Ok(()),
-    };
+    }
     let removed = context.runtime.remove(id).await.map_err(|error| error.to_string());
     Event::SandboxRemoved(removed.and(emptied))
 }
@@ -375,6 +390,16 @@ pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
         return Event::Removed(Err(error.to_string()));
     }
     context.network.leave(&uid).await;
-    let directory = pod_directory(context, pod);
-    Event::Removed(blocking(move || volumes::remove(&directory).map_err(|error| error.to_string())).await)
+    Event::Removed(remove_directory(context, pod, &pod_directory(context, pod)).await)
+}
+
+/// Removes a directory of the pod. A failure holds up the pod's deletion, so it is reported.
+async fn remove_directory(context: &Context, pod: &Pod, directory: &std::path::Path) -> Result<(), String> {
+    volumes::helper::remove(context.runtime.as_ref(), directory).await.inspect_err(|error| {
+        tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
+        context.record(
+            pod,
+            Record { warning: true, reason: "FailedUnmount", message: error.clone(), field_path: String::new() },
+        );
+    })
 }

@@ -585,6 +585,15 @@ pub trait Runtime: Send + Sync + 'static {
     fn pod_network<'a>(&'a self, _spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>> {
         Box::pin(std::future::ready(Ok(None)))
     }
+    /// Runs `kubus-nodeagent` as root in a container, with `arguments` followed by the mounted `directories`. A runtime without
+    /// real containers does nothing.
+    fn run_helper<'a>(
+        &'a self,
+        _arguments: Vec<String>,
+        _directories: &'a [std::path::PathBuf],
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Makes and starts a sandbox; one that is there already is taken.
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>>;
     /// Makes and starts a container; one of the same attempt that was started already is taken, whatever became of it.

@@ -110,7 +110,7 @@ fn pod(mut given: Value, origin: Origin, node: &str, now: Timestamp) -> Result<P
             "labels": metadata["labels"], "annotations": annotations},
         "spec": spec,
     });
-    serde_json::from_value(complete).map_err(|error| ManifestError::Field { name, reason: error.to_string() })
+    kubus_proto::typed::from_value(&complete).map_err(|error| ManifestError::Field { name, reason: error.to_string() })
 }
 
 /// The same for the same pod on the same node, whenever it is read.

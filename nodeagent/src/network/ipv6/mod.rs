@@ -6,13 +6,14 @@ pub mod rules;
 pub mod services;
 
 use super::datagrams::Datagrams;
-use super::host::{allow_ipv6, has_table, table};
+use super::host::{CHECK, allow_ipv6, has_table, table};
 use super::keeper::forget;
 use super::policy::Guards;
 use super::seen::{Joined, Key, follow};
+use super::status::Fault;
 use super::subnet::Layout;
-use super::{NetworkConfig, kernel};
-use crate::api::{Change, NodeApi};
+use super::{Shared, kernel};
+use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -23,7 +24,6 @@ use kubus_proto::network_policy::Member;
 use rules::Wanted;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -34,8 +34,6 @@ const QUEUE_LIMIT: usize = 256;
 const GATHERING: Duration = Duration::from_millis(15);
 /// Pause before a table that the kernel refused is tried again.
 const RETRY: Duration = Duration::from_secs(5);
-/// How often it is looked whether the kernel still has the table: other programs may flush its rules.
-const CHECK: Duration = Duration::from_secs(30);
 /// How long a pod waits until it is served and guarded: it starts without the API too.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,13 +57,9 @@ impl std::fmt::Debug for Notice {
 
 impl Ipv6 {
     /// Begins to keep the table as soon as pods have addresses for it.
-    pub(super) fn start(
-        config: NetworkConfig,
-        api: Arc<dyn NodeApi>,
-        layouts: watch::Receiver<Option<Layout>>,
-    ) -> Self {
+    pub(super) fn start(shared: Shared, layouts: watch::Receiver<Option<Layout>>) -> Self {
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
-        tokio::spawn(run(config, api, received, layouts));
+        tokio::spawn(run(shared, received, layouts));
         Self(Some(notices))
     }
 
@@ -168,17 +162,13 @@ async fn wait_for_range(
 
 /// Runs until nobody can tell of pods any more.
 async fn run(
-    config: NetworkConfig,
-    api: Arc<dyn NodeApi>,
+    Shared { config, api, status, .. }: Shared,
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
 ) {
     let mut seen = Seen::default();
     if !wait_for_range(&mut seen.own, &mut notices, &mut layouts).await {
         return;
-    }
-    if let Err(error) = allow_ipv6() {
-        tracing::warn!(%error, "IPv6 may not work between this node's pods and others");
     }
     let table = table(&config.cluster, &config.node);
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
@@ -229,15 +219,20 @@ async fn run(
                 due = None;
                 if content != loaded {
                     let script = format!("add table ip6 {table}\ndelete table ip6 {table}\ntable ip6 {table} {{\n{content}}}\n");
-                    match kernel::nft(&script).await {
+                    let result = match allow_ipv6() {
+                        Ok(()) => kernel::nft(&script).await.map_err(|error| error.to_string()),
+                        Err(error) => Err(error.to_string()),
+                    };
+                    status.report(Fault::Ipv6RulesNotLoaded, &result);
+                    match result {
                         Ok(()) => {
                             loaded = content;
                             // All services together: they are few.
                             datagrams.lead(&Key::default(), services::datagrams(&wanted.ports));
                             forget(datagrams.take_changed());
                         }
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot lead packets of IPv6 to services, will try again");
+                        Err(_) => {
+                            loaded.clear();
                             due = Some(Instant::now() + RETRY);
                         }
                     }

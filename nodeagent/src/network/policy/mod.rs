@@ -95,7 +95,7 @@ fn is_about(policy: &NetworkPolicy, direction: Direction) -> bool {
     }
 }
 
-fn selects(policy: &NetworkPolicy, pod: &Member) -> bool {
+pub(super) fn selects(policy: &NetworkPolicy, pod: &Member) -> bool {
     let selector = policy.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
     policy.metadata.namespace.as_deref() == Some(&pod.namespace)
         && selector.is_none_or(|selector| Selector::from_label_selector(selector).is_ok_and(|s| s.matches(&pod.labels)))

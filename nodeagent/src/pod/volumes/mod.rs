@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
 mod claim;
+pub(crate) mod helper;
 mod host_path;
 mod mounts;
 mod ownership;
@@ -102,8 +103,13 @@ pub fn remove(folder: &Path) -> io::Result<()> {
 
 /// Removes what `pod` has in its emptyDir volumes. Blocks.
 pub fn remove_scratch(pod: &Pod, pod_dir: &Path) -> io::Result<()> {
-    let mut scratch = spec(pod).volumes.iter().flatten().filter(|volume| volume.empty_dir.is_some());
-    scratch.try_for_each(|volume| remove(&volume_directory(pod_dir, &volume.name)))
+    scratch_directories(pod, pod_dir).iter().try_for_each(|directory| remove(directory))
+}
+
+/// The directories of the emptyDir volumes of `pod`.
+pub(crate) fn scratch_directories(pod: &Pod, pod_dir: &Path) -> Vec<PathBuf> {
+    let scratch = spec(pod).volumes.iter().flatten().filter(|volume| volume.empty_dir.is_some());
+    scratch.map(|volume| volume_directory(pod_dir, &volume.name)).collect()
 }
 
 /// What the volumes of `pod` are made of.

@@ -20,6 +20,7 @@ const SCRATCH_MODE: u32 = 0o777;
 const GROUP_FOLDER: u32 = 0o2770;
 /// What it may do with their files.
 const GROUP_FILE: u32 = 0o440;
+const SETGID: u32 = 0o2000;
 
 fn text(error: io::Error) -> String {
     error.to_string()
@@ -29,7 +30,16 @@ fn set(path: &Path, mode: u32, group: Option<u32>) -> io::Result<()> {
     if group.is_some() {
         chown(path, None, group)?;
     }
+    // A chmod by a user outside the group would clear an inherited setgid bit.
+    if fs::metadata(path)?.permissions().mode() & 0o7777 == mode | SETGID {
+        return Ok(());
+    }
     fs::set_permissions(path, Permissions::from_mode(mode))
+}
+
+/// Makes everything that is later created in `directory` belong to `group`.
+pub fn inherit_group(directory: &Path, group: u32) -> io::Result<()> {
+    set(directory, FOLDER_MODE | SETGID, Some(group))
 }
 
 /// An empty directory; one that is there keeps what is in it.

@@ -120,10 +120,7 @@ pub(super) async fn make_pause(docker: &Docker) -> Result<(), RuntimeError> {
         return Ok(());
     }
     let architecture = docker.info().await.map_err(|e| failure("engine", e))?.architecture.unwrap_or_default();
-    if architecture != pause::ARCHITECTURE {
-        return Err(RuntimeError::Refused(format!("no sandbox program for {architecture} engines")));
-    }
-    let archive = pause::archive().map_err(|e| RuntimeError::Refused(e.to_string()))?;
+    let archive = pause::archive_for(&architecture).map_err(|e| RuntimeError::Refused(e.to_string()))?;
     let load = docker.import_image(ImportImageOptions::default(), bollard::body_full(archive.into()), None);
     load.try_for_each(|_| std::future::ready(Ok(()))).await.map_err(|e| failure(repository, e))
 }

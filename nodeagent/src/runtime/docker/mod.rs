@@ -19,6 +19,7 @@ mod body;
 mod dial;
 mod engine_events;
 mod groups;
+mod helper;
 mod hijack;
 mod host;
 mod images;
@@ -38,8 +39,6 @@ pub use purge::{halt, purge};
 
 /// How long one request to the engine may take until its answer begins, in seconds.
 const REQUEST_TIMEOUT_S: u64 = 120;
-/// Where Docker listens unless it is told otherwise.
-const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
 
 /// Docker for one node of one cluster. Clones share the connection.
 #[derive(Clone)]
@@ -77,14 +76,6 @@ pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
     docker.negotiate_version().await.map_err(|e| failure("engine", e))
 }
 
-/// The socket of Docker's default engine; none where that is reached over the network.
-fn default_socket() -> Option<PathBuf> {
-    match std::env::var("DOCKER_HOST") {
-        Ok(host) if !host.is_empty() => host.strip_prefix("unix://").map(PathBuf::from),
-        _ => Some(PathBuf::from(DEFAULT_SOCKET)),
-    }
-}
-
 impl DockerRuntime {
     /// For the containers of `node` in `cluster` on `docker`; `data_dir` is on the file system whose size the node tells.
     pub fn new(docker: Docker, cluster: &str, node: &str, data_dir: &Path) -> Self {
@@ -94,13 +85,13 @@ impl DockerRuntime {
             node: node.to_owned(),
             data_dir: data_dir.to_owned(),
             oom_floor: i64::MIN,
-            socket: default_socket(),
+            socket: kubus_client::host::docker_socket(),
         }
     }
 
     /// With the socket that the engine was connected to, where it is not Docker's default.
     pub fn with_socket(self, socket: Option<&Path>) -> Self {
-        let socket = socket.map_or_else(default_socket, |path| Some(path.to_owned()));
+        let socket = socket.map_or_else(kubus_client::host::docker_socket, |path| Some(path.to_owned()));
         Self { socket, ..self }
     }
 
@@ -170,6 +161,14 @@ impl Runtime for DockerRuntime {
 
     fn pod_network<'a>(&'a self, spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>> {
         network::ensure(self, spec).map(|made| made.map(Some)).boxed()
+    }
+
+    fn run_helper<'a>(
+        &'a self,
+        arguments: Vec<String>,
+        directories: &'a [PathBuf],
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        helper::run(self, arguments, directories).boxed()
     }
 
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>> {

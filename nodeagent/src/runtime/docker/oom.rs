@@ -8,16 +8,14 @@ use tokio::net::UnixStream;
 const SYS_RESOURCE: u32 = 24;
 /// The lowest score there is.
 const LOWEST: i64 = -1_000;
-/// Where the engine listens unless told otherwise.
-const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
 
 /// The lowest score that containers of the engine behind `socket` may have. An engine that cannot be looked
 /// at, from within a container above all, is taken for one that may lower none: a pod that starts without protection is
 /// better than one that never starts.
 pub async fn floor(socket: Option<&Path>) -> i64 {
-    let socket = socket.unwrap_or(Path::new(DEFAULT_SOCKET));
+    let socket = socket.map(Path::to_owned).or_else(kubus_client::host::docker_socket);
     let engine = async {
-        let peer = UnixStream::connect(socket).await.ok()?.peer_cred().ok()?.pid()?;
+        let peer = UnixStream::connect(socket?).await.ok()?.peer_cred().ok()?.pid()?;
         std::fs::read_to_string(format!("/proc/{peer}/status")).ok()
     };
     match engine.await.as_deref().and_then(may_lower) {
@@ -28,9 +26,7 @@ pub async fn floor(socket: Option<&Path>) -> i64 {
 
 /// Whether a process with this `/proc/<pid>/status` has the capability.
 fn may_lower(status: &str) -> Option<bool> {
-    let line = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
-    let set = u64::from_str_radix(line.trim(), 16).ok()?;
-    Some(set & (1 << SYS_RESOURCE) != 0)
+    kubus_client::host::has_capability(status, SYS_RESOURCE)
 }
 
 #[cfg(test)]

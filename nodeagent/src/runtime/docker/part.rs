@@ -204,10 +204,7 @@ mod tests {
         let mounted = mount(Some(&root), &root, nothing, MsFlags::MS_BIND, nothing)
             .and_then(|()| set(&root, MsFlags::MS_SHARED))
             .and_then(|()| mount(nothing, &root.join("x/disk"), Some("tmpfs"), MsFlags::empty(), nothing));
-        if let Err(error) = mounted {
-            eprintln!("skipped: nothing can be mounted here ({error})");
-            return;
-        }
+        mounted.expect("this test needs root, to mount");
         fs::write(root.join("x/disk/own"), "").expect("written");
         let (source, target) = (root.display().to_string(), "/x".to_owned());
         let part = BindMount { source, part: "x".to_owned(), target, read_only: false, propagation: "rprivate" };

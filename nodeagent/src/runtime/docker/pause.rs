@@ -29,6 +29,25 @@ pub const PROGRAM: [u8; 198] = [
     0x6a, 0x3d, 0x58, 0x0f, 0x05, 0x85, 0xc0, 0x7f, 0xec, 0xeb, 0xce, 0x31, 0xff, 0x6a, 0x3c, 0x58, 0x0f, 0x05,
 ];
 
+/// The same for arm64, assembled from `pause_arm64.s`.
+#[rustfmt::skip]
+const PROGRAM_ARM64: [u8; 240] = [
+    0x7f, 0x45, 0x4c, 0x46, 0x02, 0x01, 0x01, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x00, 0xb7, 0x00,
+    0x01, 0x00, 0x00, 0x00, 0x78, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00,
+    0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x40, 0x00, 0x38, 0x00, 0x01, 0x00, 0x00, 0x00,
+    0x00, 0x00, 0x00, 0x00, 0x01, 0x00, 0x00, 0x00, 0x05, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00,
+    0x00, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x40, 0x00, 0x00, 0x00, 0x00, 0x00, 0xf0, 0x00, 0x00, 0x00,
+    0x00, 0x00, 0x00, 0x00, 0xf0, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x01, 0x00, 0x00, 0x00, 0x00, 0x00,
+    0x00, 0x00, 0x80, 0x92, 0xe0, 0x0f, 0x1f, 0xf8, 0x00, 0x00, 0x80, 0xd2, 0xe1, 0x03, 0x00, 0x91, 0x02, 0x00, 0x80, 0xd2,
+    0x03, 0x01, 0x80, 0xd2, 0xe8, 0x10, 0x80, 0xd2, 0x01, 0x00, 0x00, 0xd4, 0xe0, 0x03, 0x00, 0x91, 0x01, 0x00, 0x80, 0xd2,
+    0x02, 0x00, 0x80, 0xd2, 0x03, 0x01, 0x80, 0xd2, 0x28, 0x11, 0x80, 0xd2, 0x01, 0x00, 0x00, 0xd4, 0x1f, 0x3c, 0x00, 0xf1,
+    0x80, 0x01, 0x00, 0x54, 0x1f, 0x08, 0x00, 0xf1, 0x40, 0x01, 0x00, 0x54, 0x00, 0x00, 0x80, 0x92, 0x01, 0x00, 0x80, 0xd2,
+    0x22, 0x00, 0x80, 0xd2, 0x03, 0x00, 0x80, 0xd2, 0x88, 0x20, 0x80, 0xd2, 0x01, 0x00, 0x00, 0xd4, 0x1f, 0x00, 0x00, 0xf1,
+    0x2c, 0xff, 0xff, 0x54, 0xee, 0xff, 0xff, 0x17, 0x00, 0x00, 0x80, 0xd2, 0xc8, 0x0b, 0x80, 0xd2, 0x01, 0x00, 0x00, 0xd4,
+];
+/// Docker's name of each supported architecture, its name in images, and its binary.
+const PLATFORMS: [(&str, &str, &[u8]); 2] = [(ARCHITECTURE, "amd64", &PROGRAM), ("aarch64", "arm64", &PROGRAM_ARM64)];
+
 /// Name of the image's only layer in the archive.
 const LAYER: &str = "layer.tar";
 /// Name of the image's configuration in the archive.
@@ -45,12 +64,22 @@ fn append(archive: &mut tar::Builder<Vec<u8>>, name: &str, mode: u32, content: &
 /// The image as `docker load` takes it. It has no time in it, so every agent makes the same image and those that start
 /// at the same moment do not replace each other's.
 pub fn archive() -> std::io::Result<Vec<u8>> {
+    archive_for(ARCHITECTURE)
+}
+
+/// The same for a daemon of this `architecture`.
+pub(super) fn archive_for(architecture: &str) -> std::io::Result<Vec<u8>> {
+    let Some((_, platform, binary)) = PLATFORMS.into_iter().find(|(name, ..)| *name == architecture) else {
+        return Err(std::io::Error::other(format!(
+            "no pause binary for {architecture}; nodes must be x86-64 or arm64"
+        )));
+    };
     let mut layer = tar::Builder::new(Vec::new());
-    append(&mut layer, PATH.trim_start_matches('/'), 0o755, &PROGRAM)?;
+    append(&mut layer, PATH.trim_start_matches('/'), 0o755, binary)?;
     let layer = layer.into_inner()?;
     let digest: String = Sha256::digest(&layer).iter().map(|b| format!("{b:02x}")).collect();
     let configuration = json!({
-        "architecture": "amd64", "os": "linux", "created": "1970-01-01T00:00:00Z",
+        "architecture": platform, "os": "linux", "created": "1970-01-01T00:00:00Z",
         "config": {"Entrypoint": [PATH]},
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{digest}")]},
     });
@@ -76,17 +105,25 @@ mod tests {
 
     #[test]
     fn the_program_waits_and_ends_on_sigterm() {
-        if std::env::consts::ARCH != "x86_64" {
-            eprintln!("skipped: the pause program is for x86-64");
-            return;
-        }
-        let path = std::env::temp_dir().join(format!("kubus-pause-{}", std::process::id()));
-        std::fs::write(&path, PROGRAM).expect("written");
+        let (.., binary) =
+            PLATFORMS.into_iter().find(|(name, ..)| *name == std::env::consts::ARCH).expect("a supported host");
+        waits_and_ends_on_sigterm("", binary);
+    }
+
+    #[test]
+    fn the_arm64_binary_does_so_under_qemu() {
+        kubus_testbed::require::that("qemu-user", kubus_client::host::find_tool("qemu-aarch64").is_some());
+        waits_and_ends_on_sigterm("qemu-aarch64", &PROGRAM_ARM64);
+    }
+
+    fn waits_and_ends_on_sigterm(emulator: &str, binary: &[u8]) {
+        let path = std::env::temp_dir().join(format!("kubus-pause-{emulator}{}", std::process::id()));
+        std::fs::write(&path, binary).expect("written");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("executable");
         // A shell starts, signals and reaps it. It waits, for a bounded time, until the program sleeps: that is after it
         // has blocked its signals.
         let script = format!(
-            "{0} & p=$!; n=0; until grep -q '^State:.S' /proc/$p/status && grep -q kubus-pause /proc/$p/comm; do \
+            "{emulator} {0} & p=$!; n=0; until grep -q sigtimedwait /proc/$p/wchan; do \
              n=$((n+1)); [ $n -lt 1000 ] || {{ kill -KILL $p; exit 8; }}; done; \
              kill -CHLD $p; kill -USR1 $p; kill -0 $p || exit 9; kill -TERM $p; wait $p",
             path.display()

@@ -1,0 +1,84 @@
+//! NetworkPolicies on a node that has no privileges to enforce them: selected pods do not start, and running ones get a warning.
+
+use super::policy::selects;
+use super::seen::{Key, follow};
+use crate::api::NodeApi;
+use crate::event::{About, News, Recorder};
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
+use kube::ResourceExt;
+use kubus_proto::network_policy::Member;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a pod waits for the first list of policies.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Policies = BTreeMap<Key, NetworkPolicy>;
+
+/// The cluster's policies, once they are listed.
+#[derive(Clone, Debug)]
+pub(super) struct Unenforced(watch::Receiver<Option<Policies>>);
+
+impl Unenforced {
+    pub fn start(api: Arc<dyn NodeApi>, recorder: Recorder) -> Self {
+        let (sender, receiver) = watch::channel(None);
+        tokio::spawn(run(api, recorder, sender));
+        Self(receiver)
+    }
+
+    /// Refuses a pod that a policy selects.
+    pub async fn admit(&self, pod: &Pod) -> Result<(), String> {
+        let mut policies = self.0.clone();
+        let listed = tokio::time::timeout(LIST_TIMEOUT, policies.wait_for(Option::is_some)).await;
+        let Ok(Ok(policies)) = listed else { return Err("NetworkPolicies are not listed yet".to_owned()) };
+        let selecting = policies.iter().flat_map(|policies| selecting(policies, pod)).next();
+        selecting.map_or(Ok(()), |policy| Err(message(policy, pod)))
+    }
+}
+
+fn selecting<'a>(policies: &'a Policies, pod: &Pod) -> impl Iterator<Item = &'a NetworkPolicy> + use<'a> {
+    let (member, is_exempt) = (Member::of(pod), pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true)));
+    policies.values().filter(move |policy| !is_exempt && selects(policy, &member))
+}
+
+fn message(policy: &NetworkPolicy, pod: &Pod) -> String {
+    let (policy, pod) = (policy.name_any(), pod.name_any());
+    format!("NetworkPolicy {policy} cannot be enforced for pod {pod}: the node agent is not root; see kubus doctor")
+}
+
+async fn run(api: Arc<dyn NodeApi>, recorder: Recorder, policies: watch::Sender<Option<Policies>>) {
+    let (mut policy_changes, mut pod_changes) = (api.watch_network_policies(), api.watch_pods());
+    let (mut pods, mut recorded) = (BTreeMap::new(), HashSet::new());
+    loop {
+        tokio::select! {
+            Some(change) = policy_changes.next() => policies.send_modify(|all| drop(follow(all.get_or_insert_default(), change))),
+            Some(change) = pod_changes.next() => drop(follow(&mut pods, change)),
+            () = policies.closed() => return,
+        }
+        let current = policies.borrow().as_ref().map(|policies| warnings(policies, &pods)).unwrap_or_default();
+        current.difference(&recorded).for_each(|warning| recorder.record(warning.clone()));
+        recorded = current;
+    }
+}
+
+fn warnings(policies: &Policies, pods: &BTreeMap<Key, Pod>) -> HashSet<News> {
+    let warning = |policy: &NetworkPolicy, (namespace, name): Key, pod: &Pod| News {
+        about: About {
+            kind: "Pod".to_owned(),
+            namespace,
+            name,
+            uid: pod.uid().unwrap_or_default(),
+            ..About::default()
+        },
+        warning: true,
+        reason: "NetworkPolicyNotEnforced".to_owned(),
+        message: message(policy, pod),
+    };
+    pods.iter()
+        .flat_map(|(key, pod)| selecting(policies, pod).map(move |policy| warning(policy, key.clone(), pod)))
+        .collect()
+}

@@ -1,0 +1,137 @@
+//! Pod networking on hosts as they come: with a firewall, behind a source address check, across a Docker upgrade.
+
+use kubus_tests::cluster::{program, text};
+use kubus_tests::testbed::command::{output, run};
+use kubus_tests::testbed::{Host, Size, Testbed};
+use kubus_tests::{Cluster, images, require, tools};
+use std::path::Path;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+pub const DENY_ALL: &str =
+    "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}";
+
+fn shell(host: &Host, script: &str) -> String {
+    output(host.command("sh").args(["-ec", script])).expect(script)
+}
+
+/// Two hosts, each with a web server pod and a Service named after the host.
+fn two_hosts() -> Testbed {
+    require::sandbox();
+    let size = Size { control_planes: 1, workers: 1, has_engines: true, ..Size::default() };
+    let testbed = Testbed::up(size, &program("kubus").with_file_name("")).expect("a testbed");
+    for Host { name, .. } in &testbed.hosts {
+        let placement = format!(r#"--overrides={{"spec":{{"nodeName":"{name}"}}}}"#);
+        testbed.kubus(&["run", name, "--image=nginx:1.14.2", "--port=80", "--expose", &placement]).expect("a pod");
+    }
+    testbed
+}
+
+/// Waits until each pod resolves the other's Service and gets `expected`, both from that address and from the pod's own.
+fn wait_for_traffic(testbed: &Testbed, when: &str, expected: &str) {
+    for (client, server) in [(0, 1), (1, 0)].map(|(a, b)| (&testbed.hosts[a].name, &testbed.hosts[b].name)) {
+        let check = || {
+            let pod = testbed.kubus(&["get", "pod", server, "-o", "jsonpath={.status.podIP}"])?;
+            let script = format!(
+                "busybox nslookup -type=a {server}.default.svc.cluster.local && for target in {server} {pod}; do \
+                 printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 2 $target 80 || echo unreachable; done"
+            );
+            Ok(testbed.kubus(&["exec", client, "--", "sh", "-c", &script])?.matches(expected).count() == 2)
+        };
+        testbed.wait(&format!("{expected} from {server} {when}"), check).unwrap_or_else(|error| panic!("{error:#}"));
+    }
+}
+
+#[test]
+fn pods_talk_through_source_checks_and_firewalls() {
+    let testbed = two_hosts();
+    // What EC2 and Azure do, here on the bridge between the hosts.
+    let check = "add table bridge cloud; add chain bridge cloud check { type filter hook forward priority 0; }; \
+        add rule bridge cloud check ip saddr != 10.77.0.0/16 drop; add rule bridge cloud check ip daddr != 10.77.0.0/16 drop";
+    run(&format!("nft {check}")).expect("a source check");
+    wait_for_traffic(&testbed, "behind a source check", "nginx");
+
+    for host in &testbed.hosts {
+        // Each host gets its own copy of ufw's configuration.
+        shell(
+            host,
+            "cp -r /etc/ufw ufw; unshare --mount sh -ec 'mount --bind ufw /etc/ufw; ufw logging off; ufw allow 4222,6222,6443/tcp; ufw --force enable'",
+        );
+        assert!(shell(host, "iptables -S INPUT").contains("-P INPUT DROP"));
+    }
+    wait_for_traffic(&testbed, "behind ufw", "nginx");
+
+    let flush =
+        || testbed.hosts.iter().for_each(|host| drop(shell(host, "nft flush ruleset; iptables -P FORWARD DROP")));
+    flush();
+    wait_for_traffic(&testbed, "after a flush, without DOCKER-USER", "nginx");
+    let first = &testbed.hosts[0];
+    let rules = || shell(first, "nft --handle --stateless list table ip filter");
+    let reported = || Ok(testbed.kubus(&["get", "events"])?.contains("NetworkRulesFlushed"));
+    testbed.wait("an event", reported).expect("the flush is reported");
+    let settled = rules();
+    shell(first, &format!("printf '%s\\n' --- '{DENY_ALL}' | kubus apply -f -"));
+    wait_for_traffic(&testbed, "under a policy", "unreachable");
+    assert_eq!(rules(), settled, "rules that are in place are left alone");
+    flush();
+    wait_for_traffic(&testbed, "under a policy, after a flush", "unreachable");
+
+    let worker = &testbed.hosts[1];
+    worker.kubus(&["leave"]).expect("it leaves");
+    assert!(!shell(worker, "iptables-save; nft list tables").contains("kubus-"));
+}
+
+#[test]
+#[ignore = "needs a second Docker version; `cargo xtask hosts docker` runs it"]
+fn pods_talk_after_a_docker_upgrade() {
+    let newer = std::env::var("KUBUS_NEWER_DOCKER").expect("a directory with a newer dockerd");
+    let testbed = two_hosts();
+    wait_for_traffic(&testbed, "before the upgrade", "nginx");
+    let worker = &testbed.hosts[1];
+    let version = || shell(worker, "docker version --format '{{.Server.Version}}'");
+    let before = version();
+    worker.power_off().expect("powered off");
+    shell(worker, &format!("cp {newer}/* {}", worker.programs.display()));
+    worker.power_on().expect("powered on");
+    assert_ne!(version(), before);
+    wait_for_traffic(&testbed, "after the upgrade", "nginx");
+}
+
+#[test]
+fn a_node_reports_broken_networking_and_recovers() {
+    images::ensure();
+    let nft = tools::require("nft");
+    run(&format!("mount --bind /bin/false {}", nft.display())).expect("nft is broken in this sandbox");
+    let cluster = Cluster::up(&[]);
+    let condition = |status| {
+        cluster.run(&format!("kubus wait node/kubus --for=condition=NetworkUnavailable={status} --timeout=60s"))
+    };
+    condition("True");
+    cluster.run(r#"kubus run web --image=nginx:1.14.2 '--overrides={"spec":{"nodeName":"kubus"}}'"#);
+    cluster.wait_for("kubus get events", TIMEOUT, |out| {
+        out.contains("RulesNotLoaded") && out.contains("network is not ready")
+    });
+    assert_eq!(cluster.containers(false, &[]), Vec::<String>::new());
+
+    run(&format!("umount --lazy {}", nft.display())).expect("nft works again");
+    condition("False");
+    cluster.run("kubus wait pod/web --for=condition=Ready --timeout=60s");
+}
+
+#[test]
+fn failed_preflight_checks_change_nothing() {
+    require::sandbox();
+    let home = std::env::temp_dir().join("home");
+    for (line, remedy) in
+        [("up", "start docker"), ("doctor", "start docker"), ("up --runtime sim --address 203.0.113.9", "ip address")]
+    {
+        let result = std::process::Command::new(program("kubus"))
+            .args(line.split(' '))
+            .env("KUBUS_HOME", &home)
+            .output()
+            .expect("kubus runs");
+        let printed = text(&[result.stdout, result.stderr].concat());
+        assert!(!result.status.success() && printed.contains(remedy), "{line}: {printed}");
+        assert!(!Path::new(&home).exists(), "{line}");
+    }
+}
