@@ -13,15 +13,20 @@ const HELP: &str = "\
 Cluster on this machine:
   up             Start a cluster of real processes, or change the one that runs
   down           Stop it
+  status         Show its processes, members, store, backups and certificates
   node           List, add, stop, start and delete nodes
+  doctor         Check this host for what a cluster needs, and print remedies
   restart        Restart its processes, one after another, with the programs that are there now
-  backup         Save everything that it stores, while it runs
+  backup         Create and verify backups of its objects
+  recover        Recover it after the loss of its quorum or its store
+  rotate         Replace its admin credentials or certificate authorities
+  supervise      Keep it running; `kubus up` starts this in the background
 
 Cluster over several hosts:
-  token          Make tokens that let other hosts join
+  token          Create, list and revoke tokens that let other hosts join
   join           Make this host a part of a cluster
   leave          Take it out again
-  member         List and remove the apiservers that decide
+  member         List, remove and repair the API servers of the Raft cluster
 
 Basic commands:
   create         Create a resource from a file or by flags
@@ -178,6 +183,8 @@ pub enum Command {
     Delete(commands::delete::DeleteArgs),
     Describe(commands::describe::DescribeArgs),
     Diff(commands::diff::DiffArgs),
+    /// Check this host for what a cluster needs, and print remedies; changes nothing
+    Doctor,
     Down(cluster::DownArgs),
     Drain(commands::drain::DrainArgs),
     Edit(commands::edit::EditArgs),
@@ -199,13 +206,19 @@ pub enum Command {
     PortForward(commands::port_forward::PortForwardArgs),
     Proxy(commands::proxy::ProxyArgs),
     Patch(commands::patch::PatchArgs),
+    Recover(cluster::RecoverArgs),
     Replace(commands::replace::ReplaceArgs),
     /// Restart every process of this machine, one after another, with the programs that are there now
     Restart,
     Rollout(commands::rollout::RolloutArgs),
+    Rotate(cluster::RotateArgs),
     Run(commands::run::RunArgs),
     Scale(commands::scale::ScaleArgs),
     Set(commands::set::SetArgs),
+    /// Show processes, members, store size, last backup and certificate expiry; exits with 1 if anything is unhealthy
+    Status,
+    /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
+    Supervise,
     Taint(commands::taint::TaintArgs),
     Token(cluster::TokenArgs),
     Top(commands::top::TopArgs),

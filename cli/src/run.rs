@@ -13,13 +13,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 use std::sync::Arc;
-use tracing_subscriber::EnvFilter;
 
 /// Runs the process' own command line and gives its exit code.
 pub fn main() -> i32 {
     // Logs would stand among what commands print; who looks for a fault asks for them.
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new("off"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    kubus_client::process::init_logging("off");
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -155,6 +153,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Delete(args) => commands::delete::run(args, context).await,
         Command::Describe(args) => commands::describe::run(args, context).await,
         Command::Diff(args) => commands::diff::run(args, context).await,
+        Command::Doctor => process(cluster::run_doctor(global.home()?, &context.console)),
         Command::Down(args) => process(cluster::run_down(args, global.home()?).await),
         Command::Drain(args) => commands::drain::run(args, context).await,
         Command::Edit(args) => commands::edit::run(args, context).await,
@@ -175,12 +174,16 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::PortForward(args) => commands::port_forward::run(args, context).await,
         Command::Proxy(args) => commands::proxy::run(args, &global, context).await,
         Command::Patch(args) => commands::patch::run(args, context).await,
+        Command::Recover(args) => process(args.run(global.home()?).await),
         Command::Replace(args) => commands::replace::run(args, context).await,
         Command::Restart => process(cluster::run_restart(global.home()?).await),
         Command::Rollout(args) => commands::rollout::run(args, context).await,
+        Command::Rotate(args) => process(args.run(global.home()?).await),
         Command::Run(args) => commands::run::run(args, context).await,
         Command::Scale(args) => commands::scale::run(args, context).await,
         Command::Set(args) => commands::set::run(args, context).await,
+        Command::Status => process(cluster::run_status(global.home()?).await),
+        Command::Supervise => process(cluster::run_supervise(global.home()?).await),
         Command::Taint(args) => commands::taint::run(args, context).await,
         Command::Token(args) => process(cluster::run_token(&args, global.home()?).await),
         Command::Top(args) => commands::top::run(args, context).await,

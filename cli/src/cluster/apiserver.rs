@@ -17,6 +17,10 @@ const AUDIT_POLICY: &str = include_str!("audit-policy.yaml");
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// How long it may take to know its leader again.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one request for its metrics is waited for.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many revisions it may be behind and count as caught up.
+const LAG_LIMIT: u64 = 100;
 /// How often it is asked.
 const POLL: Duration = Duration::from_millis(25);
 
@@ -37,16 +41,23 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
         ("--credentials", text(home.credentials(&name))),
         ("--id", id.to_string()),
         ("--data-dir", text(home.data(&name))),
+        ("--watermark", text(home.watermark(id))),
+        ("--backup-dir", text(home.backups())),
+        ("--backup-interval", spec.settings.backup_interval_s.to_string()),
+        ("--backup-retention", spec.settings.backup_retention.to_string()),
+        ("--credential-lifetime", spec.settings.credential_lifetime_s.to_string()),
+        ("--epoch", spec.epoch.to_string()),
         ("--bus-authority", text(pki::bus_file(home))),
         ("--service-account-key", text(home.pki("service-account.key"))),
         ("--encryption-provider-config", text(encryption::file(home))),
         ("--audit-policy-file", text(home.audit_policy())),
         ("--audit-log-path", text(home.log(&format!("{name}-audit")))),
     ];
-    let founders = spec.founders().map(|ids| ("--members", ids));
+    let founders = spec.founders().filter(|_| !spec.learners.contains(&id)).map(|ids| ("--members", ids));
     let restore = spec.restore.as_ref().map(|file| ("--restore", file.display().to_string()));
     let ipv6 = spec.is_dual_stack.then(|| ("--service-ipv6-cidr", SERVICE_IPV6_RANGE.to_owned()));
-    let arguments = arguments.into_iter().chain(founders).chain(restore).chain(ipv6);
+    let ipv4 = spec.network.service_cidr.map(|cidr| ("--service-cidr", cidr.to_string()));
+    let arguments = arguments.into_iter().chain(ipv4).chain(founders).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
     Process { name, program: program("kubus-apiserver"), arguments }
 }
@@ -71,8 +82,17 @@ pub async fn rotate_encryption_key(spec: &ClusterSpec, home: &Home, bus: &Bus) -
             wait_for(home, bus, id).await?;
         }
     }
-    encryption::take(Step::Prune, home)?;
-    progress.done("Secrets are encrypted with a new key");
+    progress.done(
+        "Secrets are encrypted with a new key. Old keys are kept for earlier backups; copy pki/encryption.yaml again",
+    );
+    Ok(())
+}
+
+/// Waits until every API server of this host has opened its store.
+pub async fn wait_for_all(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
+    for one in spec.local() {
+        wait_for(home, bus, one.id).await?;
+    }
     Ok(())
 }
 
@@ -81,14 +101,23 @@ pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
     let (name, deadline) = (format!("apiserver-{id}"), Instant::now() + START_TIMEOUT);
     while Instant::now() < deadline {
         process::check(home, &name)?;
-        // Any of them may answer; each does sooner or later.
-        if let Ok(status) = ready::status(bus).await
-            && status.id == id
-            && status.leader.is_some()
+        // Only metrics can be requested from one process.
+        if tokio::time::timeout(METRICS_TIMEOUT, kubus_client::metrics::of(bus, &name))
+            .await
+            .is_ok_and(|text| matches!(text, Ok(Some(_))))
+            && is_caught_up(bus, id).await
         {
             return Ok(());
         }
         tokio::time::sleep(POLL).await;
     }
     bail!("{name} did not come back within {} s; its log is {}", START_TIMEOUT.as_secs(), home.log(&name).display())
+}
+
+/// Whether there is a leader and member `id` is close behind it, so that the next member can be stopped.
+async fn is_caught_up(bus: &Bus, id: u64) -> bool {
+    let Ok(members) = super::members::list(bus).await else { return false };
+    // An older leader does not say that it leads.
+    let has_leader = ready::status(bus).await.is_ok_and(|status| status.leader.is_some());
+    has_leader && members.iter().all(|member| member.id != id || member.lag.is_none_or(|lag| lag <= LAG_LIMIT))
 }

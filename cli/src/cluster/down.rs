@@ -1,16 +1,21 @@
-//! `kubus down`: nothing of the cluster is left running; with `--purge` nothing is left at all.
+//! `kubus down`: nothing of the cluster is left running; with `--purge` its files go too.
 
 use super::progress::step;
 use super::spec::ClusterSpec;
-use super::{DownArgs, Home, Runtime, process, supervise, up};
-use anyhow::{Context, bail};
-use std::path::Path;
+use super::{DownArgs, Home, Runtime, process, purge, supervise, up};
+use anyhow::Context;
+use std::io::ErrorKind;
 use std::time::Duration;
 
+/// Processes that only use the API.
+const CLIENTS: [&str; 4] = ["ingress-", "gateway-", "controllers-", "scheduler-"];
 /// How long a process may take to end in order.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
+    if let Some(spec) = ClusterSpec::load(&home)?.filter(|_| args.purge) {
+        purge::confirm(&spec, &home)?;
+    }
     end(args.purge, false, &home)
 }
 
@@ -23,6 +28,12 @@ pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     };
     // Until the end, also of the home: whoever waits would start a cluster in what is being removed.
     let _lock = up::lock(home)?;
+    home.create()?;
+    let _paused = supervise::pause(home)?;
+    supervise::stop_background(home)?;
+    if !purge && spec.runs_containers() {
+        stop_pods(home)?;
+    }
     supervise::end(home)?;
     processes(home)?;
     // Who only has a control plane needs no engine.
@@ -38,69 +49,59 @@ pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
         }
     }
     if purge {
-        remove(home.root()).with_context(|| format!("cannot remove {}", home.root().display()))?;
-        eprintln!("Removed {}", home.root().display());
+        purge::run(home).context("the purge is incomplete; fix the cause and run it again")?;
     }
     Ok(())
 }
 
-/// Removes a home. It gets another name first, in one step: the half of one that a removal leaves when it is killed would
-/// begin a cluster whose keys do not fit together.
-fn remove(root: &Path) -> std::io::Result<()> {
-    let mut name = root.file_name().unwrap_or_default().to_owned();
-    name.push(".removed");
-    let aside = root.with_file_name(name);
-    // What such a removal has left. Usually there is nothing.
-    let _ = std::fs::remove_dir_all(&aside);
-    match std::fs::rename(root, &aside) {
-        Ok(()) => std::fs::remove_dir_all(&aside).inspect_err(|_| {
-            // A disk that is mounted in it has moved with it, and the next cluster is to find it where it was.
-            let _ = std::fs::rename(&aside, root);
-        }),
-        // The place of a mounted file system keeps its name.
-        Err(_) => std::fs::remove_dir_all(root),
+/// Removes a node's data directory. Files that containers created as other users go through the node agent's helper container.
+pub fn remove_node_data(home: &Home, node: &str) -> anyhow::Result<()> {
+    let directory = home.data(&format!("nodeagent-{node}"));
+    match std::fs::remove_dir_all(&directory) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            node_agent(&["volume-helper", "remove", &directory.to_string_lossy()])
+        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
+        _ => Ok(()),
     }
+    .with_context(|| format!("cannot remove {}", directory.display()))
 }
 
 /// Ends every process of this machine in order.
 pub fn processes(home: &Home) -> anyhow::Result<()> {
     let progress = step("Stopping processes");
     // Those that act go first, so that nobody sees the stop as a fault and repairs it; the bus goes last.
-    let all = process::known(home);
-    let first = ["ingress-", "gateway-", "controllers-", "scheduler-"];
-    for prefixes in [&first[..], &["nodeagent-"], &["apiserver-"], &["nats-"]] {
-        let names: Vec<String> = all.iter().filter(|n| prefixes.iter().any(|p| n.starts_with(p))).cloned().collect();
-        process::stop(home, &names, GRACE)?;
+    let count = process::known(home).len();
+    for prefixes in [&CLIENTS[..], &["nodeagent-"], &["apiserver-"], &["nats-"]] {
+        process::stop(home, &named(home, prefixes), GRACE)?;
     }
-    progress.done(format!("Stopped {} process(es)", all.len()));
+    progress.done(format!("Stopped {count} process(es)"));
     Ok(())
+}
+
+/// Runs the pods' preStop hooks and gives them their grace period. The API servers stop first, so that the pods are not
+/// recorded as failed and `kubus up` starts them again.
+fn stop_pods(home: &Home) -> anyhow::Result<()> {
+    let progress = step("Stopping pods");
+    for prefixes in [&CLIENTS[..], &["apiserver-"]] {
+        process::stop(home, &named(home, prefixes), GRACE)?;
+    }
+    process::power_off(home, &named(home, &["nodeagent-"]))?;
+    progress.done("Stopped the pods");
+    Ok(())
+}
+
+fn named(home: &Home, prefixes: &[&str]) -> Vec<String> {
+    process::known(home).into_iter().filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))).collect()
 }
 
 /// Lets the node agent's program do something to all containers of the cluster or of one node; this program itself
 /// does not know Docker.
 pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Result<()> {
-    let output = std::process::Command::new(process::program("kubus-nodeagent"))
-        .args([action, "--cluster", &spec.id])
-        .args(more)
-        .output()
-        .context("cannot run kubus-nodeagent")?;
-    if !output.status.success() {
-        bail!("containers of the cluster could not be handled: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(())
+    node_agent(&[&[action, "--cluster", &spec.id], more].concat())
+        .context("containers of the cluster could not be handled")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nothing_is_left_of_a_home_nor_of_a_removal_that_was_broken_off() {
-        let folder = tempfile::tempdir().expect("folder");
-        for name in ["home", "home.removed"] {
-            std::fs::create_dir_all(folder.path().join(name).join("data")).expect("folders");
-        }
-        remove(&folder.path().join("home")).expect("removed");
-        assert_eq!(std::fs::read_dir(folder.path()).expect("a folder").count(), 0);
-    }
+fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {
+    process::output(process::command(&process::program("kubus-nodeagent")).args(arguments)).map(drop)
 }

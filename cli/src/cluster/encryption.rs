@@ -31,15 +31,13 @@ pub fn ensure(home: &Home) -> anyhow::Result<()> {
     write(home, &configuration)
 }
 
-/// One step of changing the key. After each of the first two every apiserver must have started anew.
+/// One step of changing the key. Every API server restarts after each. Old keys stay, because backups need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// A new key comes last: everybody can read what it will encrypt.
     Add,
     /// It comes first: it encrypts, and everything stored is written anew.
     Promote,
-    /// The others go.
-    Prune,
 }
 
 /// Takes a step in the file.
@@ -61,7 +59,6 @@ fn change(step: Step, configuration: &mut Value, make: fn(u64) -> Value) {
         match step {
             Step::Add => keys.push(make(keys.iter().filter_map(number).max().unwrap_or(0) + 1)),
             Step::Promote => keys.rotate_right(1),
-            Step::Prune => keys.truncate(1),
         }
     }
 }
@@ -83,17 +80,15 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn keys_come_behind_then_first_then_alone() {
+    fn keys_come_behind_then_first() {
         let keys = |names: &[&str]| {
             let keys: Vec<Value> = names.iter().map(|name| json!({"name": name})).collect();
             json!({"resources": [{"providers": [{"aesgcm": {"keys": keys}}, {"identity": {}}]}]})
         };
         let mut configuration = keys(&["key7", "own"]);
-        for (step, expected) in [
-            (Step::Add, keys(&["key7", "own", "key8"])),
-            (Step::Promote, keys(&["key8", "key7", "own"])),
-            (Step::Prune, keys(&["key8"])),
-        ] {
+        for (step, expected) in
+            [(Step::Add, keys(&["key7", "own", "key8"])), (Step::Promote, keys(&["key8", "key7", "own"]))]
+        {
             change(step, &mut configuration, |number| json!({"name": format!("{NAME}{number}")}));
             assert_eq!(configuration, expected, "{step:?}");
         }

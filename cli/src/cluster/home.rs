@@ -1,5 +1,7 @@
 //! Where a cluster's files are: one folder, one function a file.
 
+use anyhow::Context;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 pub use kubus_client::credentials::write_private;
@@ -61,6 +63,22 @@ impl Home {
         self.root.join("data").join(process)
     }
 
+    /// The watermark of API server `id`. It is outside `data/`, so that it outlasts the loss of that directory.
+    pub(super) fn watermark(&self, id: u64) -> PathBuf {
+        self.root.join(format!("apiserver-{id}.watermark"))
+    }
+
+    /// Size of the store of API server `id`, if it has one. It alternates between two directories.
+    pub(super) fn store_bytes(&self, id: u64) -> Option<u64> {
+        let data = self.data(&format!("apiserver-{id}"));
+        ["store/db", "store.2/db"].iter().filter_map(|file| Some(data.join(file).metadata().ok()?.len())).max()
+    }
+
+    /// Scheduled backups.
+    pub(super) fn backups(&self) -> PathBuf {
+        self.root.join("backups")
+    }
+
     /// Log of one process.
     pub fn log(&self, process: &str) -> PathBuf {
         self.root.join("logs").join(format!("{process}.log"))
@@ -89,9 +107,27 @@ impl Home {
     /// Makes the folders, readable by their owner only: keys are in them.
     pub fn create(&self) -> std::io::Result<()> {
         use std::os::unix::fs::DirBuilderExt;
-        for folder in ["", "credentials", "pki", "nats", "data", "logs", "run"] {
+        for folder in ["", "credentials", "pki", "nats", "data", "logs", "run", "backups"] {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join(folder))?;
         }
         Ok(())
+    }
+}
+
+/// The names in a directory; none if it does not exist.
+pub(super) fn names(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let names = std::fs::read_dir(directory)
+        .and_then(|all| all.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect());
+    match names {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Vec::new()),
+        names => names.with_context(|| format!("cannot read {}", directory.display())),
+    }
+}
+
+/// Removes a file or a whole directory, if it exists.
+pub(super) fn remove(path: &Path) -> anyhow::Result<()> {
+    match if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) } {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", path.display())),
     }
 }

@@ -1,29 +1,19 @@
-//! `kubus token`, `join`, `leave` and `member`: other hosts come into the cluster and go.
+//! `kubus join` and `leave`, and the cluster's list of control planes.
 
 use super::progress::step;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
-use super::{Home, JoinArgs, LeaveArgs, MemberArgs, MemberCommand, TokenArgs, TokenCommand, UpArgs};
-use super::{down, home, nats, pki, ready, up};
+use super::tokens::{JoinToken, content};
+use super::{Home, JoinArgs, LeaveArgs, UpArgs};
+use super::{down, home, members, nats, pki, preflight, up};
 use anyhow::{Context, bail};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kubus_client::identity::Role;
 use kubus_client::{Bus, BusError, Credentials};
-use kubus_proto::join::{
-    CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_NODE, JOIN_PATH, JoinAnswer, JoinRequest, JoiningNode, MEMBERS_PATH,
-    NEXT_ID,
-};
+use kubus_proto::join::{CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinAnswer, JoinRequest, JoiningNode, NEXT_ID};
 use kubus_proto::request::Method;
-use kubus_proto::server_status::ServerStatus;
 use kubus_proto::{ApiRequest, Reason, codec, subject};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
-
-/// How long the other apiservers may take to bring a new one up to date.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a new cluster may take to have its first namespaces.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,72 +21,6 @@ const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often namespaces are looked for.
 const POLL: Duration = Duration::from_millis(25);
-
-/// What stands in a join token.
-#[derive(Serialize, Deserialize)]
-struct JoinToken {
-    /// Id and name of the cluster.
-    cluster: (String, String),
-    runtime: super::Runtime,
-    node_grace_ms: u64,
-    credentials: Credentials,
-}
-
-impl JoinToken {
-    /// Reads a token, or the whole line that `kubus token create` prints.
-    fn read(text: &str) -> anyhow::Result<Self> {
-        let wrong = "this is no join token; make one on a control plane with: kubus token create";
-        let word = text.split_whitespace().next_back().unwrap_or_default();
-        let bytes = URL_SAFE_NO_PAD.decode(word).context(wrong)?;
-        codec::decode(&bytes).context(wrong)
-    }
-}
-
-/// What an argument stands for: itself, the content of `@FILE`, or with `-` what comes on standard input.
-fn content(argument: &str) -> anyhow::Result<String> {
-    match argument.strip_prefix('@') {
-        Some(file) => std::fs::read_to_string(file).with_context(|| format!("cannot read the token in {file}")),
-        None if argument == "-" => std::io::read_to_string(std::io::stdin()).context("cannot read the token"),
-        None => Ok(argument.to_owned()),
-    }
-}
-
-/// `kubus token create`
-pub async fn token(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
-    let TokenCommand::Create { control_plane, ttl_minutes } = args.command;
-    let spec = ClusterSpec::existing(home)?;
-    if spec.is_on_one_machine() {
-        bail!("no other host can join: this cluster is on one machine; make one with: kubus up --address IP");
-    }
-    if !spec.is_control_plane() {
-        bail!("tokens are made on a control plane; this host is a node");
-    }
-    if !spec.joined {
-        // `up` may be about to make the list of control planes, without which nobody can join.
-        register(&spec, &up::connect(home).await?).await.context("cannot store where the control planes are")?;
-    }
-    let kind = if control_plane { JOIN_CONTROL_PLANE } else { JOIN_NODE };
-    let identity = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
-    let pair = nkeys::KeyPair::new_user();
-    let life = Duration::from_secs(60 * ttl_minutes);
-    let credentials = Credentials {
-        token: pki::bus(home)?.vouch(&identity, &Role::Joining, &pair.public_key(), Some(life))?,
-        identity,
-        servers: spec.servers(0),
-        certificate_authority: std::fs::read_to_string(home.pki("ca.crt"))?,
-        seed: pair.seed()?,
-    };
-    let token = JoinToken {
-        cluster: (spec.id, spec.name),
-        runtime: spec.runtime,
-        node_grace_ms: spec.node_grace_ms,
-        credentials,
-    };
-    println!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
-    let what = if control_plane { "a control plane, and gives it every key of the cluster" } else { "a node" };
-    eprintln!("Type this on the other host within {ttl_minutes} min; it makes the host {what}.");
-    Ok(())
-}
 
 /// This host's address towards the cluster.
 fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
@@ -109,12 +33,19 @@ fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
 }
 
 /// `kubus join`
-pub async fn join(args: JoinArgs, home: &Home) -> anyhow::Result<()> {
-    if let Some(spec) = ClusterSpec::load(home)? {
-        bail!("this host is in cluster {:?} already; to leave it: kubus leave", spec.id);
-    }
+pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     let token = JoinToken::read(&content(&args.join_token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
+    // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
+    let existing = ClusterSpec::load(home)?;
+    if let Some(spec) = &existing {
+        let name = spec.nodes.first().map(|node| node.name.clone());
+        let is_same_node = args.node_name.is_none() || args.node_name == name;
+        if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
+            bail!("this host is in cluster {:?} already; to leave it: kubus leave", spec.id);
+        }
+        (args.node_name, args.address) = (name, args.address.or(Some(spec.address)));
+    }
     if is_control_plane {
         nats::find_server()?;
     }
@@ -126,13 +57,29 @@ pub async fn join(args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     if node.is_none() && !is_control_plane {
         bail!("--no-node: the token is for a node, and nothing would be left to do");
     }
+    let mut spec = ClusterSpec {
+        name: token.cluster.1,
+        runtime: token.runtime,
+        node_grace_ms: token.node_grace_ms,
+        network: token.network,
+        epoch: token.epoch,
+        settings: existing.as_ref().map_or(token.settings, |old| old.settings.clone()),
+        address,
+        joined: true,
+        awaits_vote: is_control_plane,
+        // The cluster's response brings the id and the other control planes.
+        control_planes: is_control_plane.then(|| ControlPlane::on_host(0, address)).into_iter().collect(),
+        nodes: node.iter().map(|name| NodeSpec { name: name.clone(), stopped: false }).collect(),
+        ..ClusterSpec::new(token.cluster.0)
+    };
+    preflight::run(&spec, home, args.supervise)?;
     let progress = step("Asking to be let into the cluster");
     let pair = nkeys::KeyPair::new_user();
     let request = JoinRequest {
         control_plane: is_control_plane.then_some(address),
         node: node.clone().map(|name| JoiningNode { name, public_key: pair.public_key() }),
     };
-    let bus = Bus::connect(&token.credentials).await.context("the token may have run out")?;
+    let bus = Bus::connect(&token.credentials).await.context("the token may have run out, or was deleted")?;
     let body = codec::encode(&request)?.into();
     let answer = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
     let answer: JoinAnswer = codec::decode(&answer)?;
@@ -144,17 +91,7 @@ pub async fn join(args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     // Whoever had this address before is gone, even where nobody has taken it out of the list yet.
     let is_there = |(id, at): &(&u64, &IpAddr)| **at != address || Some(**id) == answer.id;
     let control_planes = answer.control_planes.iter().filter(is_there);
-    let mut spec = ClusterSpec {
-        name: token.cluster.1,
-        runtime: token.runtime,
-        node_grace_ms: token.node_grace_ms,
-        address,
-        joined: true,
-        awaits_vote: is_control_plane,
-        control_planes: control_planes.map(|(id, at)| ControlPlane::on_host(*id, *at)).collect(),
-        nodes: node.iter().map(|name| NodeSpec { name: name.clone(), stopped: false }).collect(),
-        ..ClusterSpec::new(token.cluster.0)
-    };
+    spec.control_planes = control_planes.map(|(id, at)| ControlPlane::on_host(*id, *at)).collect();
     if let Some(name) = &node {
         let credentials = Credentials {
             identity: subject::node_identity(name),
@@ -167,9 +104,12 @@ pub async fn join(args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     }
     spec.change(&UpArgs::default(), up::free_port)?;
     spec.save(home)?;
+    if existing.is_some() {
+        down::processes(home)?;
+    }
     progress
         .done(format!("This host is {}", answer.id.map_or("a node".to_owned(), |id| format!("control plane {id}"))));
-    up::run(UpArgs { supervise: args.supervise, ..UpArgs::default() }, home.clone()).await
+    up::start(UpArgs { supervise: args.supervise, ..UpArgs::default() }, home.clone()).await
 }
 
 fn host_name() -> anyhow::Result<String> {
@@ -178,31 +118,23 @@ fn host_name() -> anyhow::Result<String> {
     if name.is_empty() { bail!("this host has no name; give the node one with --node-name") } else { Ok(name) }
 }
 
-/// Has the others bring this host's new apiserver up to date and give it a vote.
-pub async fn gain_vote(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
-    for one in spec.local() {
-        let progress = step(format!("Bringing apiserver-{} up to date", one.id));
-        change_member(home, Method::Put, one.id).await?;
-        progress.done(format!("apiserver-{} has a vote", one.id));
-    }
-    Ok(())
-}
-
-async fn change_member(home: &Home, method: Method, id: u64) -> anyhow::Result<()> {
-    let bus = up::connect_within(home, MEMBER_TIMEOUT).await?;
-    let request = ApiRequest::new(method, format!("{MEMBERS_PATH}/{id}"));
-    let changed = tokio::time::timeout(MEMBER_TIMEOUT, bus.request_ok(request));
-    changed.await.context("the other apiservers did not take the change over in time")??;
-    Ok(())
-}
-
-/// Makes the list of control planes that hosts join by.
+/// Makes the list of control planes that hosts join by, or corrects this host's address in it.
 pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
-    if spec.is_on_one_machine() || spec.joined {
+    if spec.is_on_one_machine() {
         return Ok(());
     }
     let mut data: BTreeMap<String, String> =
         spec.local().map(|one| (one.id.to_string(), one.address.to_string())).collect();
+    let listed = list(bus, "").await?;
+    if data.iter().any(|(id, address)| listed["data"].get(id).is_some_and(|old| old != address)) {
+        let (body, content_type) =
+            (codec::encode(&json!({"data": data}))?.into(), "application/merge-patch+json".to_owned());
+        let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
+        bus.request_ok(ApiRequest { body, content_type, ..ApiRequest::new(Method::Patch, path) }).await?;
+    }
+    if spec.joined {
+        return Ok(());
+    }
     let next = spec.local().map(|one| one.id).max().unwrap_or(0) + 1;
     data.insert(NEXT_ID.to_owned(), next.to_string());
     let list = json!({"metadata": {"name": CONTROL_PLANES}, "data": data});
@@ -224,9 +156,11 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
 }
 
 /// Where all control planes are, as the cluster knows it.
-async fn list(bus: &Bus) -> anyhow::Result<Value> {
+pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
     let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
-    Ok(codec::decode(&bus.request(ApiRequest::new(Method::Get, path)).await?.body)?)
+    Ok(codec::decode(
+        &bus.request(ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, path) }).await?.body,
+    )?)
 }
 
 /// Takes over which control planes have come and gone since this host joined. Bus servers go to those that they know, and let
@@ -236,13 +170,18 @@ pub async fn learn(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
         return Ok(());
     }
     let bus = up::connect(home).await?.with_deadline(LIST_TIMEOUT);
-    let mut known = control_planes(&list(&bus).await?);
+    learn_from(spec, &bus).await?;
+    spec.save(home)
+}
+
+/// The same over an open connection, without saving.
+pub async fn learn_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
+    let mut known = control_planes(&list(bus, "").await?);
     // Whoever had this address before is gone.
     known.retain(|one| one.address != spec.address || spec.control_planes.contains(one));
     // Without this host it is no list, or one that this host is to leave.
     if known.iter().any(|one| one.address == spec.address) {
         spec.control_planes = known;
-        spec.save(home)?;
     }
     Ok(())
 }
@@ -256,50 +195,15 @@ fn control_planes(list: &Value) -> Vec<ControlPlane> {
     all
 }
 
-/// What the leader says of the group. Any other may be behind: one that has just joined reads in the log who was in it once.
-async fn leaders_status(bus: &Bus) -> anyhow::Result<ServerStatus> {
-    let deadline = Instant::now() + LIST_TIMEOUT;
-    loop {
-        // Any of them may answer; each does sooner or later.
-        match ready::status(bus).await {
-            Ok(status) if status.leader == Some(status.id) => return Ok(status),
-            _ if Instant::now() < deadline => tokio::time::sleep(POLL).await,
-            Ok(_) => bail!("no leader answers, so nobody knows who is in the group; try again in a moment"),
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// `kubus member`
-pub async fn member(args: &MemberArgs, home: &Home) -> anyhow::Result<()> {
-    match args.command {
-        MemberCommand::List => {
-            let bus = up::connect(home).await?;
-            let status = leaders_status(&bus).await?;
-            let list = list(&bus).await?;
-            println!("{:<6} {:<40} LEADER", "ID", "ADDRESS");
-            for id in status.members {
-                let address = list["data"][id.to_string()].as_str().unwrap_or("127.0.0.1");
-                println!("{id:<6} {address:<40} {}", status.leader == Some(id));
-            }
-            Ok(())
-        }
-        MemberCommand::Remove { id } => {
-            change_member(home, Method::Delete, id).await?;
-            eprintln!("apiserver-{id} has no vote any more; its host may be wiped, or join again under a new id");
-            Ok(())
-        }
-    }
-}
-
 /// `kubus leave`
 pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
     let spec = ClusterSpec::existing(home)?;
+    super::purge::confirm(&spec, home)?;
     let ids: Vec<u64> = spec.local().map(|one| one.id).collect();
     if !args.force {
         for id in ids {
             let progress = step(format!("Taking apiserver-{id} out of the group"));
-            change_member(home, Method::Delete, id)
+            members::change(home, Method::Delete, id)
                 .await
                 .context("this host is as it was; --force leaves all the same")?;
             progress.done(format!("apiserver-{id} has no vote any more"));
@@ -321,33 +225,5 @@ mod tests {
         let at = |id, address: &str| ControlPlane::on_host(id, address.parse().expect("an address"));
         assert_eq!(control_planes(&list), [at(2, "10.0.0.2"), at(10, "10.0.0.3")]);
         assert!(control_planes(&json!({"kind": "Status", "code": 404})).is_empty());
-    }
-
-    #[test]
-    fn tokens_are_read_from_files_too() {
-        let credentials = Credentials {
-            identity: JOIN_NODE.to_owned(),
-            servers: Vec::new(),
-            certificate_authority: String::new(),
-            seed: String::new(),
-            token: String::new(),
-        };
-        let token = JoinToken {
-            cluster: ("c1".to_owned(), "kubus".to_owned()),
-            runtime: super::super::Runtime::Sim,
-            node_grace_ms: 1,
-            credentials,
-        };
-        let token = URL_SAFE_NO_PAD.encode(codec::encode(&token).expect("a token"));
-        let folder = tempfile::tempdir().expect("folder");
-        let file = folder.path().join("token");
-        // As `kubus token create >FILE` leaves it.
-        std::fs::write(&file, format!("kubus join {token}\n")).expect("a file");
-        for argument in [token, format!("@{}", file.display())] {
-            let read = content(&argument).and_then(|text| JoinToken::read(&text)).expect("a token");
-            assert_eq!(read.cluster.0, "c1", "{argument}");
-        }
-        assert!(content("@/nowhere").expect_err("no file").to_string().contains("/nowhere"));
-        assert!(JoinToken::read("").is_err());
     }
 }

@@ -24,3 +24,16 @@ pub fn identities(spec: &ClusterSpec) -> Vec<(String, Role)> {
     all.extend(spec.ingress_name().map(|(name, _)| (name, Role::Ingress)));
     all
 }
+
+/// Whether `name` is that of a numbered component, such as `gateway-2-1`.
+pub fn is_component(name: &str) -> bool {
+    name.split_once('-').is_some_and(|(kind, numbers)| {
+        ["apiserver", "controllers", "gateway", "ingress", "nats", "scheduler"].contains(&kind)
+            && numbers.split('-').all(|number| number.parse::<u64>().is_ok())
+    })
+}
+
+/// Whether Kubus would give an identity this name.
+pub fn is_identity(name: &str) -> bool {
+    name == "admin" || is_component(name) || subject::node_of(name).is_some()
+}

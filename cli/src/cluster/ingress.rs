@@ -61,6 +61,8 @@ impl ClusterSpec {
     ) -> anyhow::Result<()> {
         if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
             self.ingress = Some(ports(self.ingress, args, free_port)?);
+        } else if args.network.ingress_address.is_some() {
+            bail!("--ingress-address: only a control plane with Docker nodes runs an Ingress controller");
         } else if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
             bail!("--ingress-http-port, --ingress-https-port: this machine has no pods that Ingresses could lead to");
         }
@@ -83,7 +85,8 @@ pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
         ("--https-port", ports.https.to_string()),
         ("--access-log", home.log(&format!("{name}-access")).display().to_string()),
     ];
-    let arguments = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
+    let address = spec.network.ingress_address.map(|address| ("--address", address.to_string()));
+    let arguments = arguments.into_iter().chain(address).flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
     Some(Process { name, program: program("kubus-ingress"), arguments })
 }
 

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 mod apiserver;
 mod backup;
+mod credentials;
 mod down;
 mod encryption;
 mod home;
@@ -17,19 +18,34 @@ mod hosts;
 mod identity;
 mod ingress;
 mod kubeconfig;
+mod logs;
+mod members;
 mod nats;
+mod network;
 mod node;
 mod pki;
+mod preflight;
 mod process;
 mod progress;
+mod purge;
 mod ready;
+mod recover;
 mod restart;
+mod rotate;
+mod settings;
 mod spec;
+mod status;
 mod supervise;
+mod tokens;
 mod up;
+mod upkeep;
 
 pub use home::Home;
 pub(crate) use home::write_private;
+pub use network::{Backend, NetworkArgs};
+pub use recover::RecoverArgs;
+pub use rotate::RotateArgs;
+pub use settings::SettingsArgs;
 
 /// What runs the containers of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
@@ -54,7 +70,7 @@ impl Runtime {
 /// Start a cluster of real processes on this machine, or change the one that runs
 #[derive(Args, Clone, Debug, Default)]
 pub struct UpArgs {
-    /// How many apiservers (1, 3 or 5), each with a bus server of its own; a new cluster has 1
+    /// How many apiservers (1, 3 or 5), each with a bus server of its own; a new cluster has 1, and can grow
     #[arg(long, value_name = "N")]
     pub control_planes: Option<u8>,
     /// How many nodes; a new cluster has 1
@@ -92,18 +108,24 @@ pub struct UpArgs {
     /// Begin with the objects of a backup. `pki/encryption.yaml` of the cluster it was made of must be in the home
     #[arg(long, value_name = "FILE")]
     pub restore: Option<PathBuf>,
-    /// Stay, and start again what ends; SIGTERM ends everything but the containers
+    /// Run the supervisor in the foreground; SIGTERM stops everything but the containers
     #[arg(long)]
     pub supervise: bool,
     /// Encrypt Secrets with a new key; apiservers restart one after the other
     #[arg(long, conflicts_with = "supervise")]
     pub rotate_encryption_key: bool,
+    /// Network settings.
+    #[command(flatten)]
+    pub network: NetworkArgs,
+    /// Operational settings.
+    #[command(flatten)]
+    pub settings: SettingsArgs,
 }
 
-/// Stop every process and remove every container of the cluster
+/// Stop the pods gracefully, then every process of the cluster
 #[derive(Args, Clone, Debug, Default)]
 pub struct DownArgs {
-    /// Forget the cluster too: data, credentials and logs
+    /// Kill the pods and delete the cluster: its store, volumes, scheduled backups, credentials and logs
     #[arg(long)]
     pub purge: bool,
 }
@@ -143,7 +165,7 @@ pub enum NodeCommand {
     },
 }
 
-/// Make tokens that let other hosts join the cluster
+/// Create, list and revoke tokens that let other hosts join the cluster
 #[derive(Args, Clone, Debug)]
 pub struct TokenArgs {
     /// What to do
@@ -163,6 +185,13 @@ pub enum TokenCommand {
         #[arg(long, value_name = "MINUTES", default_value_t = 60)]
         ttl_minutes: u64,
     },
+    /// List the tokens that are still valid
+    List,
+    /// Revoke a token
+    Delete {
+        /// Its name in `kubus token list`, or the token itself
+        name: String,
+    },
 }
 
 /// Make this host a part of a cluster
@@ -181,7 +210,7 @@ pub struct JoinArgs {
     /// Run no pods here
     #[arg(long)]
     pub no_node: bool,
-    /// Stay, and start again what ends
+    /// Run the supervisor in the foreground
     #[arg(long)]
     pub supervise: bool,
 }
@@ -194,7 +223,7 @@ pub struct LeaveArgs {
     pub force: bool,
 }
 
-/// Save everything that the cluster stores, while it runs
+/// Create and verify backups of the cluster's objects; volume contents are not included
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
     /// What to do
@@ -205,14 +234,19 @@ pub struct BackupArgs {
 /// What can be done with backups.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
-    /// Write a backup; a new cluster begins with it by `kubus up --restore FILE`
+    /// Write a backup for `kubus up --restore FILE`; without a quorum it is read from this host's store
     Create {
         /// Where to
         file: PathBuf,
     },
+    /// Check that a backup is intact and that this home's keys decrypt it
+    Verify {
+        /// The backup
+        file: PathBuf,
+    },
 }
 
-/// List and remove the apiservers that decide
+/// List, remove and repair the API servers of the Raft cluster
 #[derive(Args, Clone, Debug)]
 pub struct MemberArgs {
     /// What to do
@@ -223,10 +257,15 @@ pub struct MemberArgs {
 /// What can be done with members.
 #[derive(Subcommand, Clone, Debug)]
 pub enum MemberCommand {
-    /// List the apiservers that decide, with their addresses
+    /// List the members with their health, and their lag in revisions
     List,
-    /// Take away the vote of one whose host is lost
+    /// Remove a member and revoke its credentials; refused if that would lose quorum
     Remove {
+        /// Its id
+        id: u64,
+    },
+    /// Replace the store of a member on this host with a copy from the leader
+    Repair {
         /// Its id
         id: u64,
     },
@@ -234,7 +273,7 @@ pub enum MemberCommand {
 
 /// Runs `kubus token …`.
 pub async fn run_token(args: &TokenArgs, home: PathBuf) -> anyhow::Result<()> {
-    hosts::token(args, &Home::at(home)).await
+    tokens::run(args, &Home::at(home)).await
 }
 
 /// Runs `kubus join`.
@@ -259,12 +298,28 @@ pub async fn run_restart(home: PathBuf) -> anyhow::Result<()> {
 
 /// Runs `kubus member …`.
 pub async fn run_member(args: &MemberArgs, home: PathBuf) -> anyhow::Result<()> {
-    hosts::member(args, &Home::at(home)).await
+    members::run(args, &Home::at(home)).await
 }
 
 /// Runs `kubus up`.
 pub async fn run_up(args: UpArgs, home: PathBuf) -> anyhow::Result<()> {
     up::run(args, Home::at(home)).await
+}
+
+/// Runs `kubus doctor`.
+pub(crate) fn run_doctor(home: PathBuf, console: &crate::console::Console) -> anyhow::Result<()> {
+    preflight::doctor(&Home::at(home), console)
+}
+
+/// Runs `kubus status`.
+pub(crate) async fn run_status(home: PathBuf) -> anyhow::Result<()> {
+    status::run(&Home::at(home)).await
+}
+
+/// Runs the background supervisor.
+pub(crate) async fn run_supervise(home: PathBuf) -> anyhow::Result<()> {
+    supervise::run_background(&Home::at(home)).await;
+    Ok(())
 }
 
 /// Runs `kubus down`.

@@ -26,7 +26,7 @@ const LARGE_BYTES: &str = "1048576";
 const HEAPS: &str = "4";
 
 /// How to start one process.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
     /// Names its log and pid file.
     pub name: String,
@@ -36,10 +36,30 @@ pub struct Process {
     pub arguments: Vec<String>,
 }
 
-/// A program of ours: beside this one, or where `PATH` says.
+/// The path of one of our binaries beside this one, or its bare name if it is not there.
 pub fn program(name: &str) -> PathBuf {
     let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(name)));
     beside.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from(name))
+}
+
+/// A command for `program`. A component that is not installed beside `kubus` runs from `kubus` itself, which contains it.
+pub fn command(program: &Path) -> Command {
+    let is_missing_component = program.to_str().is_some_and(|name| name.starts_with("kubus-") && !name.contains('/'));
+    let mut command = Command::new(if is_missing_component { Path::new("/proc/self/exe") } else { program });
+    command.arg0(program);
+    command
+}
+
+/// Runs a command and returns its output. What it prints to standard error becomes the error.
+pub fn output(command: &mut Command) -> anyhow::Result<String> {
+    let output = command
+        .env("RUST_LIB_BACKTRACE", "0")
+        .output()
+        .with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    if !output.status.success() {
+        bail!("{}", String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: "));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// The id of a running process, `None` where it does not run.
@@ -144,7 +164,9 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
     line.push(0);
     std::fs::write(&starting, line).with_context(|| format!("cannot write {}", starting.display()))?;
     // A process group of its own: Ctrl-C in the terminal that ran `up` is not meant for the cluster.
-    let mut child = Command::new(&process.program)
+    let mut child = super::settings::VARIABLES
+        .iter()
+        .fold(&mut command(&process.program), |command, name| command.env_remove(name))
         .args(&process.arguments)
         // Why a process ended must stand at the end of its log, not above a list of functions. Panics keep theirs.
         .env("RUST_LIB_BACKTRACE", "0")
@@ -185,6 +207,11 @@ pub fn lock(path: &Path) -> anyhow::Result<Flock<File>> {
     Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| anyhow!("cannot lock {}: {error}", path.display()))
 }
 
+/// The same without waiting.
+pub fn try_lock(path: &Path) -> Option<Flock<File>> {
+    Flock::lock(File::open(path).or_else(|_| File::create(path)).ok()?, FlockArg::LockExclusiveNonblock).ok()
+}
+
 /// An error with the end of its log, where a process that should run does not.
 pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
     match running(home, name) {
@@ -196,9 +223,17 @@ pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
 /// Sends a signal; nothing where it does not run.
 pub fn signal(home: &Home, name: &str, signal: Signal) -> anyhow::Result<()> {
     if let Some(id) = running(home, name) {
-        kill(Pid::from_raw(id), signal).with_context(|| format!("cannot signal {name} (process {id})"))?;
+        send(id, signal).with_context(|| format!("cannot signal {name} (process {id})"))?;
     }
     Ok(())
+}
+
+/// Signals a process. It may have exited since it was looked up, which is not an error.
+pub fn send(id: i32, signal: Signal) -> nix::Result<()> {
+    match kill(Pid::from_raw(id), signal) {
+        Err(nix::errno::Errno::ESRCH) => Ok(()),
+        other => other,
+    }
 }
 
 /// Tells node agents that their host goes down and waits until their pods and they themselves have ended, as long as that may
@@ -269,6 +304,13 @@ fn log_tail(home: &Home, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn signalling_a_process_that_has_just_exited_succeeds() {
+        let mut child = Command::new("true").spawn().expect("starts");
+        child.wait().expect("exits");
+        assert_eq!(send(child.id().cast_signed(), Signal::SIGCONT), Ok(()));
+    }
 
     #[test]
     fn processes_are_started_once_found_again_and_stopped() {

@@ -5,7 +5,7 @@ use super::process;
 use super::progress::step;
 use super::spec::ClusterSpec;
 use super::up::{self, SIM_PROCESS, connect};
-use super::{Home, Runtime, UpArgs, apiserver, hosts};
+use super::{Home, Runtime, UpArgs, apiserver, credentials, hosts, members};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::kinds::node;
@@ -37,20 +37,32 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Instant) -> anyhow::Result<()> {
     let mut spec = ClusterSpec::existing(home)?;
     if spec.awaits_vote {
-        hosts::gain_vote(&spec, home).await?;
+        for one in spec.local() {
+            members::add(home, one.id).await?;
+        }
         // At once: an apiserver whose vote is taken away later must not get it back by itself.
         spec = amend(home, is_locked, |spec| spec.awaits_vote = false).await?;
         up::start_all(home, &up::processes(&spec, home)?)?;
     }
+    while let Some(&id) = spec.learners.first() {
+        members::add(home, id).await?;
+        spec = amend(home, is_locked, |spec| spec.learners.retain(|learner| *learner != id)).await?;
+    }
     if !spec.is_control_plane() {
-        let bus = Bus::connect_patiently(&Credentials::load(&home.credentials(&own_node(&spec)?))?).await;
+        if let Err(error) = credentials::renew_node(&spec, home).await {
+            eprintln!("The node's token is not renewed yet: {error:#}");
+        }
+        let file = home.credentials(&own_node(&spec)?);
+        let bus = tokio::time::timeout(NODES_TIMEOUT, Bus::connect_renewing(&Credentials::load(&file)?, &file)).await;
+        let bus = bus.context("no control plane accepts this node; its agent keeps trying")?;
         wait_for_nodes(&spec, home, &bus).await?;
         eprintln!("Next, on a control plane:  kubus get nodes");
         return Ok(());
     }
     control_plane(args, &spec, home).await?;
     if spec.restore.is_some() {
-        amend(home, is_locked, |spec| spec.restore = None).await?;
+        spec = amend(home, is_locked, |spec| spec.restore = None).await?;
+        adopt_service_cidr(&spec, home, is_locked).await?;
     }
     announce(&spec, home, started);
     Ok(())
@@ -70,7 +82,7 @@ pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
 }
 
 /// Changes the cluster's file as it is now: other commands change it too.
-async fn amend(home: &Home, is_locked: bool, change: fn(&mut ClusterSpec)) -> anyhow::Result<ClusterSpec> {
+async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpec)) -> anyhow::Result<ClusterSpec> {
     let _lock = match is_locked {
         true => None,
         false => Some(up::lock_patiently(home).await?),
@@ -81,12 +93,27 @@ async fn amend(home: &Home, is_locked: bool, change: fn(&mut ClusterSpec)) -> an
     Ok(spec)
 }
 
+/// Takes over the Service CIDR of a restored backup: its Services have their addresses already.
+async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
+    let path = format!("/apis/networking.k8s.io/v1/servicecidrs/{}", kubus_proto::network::SERVICE_CIDR);
+    let stored: Value = codec::decode(&connect(home).await?.request_ok(ApiRequest::new(Method::Get, path)).await?)?;
+    let stored = stored["spec"]["cidrs"][0].as_str().and_then(|cidr| cidr.parse().ok());
+    let Some(cidr) = stored.filter(|cidr| *cidr != spec.network.services()) else { return Ok(()) };
+    eprintln!("Using the backup's Service CIDR {cidr} instead of {}", spec.network.services());
+    let adopted = amend(home, is_locked, |spec| spec.network.service_cidr = Some(cidr)).await?;
+    let wanted = up::processes(&adopted, home)?;
+    up::stop_outdated(home, &up::processes(spec, home)?, &wanted)?;
+    up::start_all(home, &wanted)?;
+    control_plane(&UpArgs::default(), &adopted, home).await
+}
+
 /// Says that the cluster is up, and what can be done next.
 fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
     let root = home.root().display();
     eprintln!("Cluster {:?} is up after {:.1} s. Its home is {root}", spec.name, started.elapsed().as_secs_f64());
     if let Some(ports) = spec.ingress {
-        eprintln!("Ingresses take clients on port {} (HTTP) and {} (HTTPS) of this machine", ports.http, ports.https);
+        let address = spec.network.ingress_address.map_or("this machine".to_owned(), |address| address.to_string());
+        eprintln!("Ingresses take clients on port {} (HTTP) and {} (HTTPS) of {address}", ports.http, ports.https);
     }
     eprintln!("Next:  kubus get nodes");
     eprintln!("       kubus create deployment web --image=nginx --replicas=2");
@@ -98,7 +125,7 @@ fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
 }
 
 /// Identity of the node that a host without a control plane is.
-fn own_node(spec: &ClusterSpec) -> anyhow::Result<String> {
+pub fn own_node(spec: &ClusterSpec) -> anyhow::Result<String> {
     let node = spec.nodes.first().context("this host is neither a control plane nor a node")?;
     Ok(subject::node_identity(&node.name))
 }
@@ -106,6 +133,8 @@ fn own_node(spec: &ClusterSpec) -> anyhow::Result<String> {
 /// Waits until a cluster with a control plane on this machine is up, and completes it.
 async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let bus = wait_for_leader(spec, home).await?;
+    // The others may have a leader before one has found its store damaged.
+    apiserver::wait_for_all(spec, home, &bus).await?;
     if args.rotate_encryption_key {
         apiserver::rotate_encryption_key(spec, home, &bus).await?;
     }

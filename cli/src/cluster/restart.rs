@@ -25,10 +25,15 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     // While nothing is locked: whoever begins anew looks after everything first.
     let is_watched = supervise::renew(home)?;
     let _lock = up::lock(home)?;
-    let spec = ClusterSpec::existing(home)?;
+    let mut spec = ClusterSpec::existing(home)?;
+    spec.settings.read_environment()?;
+    spec.save(home)?;
+    home.create()?;
     // New programs may want other files.
     up::write_configuration(&spec, home)?;
     let all = up::processes(&spec, home)?;
+    supervise::stop_background(home)?;
+    supervise::start_background(home)?;
     let progress = step("Restarting processes");
     for process in &all {
         progress.update(&process.name);

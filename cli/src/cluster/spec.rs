@@ -1,11 +1,15 @@
 //! What cluster was asked for: kept in `cluster.json`, changed by `up` and `node`, read by everything.
 
 use super::ingress::IngressPorts;
+use super::network::NetworkSpec;
+use super::settings::Settings;
 use super::{Home, Runtime, UpArgs};
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+/// The format of the home directory. Format 2 added watermarks, epochs and saved settings.
+const FORMAT: u32 = 2;
 /// Replicas of scheduler and controller manager on one machine: one works, one waits. On several hosts each control plane
 /// has one of each.
 const STANDBY_REPLICAS: u8 = 2;
@@ -89,9 +93,21 @@ pub struct ClusterSpec {
     /// Whether this host's apiserver has yet to be taken into the group of the others.
     #[serde(default)]
     pub awaits_vote: bool,
-    /// Public nkeys that are let onto the bus no more.
+    /// API servers of this host that have an empty store and wait to become voters.
+    #[serde(default)]
+    pub learners: Vec<u64>,
+    /// Increases with each restore. API servers and NATS servers refuse peers of another epoch.
+    #[serde(default)]
+    pub epoch: u64,
+    /// Revoked public nkeys and key ids of certificates.
     #[serde(default)]
     pub revoked: Vec<String>,
+    /// CIDRs, backend and listener settings.
+    #[serde(default)]
+    pub network: NetworkSpec,
+    /// Backups, credentials and restarts.
+    #[serde(default)]
+    pub settings: Settings,
 }
 
 impl ClusterSpec {
@@ -100,7 +116,11 @@ impl ClusterSpec {
         let path = home.spec();
         match std::fs::read(&path) {
             Ok(text) => {
-                Ok(Some(serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?))
+                let damaged = || format!("{} is damaged", path.display());
+                let spec: serde_json::Value = serde_json::from_slice(&text).with_context(damaged)?;
+                let format = Option::<u32>::deserialize(&spec["format"]).with_context(damaged)?;
+                kubus_proto::format::check("home directory", format.unwrap_or(1), FORMAT)?;
+                Ok(Some(serde_json::from_value(spec).with_context(damaged)?))
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
@@ -114,7 +134,9 @@ impl ClusterSpec {
 
     /// Writes the spec.
     pub fn save(&self, home: &Home) -> anyhow::Result<()> {
-        let text = serde_json::to_vec_pretty(self)?;
+        let mut spec = serde_json::to_value(self)?;
+        spec["format"] = FORMAT.into();
+        let text = serde_json::to_vec_pretty(&spec)?;
         super::home::write_private(&home.spec(), &text)
             .with_context(|| format!("cannot write {}", home.spec().display()))
     }
@@ -135,7 +157,11 @@ impl ClusterSpec {
             is_dual_stack: false,
             restore: None,
             awaits_vote: false,
+            learners: Vec::new(),
+            epoch: 0,
             revoked: Vec::new(),
+            network: NetworkSpec::default(),
+            settings: Settings::default(),
         }
     }
 
@@ -144,20 +170,11 @@ impl ClusterSpec {
     pub fn change(&mut self, args: &UpArgs, mut free_port: impl FnMut(u16) -> u16) -> anyhow::Result<()> {
         let exists = !self.control_planes.is_empty();
         self.change_address(args)?;
+        self.network.change(&args.network, exists, self.address)?;
         if args.dual_stack && exists && !self.is_dual_stack {
             bail!("--dual-stack: this cluster has IPv4 alone; that is fixed when it is made");
         }
         self.is_dual_stack |= args.dual_stack;
-        let wanted = args.control_planes.unwrap_or(if exists { u8::try_from(self.control_planes.len())? } else { 1 });
-        if !exists && !CONTROL_PLANES.contains(&wanted) {
-            bail!("--control-planes: {wanted} is not possible; take 1, 3 or 5");
-        }
-        if exists && usize::from(wanted) != self.control_planes.len() {
-            bail!(
-                "--control-planes: this cluster has {}; on one machine its number is fixed when it is made (kubus down --purge makes room for a new one), and further hosts join with: kubus token create --control-plane",
-                self.control_planes.len()
-            );
-        }
         if let Some(runtime) = args.runtime {
             if exists && runtime != self.runtime {
                 bail!("--runtime: this cluster runs on {}; that is fixed when it is made", self.runtime.as_str());
@@ -167,17 +184,8 @@ impl ClusterSpec {
         if let Some(grace) = args.node_grace_ms {
             self.node_grace_ms = grace;
         }
-        for i in 0..if exists { 0 } else { u16::from(wanted) } {
-            self.control_planes.push(match self.is_on_one_machine() {
-                true => ControlPlane {
-                    id: u64::from(i) + 1,
-                    address: self.address,
-                    client: free_port(BUS_PORT + i),
-                    route: free_port(ROUTE_PORT + i),
-                },
-                false => ControlPlane::on_host(1, self.address),
-            });
-        }
+        self.change_control_planes(args, &mut free_port)?;
+        self.settings.change(&args.settings, self.is_control_plane())?;
         self.change_gateways(args, &mut free_port)?;
         if let Some(name) = args.node_name.as_ref().filter(|_| !exists) {
             self.nodes.push(NodeSpec { name: name.clone(), stopped: false });
@@ -196,19 +204,45 @@ impl ClusterSpec {
         self.change_ingress(args, &mut free_port)
     }
 
+    fn change_control_planes(&mut self, args: &UpArgs, free_port: &mut impl FnMut(u16) -> u16) -> anyhow::Result<()> {
+        let present = u8::try_from(self.control_planes.len())?;
+        let wanted = args.control_planes.unwrap_or(present.max(1));
+        if (wanted != present || present == 0) && !CONTROL_PLANES.contains(&wanted) {
+            bail!("--control-planes: {wanted} is not possible; take 1, 3 or 5");
+        }
+        if wanted < present {
+            bail!("--control-planes: this cluster has {present}; remove one with: kubus member remove ID");
+        }
+        if wanted > present.max(1) && !self.is_on_one_machine() {
+            bail!(
+                "--control-planes: with --address each host has one; others join with: kubus token create --control-plane"
+            );
+        }
+        for _ in present..wanted {
+            let last = self.control_planes.iter().map(|one| one.id).max().unwrap_or(0);
+            let mut new = ControlPlane::on_host(last + 1, self.address);
+            if self.is_on_one_machine() {
+                let offset = u16::try_from(last)?;
+                (new.client, new.route) = (free_port(BUS_PORT + offset), free_port(ROUTE_PORT + offset));
+            }
+            self.learners.extend((present > 0).then_some(new.id));
+            self.control_planes.push(new);
+        }
+        Ok(())
+    }
+
     fn change_address(&mut self, args: &UpArgs) -> anyhow::Result<()> {
         let Some(address) = args.address.filter(|address| *address != self.address) else { return Ok(()) };
-        if !self.control_planes.is_empty() {
-            bail!("--address: this cluster is at {}; that is fixed when it is made", self.address);
+        if !self.control_planes.is_empty() && (self.is_on_one_machine() || address.is_loopback()) {
+            bail!("--address: a cluster cannot move to or from loopback; restore a backup into a new home instead");
+        }
+        if self.control_planes.iter().any(|one| one.address == address) {
+            bail!("--address: {address} belongs to another control plane; see: kubus member list");
         }
         if address.is_unspecified() {
             bail!("--address: {address} is no address that other hosts can reach; name one of this machine's");
         }
-        if args.control_planes.unwrap_or(1) != 1 {
-            bail!(
-                "--control-planes: with --address this host is the first; others join with: kubus token create --control-plane"
-            );
-        }
+        self.control_planes.iter_mut().filter(|one| one.address == self.address).for_each(|one| one.address = address);
         self.address = address;
         Ok(())
     }
@@ -221,6 +255,11 @@ impl ClusterSpec {
     /// The control planes of this machine.
     pub fn local(&self) -> impl Iterator<Item = &ControlPlane> {
         self.control_planes.iter().filter(|one| one.address == self.address)
+    }
+
+    /// Whether this machine needs a Docker daemon.
+    pub fn runs_containers(&self) -> bool {
+        self.runtime == Runtime::Docker && self.nodes.iter().any(|node| !node.stopped)
     }
 
     /// Whether this machine has a control plane.
@@ -249,6 +288,10 @@ impl ClusterSpec {
 
     fn change_gateways(&mut self, args: &UpArgs, free_port: &mut impl FnMut(u16) -> u16) -> anyhow::Result<()> {
         if !self.is_control_plane() {
+            anyhow::ensure!(
+                args.network.tls_san.is_empty(),
+                "--tls-san: this host serves no API; run it on the control planes"
+            );
             return Ok(());
         }
         let wanted = args.gateways.unwrap_or(u8::try_from(self.gateways.len())?.max(1));
@@ -286,6 +329,7 @@ impl ClusterSpec {
                 "this host joined the cluster as one node; more of them are other hosts, which join with: kubus token create"
             );
         }
+        self.network.check_capacity(self.nodes.len() + 1)?;
         let free = |name: &String| !self.nodes.iter().any(|n| n.name == *name);
         let name = std::iter::once(self.name.clone())
             .chain((2u32..).map(|i| format!("{}-m{i:02}", self.name)))
@@ -358,7 +402,7 @@ mod tests {
         assert_eq!(names, ["kubus", "kubus-m02", "kubus-m03"]);
         for (wrong, text) in [
             (args(Some(2), None), "--control-planes"),
-            (args(Some(5), None), "--control-planes"),
+            (args(Some(1), None), "--control-planes"),
             (args(None, Some(1)), "kubus node delete"),
         ] {
             let error = spec.change(&wrong, |p| p).expect_err("must be refused").to_string();
@@ -381,7 +425,7 @@ mod tests {
         assert_eq!((spec.replicas(), spec.founders()), (vec!["4".to_owned()], None));
         assert_eq!(spec.gateway_names()[0].0, "gateway-4");
         assert_eq!(spec.servers(0), ["tls://10.0.0.2:4222", "tls://10.0.0.1:4222"]);
-        for wrong in [address("0.0.0.0"), address("10.0.0.9")] {
+        for wrong in [address("0.0.0.0"), address("10.0.0.1"), address("127.0.0.1")] {
             let args = UpArgs { address: Some(wrong), ..UpArgs::default() };
             assert!(spec.change(&args, |port| port).expect_err("must be refused").to_string().contains("--address"));
         }
@@ -410,6 +454,16 @@ mod tests {
         let mut spec = ClusterSpec::new("z".into());
         spec.change(&gateways(None, Some(8443)), |p| p).expect("this port");
         assert_eq!(spec.gateways, [8443]);
+    }
+
+    #[test]
+    fn only_running_nodes_need_docker() {
+        let mut spec = ClusterSpec::new("x".into());
+        assert!(!spec.runs_containers(), "there is no node");
+        spec.add_node().expect("a name");
+        assert!(spec.runs_containers());
+        spec.nodes[0].stopped = true;
+        assert!(!spec.runs_containers());
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! `kubus up --supervise`: stays, and starts again what ends. What systemd and containers run.
+//! The supervisor restarts processes that exit and runs `upkeep`. systemd and containers run it in the foreground with
+//! `kubus up --supervise`; a plain `kubus up` leaves one in the background.
 
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
-use super::{Home, down, up};
+use super::{Home, down, up, upkeep};
 use anyhow::{Context, bail};
 use nix::fcntl::{Flock, FlockArg};
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::Write;
@@ -17,6 +17,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
+/// Process name of the background supervisor.
+pub const BACKGROUND: &str = "supervisor";
 /// How often it is looked whether everything runs.
 const POLL: Duration = Duration::from_millis(100);
 /// First pause before a process that ended is started again; it doubles …
@@ -45,6 +47,7 @@ struct Wanted {
     /// The file as it was read.
     file: Vec<u8>,
     processes: Vec<Process>,
+    auto_restart: bool,
 }
 
 impl Wanted {
@@ -53,7 +56,8 @@ impl Wanted {
         // There is none any more where the cluster is being removed.
         let Ok(file) = std::fs::read(home.spec()) else { return Ok(()) };
         if file != self.file {
-            self.processes = up::processes(&ClusterSpec::existing(home)?, home)?;
+            let spec = ClusterSpec::existing(home)?;
+            (self.processes, self.auto_restart) = (up::processes(&spec, home)?, spec.settings.auto_restart);
             self.file = file;
         }
         Ok(())
@@ -78,7 +82,7 @@ pub fn end(home: &Home) -> anyhow::Result<()> {
         return Ok(());
     }
     let id = who(home)?;
-    kill(Pid::from_raw(id), Signal::SIGTERM).with_context(|| format!("cannot end process {id}"))?;
+    process::send(id, Signal::SIGTERM).with_context(|| format!("cannot end process {id}"))?;
     let deadline = Instant::now() + END_TIMEOUT;
     while is_there(home) {
         if Instant::now() > deadline {
@@ -106,7 +110,7 @@ pub fn renew(home: &Home) -> anyhow::Result<bool> {
     }
     let written = || std::fs::metadata(lock_file(home)).and_then(|file| file.modified()).ok();
     let before = written();
-    kill(Pid::from_raw(id), Signal::SIGUSR1).with_context(|| format!("cannot tell process {id} to begin anew"))?;
+    process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot tell process {id} to begin anew"))?;
     let (told, mut is_begun) = (Instant::now(), false);
     // Whoever ends or becomes another program still has the lock for a moment. Who has it anew has written so, and needs nothing
     // any more that the caller may lock.
@@ -186,8 +190,7 @@ pub fn begin(home: &Home) -> anyhow::Result<Watch> {
 /// Keeps the cluster's processes running until SIGTERM or Ctrl-C, then ends them in order. Containers run on, but for those of
 /// a host that goes down: their pods end first.
 pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
-    let (mut wanted, mut said) = (Wanted::default(), String::new());
-    let mut courses: HashMap<String, Course> = HashMap::new();
+    let (mut restarter, upkeep) = (Restarter::default(), tokio::spawn(upkeep::run(home.clone())));
     eprintln!("Watching over the processes; their logs are in {}", home.root().join("logs").display());
     loop {
         tokio::select! {
@@ -197,12 +200,75 @@ pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
             () = tokio::time::sleep(POLL) => {}
         }
         reap();
+        if let Some(_unpaused) = process::try_lock(&pause_file(home)) {
+            restarter.step(home, true);
+        }
+    }
+    upkeep.abort();
+    if host_goes_down() {
+        let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
+        process::power_off(home, &agents)?;
+    }
+    down::processes(home)
+}
+
+/// Starts the background supervisor unless there is a supervisor already.
+pub fn start_background(home: &Home) -> anyhow::Result<()> {
+    if !is_there(home) {
+        let arguments = vec!["supervise".to_owned(), format!("--home={}", home.root().display())];
+        process::start(home, &Process { name: BACKGROUND.to_owned(), program: process::program("kubus"), arguments })?;
+    }
+    Ok(())
+}
+
+/// Stops the background supervisor. The other processes keep running.
+pub fn stop_background(home: &Home) -> anyhow::Result<()> {
+    process::stop(home, &[BACKGROUND.to_owned()], END_TIMEOUT)
+}
+
+/// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
+pub async fn run_background(home: &Home) {
+    let mut restarter = Restarter::default();
+    tokio::spawn(upkeep::run(home.clone()));
+    while home.spec().exists() {
+        if let Some(_lock) = up::try_lock(home) {
+            restarter.step(home, false);
+        }
+        tokio::time::sleep(5 * POLL).await;
+        reap();
+    }
+}
+
+/// Keeps the foreground supervisor from restarting anything until the result is dropped.
+pub fn pause(home: &Home) -> anyhow::Result<Flock<File>> {
+    process::lock(&pause_file(home))
+}
+
+fn pause_file(home: &Home) -> std::path::PathBuf {
+    home.root().join("supervisor.pause")
+}
+
+#[derive(Default)]
+struct Restarter {
+    wanted: Wanted,
+    /// The last error that was printed.
+    said: String,
+    courses: HashMap<String, Course>,
+}
+
+impl Restarter {
+    /// Starts the processes whose backoff is over. `always` overrides `--auto-restart=false`.
+    fn step(&mut self, home: &Home, always: bool) {
+        let Self { wanted, said, courses } = self;
         if let Err(error) = wanted.refresh(home) {
             let text = format!("What is to run stays as it was: {error:#}");
-            if text != said {
+            if text != *said {
                 eprintln!("{text}");
-                said = text;
+                *said = text;
             }
+        }
+        if !(always || wanted.auto_restart) {
+            return;
         }
         courses.retain(|name, _| wanted.processes.iter().any(|process| process.name == *name));
         let now = Instant::now();
@@ -232,11 +298,6 @@ pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
             *course = Course { started: now, pause: (course.pause * 2).min(LAST_PAUSE), ended: None };
         }
     }
-    if host_goes_down() {
-        let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
-        process::power_off(home, &agents)?;
-    }
-    down::processes(home)
 }
 
 /// Whether systemd is about to shut the host down; elsewhere nobody knows, and containers run on to their end.

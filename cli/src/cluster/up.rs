@@ -2,9 +2,14 @@
 
 use super::process::{self, Process, program};
 use super::progress::step;
+use super::settings::{EVICTION_HARD, LOAD_BALANCER_POOL, NODE_ARGUMENTS, SCHEDULER_CONFIG};
 use super::spec::ClusterSpec;
-use super::{Home, Runtime, UpArgs, apiserver, home, ingress, kubeconfig, nats, pki, ready, supervise};
+use super::{
+    Home, Runtime, UpArgs, apiserver, down, home, ingress, kubeconfig, nats, pki, preflight, purge, ready, recover,
+    supervise,
+};
 use anyhow::{Context, bail};
+use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
 use kubus_client::{Bus, Credentials};
 use kubus_proto::subject;
 use nix::errno::Errno;
@@ -19,20 +24,40 @@ use std::time::{Duration, Instant};
 const RESTART_GRACE: Duration = Duration::from_secs(5);
 /// How often it is looked whether another command is done.
 const LOCK_POLL: Duration = Duration::from_millis(100);
-/// Variable with more arguments for the agent of each node.
-const NODE_ARGUMENTS: &str = "KUBUS_NODE_ARGUMENTS";
 /// Process that holds all simulated nodes.
 pub const SIM_PROCESS: &str = "nodeagent-sim";
 
 pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
+    let mut planned = ClusterSpec::load(&home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
+    planned.change(&args, free_port)?;
+    preflight::run(&planned, &home, args.supervise)?;
+    // Before the home is created.
+    if let Some(file) = args.restore.as_ref().filter(|_| !home.spec().exists()) {
+        recover::check_restore(&planned, &home, file)?;
+    }
+    start(args, home).await
+}
+
+/// `kubus up` after its preflight checks.
+pub async fn start(args: UpArgs, home: Home) -> anyhow::Result<()> {
     home.create().with_context(|| format!("cannot make {}", home.root().display()))?;
     let held = lock(&home)?;
     process::forget_earlier(&home)?;
+    launch(args, home, held).await
+}
+
+/// The same for a command that holds the lock already.
+pub async fn launch(args: UpArgs, home: Home, held: Flock<File>) -> anyhow::Result<()> {
+    let paused = supervise::pause(&home)?;
     let all = prepare(&args, &home)?;
+    drop(paused);
+    // It may be another release's or another user's.
+    supervise::stop_background(&home)?;
     let started = Instant::now();
     let begun = start_all(&home, &all);
     if !args.supervise {
         begun?;
+        supervise::start_background(&home)?;
         return ready::complete(&args, &home, true, started).await;
     }
     // Whoever stays gives up over nothing: what runs already would end with it.
@@ -55,26 +80,37 @@ pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
 /// Changes the cluster as `args` ask, writes its files, and ends what must begin anew. Gives what is to run.
 fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     let mut spec = match ClusterSpec::load(home)? {
+        Some(_) if home.root().join(purge::MARKER).exists() => {
+            bail!("this cluster is partly deleted; finish with: kubus down --purge")
+        }
         Some(spec) => spec,
         None => {
+            home::remove(&home.root().join(purge::MARKER))?;
             // Keys that were saved may be another host's.
             pki::forget_address(home)?;
             ClusterSpec::new(uuid::Uuid::new_v4().simple().to_string()[..8].to_owned())
         }
     };
-    let (nodes_before, gateways_before, ingress_before) = (spec.nodes.len(), spec.gateways.len(), spec.ingress);
+    let (nodes_before, before) = (spec.nodes.len(), processes(&spec, home)?);
+    let old = spec.clone();
     spec.change(args, free_port)?;
-    if needs_engine_now(args, &spec) {
-        check_docker()?;
+    spec.settings.read_environment()?;
+    match &args.restore {
+        Some(file) => recover::check_restore(&spec, home, file)?,
+        None => recover::check_stores(&spec, home)?,
+    }
+    let is_new = old.control_planes.is_empty();
+    // Processes read the addresses of the NATS servers only when they start.
+    if !is_new && (args.restore.is_some() || old.address != spec.address || old.control_planes != spec.control_planes) {
+        down::processes(home)?;
+        pki::forget_address(home)?;
     }
     if let Some(file) = &args.restore {
-        let data = spec.local().map(|one| home.data(&format!("apiserver-{}", one.id)));
-        if let Some(data) = data.into_iter().find(|data| data.exists()) {
-            bail!("--restore: {} holds a cluster's objects; move it away first (kubus down)", data.display());
+        if is_new && !spec.is_on_one_machine() {
+            // A copied admin certificate is revoked together with the member that it came from.
+            pki::forget_admin(home)?;
         }
-        let file = std::path::absolute(file)?;
-        File::open(&file).with_context(|| format!("--restore: cannot read {}", file.display()))?;
-        spec.restore = Some(file);
+        recover::begin_epoch(&mut spec, home, file)?;
     }
     let all = processes(&spec, home)?;
     spec.save(home)?;
@@ -83,22 +119,14 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
         // One process stands for all simulated nodes; it reads who they are when it starts.
         process::stop(home, &[SIM_PROCESS.to_owned()], RESTART_GRACE)?;
     }
-
-    let surplus: Vec<String> = (spec.gateways.len()..gateways_before).map(|i| format!("gateway-{}", i + 1)).collect();
-    process::stop(home, &surplus, RESTART_GRACE)?;
-    if spec.ingress != ingress_before {
-        // Controllers tell users where the Ingress controller is.
-        let told = process::known(home)
-            .into_iter()
-            .filter(|name| ["ingress-", "controllers-"].iter().any(|p| name.starts_with(p)));
-        process::stop(home, &told.collect::<Vec<_>>(), RESTART_GRACE)?;
-    }
+    stop_outdated(home, &before, &all)?;
     Ok(all)
 }
 
-/// Whether there is no point in going on without a Docker engine. Agents wait for one, but nobody waits for them at a terminal.
-fn needs_engine_now(args: &UpArgs, spec: &ClusterSpec) -> bool {
-    !args.supervise && spec.runtime == Runtime::Docker && spec.nodes.iter().any(|node| !node.stopped)
+/// Stops the processes of `before` that are no longer `wanted`, or are wanted with other arguments.
+pub fn stop_outdated(home: &Home, before: &[Process], wanted: &[Process]) -> anyhow::Result<()> {
+    let outdated = before.iter().filter(|old| !wanted.contains(old)).map(|old| old.name.clone());
+    process::stop(home, &outdated.collect::<Vec<_>>(), RESTART_GRACE)
 }
 
 /// Starts what does not run yet.
@@ -135,6 +163,11 @@ pub async fn lock_patiently(home: &Home) -> anyhow::Result<Flock<File>> {
     }
 }
 
+/// The same without waiting.
+pub fn try_lock(home: &Home) -> Option<Flock<File>> {
+    process::try_lock(&lock_file(home))
+}
+
 fn lock_file(home: &Home) -> PathBuf {
     home.root().join("lock")
 }
@@ -145,19 +178,29 @@ pub fn write_configuration(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
         // A node has nothing but its own credentials.
         return Ok(());
     }
+    let serving = || std::fs::read(home.pki("server.crt")).ok();
+    let before = serving();
     pki::ensure(spec, home)?;
     kubeconfig::write(spec, home)?;
     apiserver::ensure_files(home)?;
-    let trust = pki::bus(home)?.trust(&spec.id, &spec.revoked)?;
+    let (certificates, keys): (Vec<String>, Vec<String>) =
+        spec.revoked.iter().cloned().partition(|key| key.starts_with(KEY_ID_PREFIX));
+    if !certificates.is_empty() {
+        write_if_changed(&home.pki(REVOKED_FILE), &certificates.join("\n"))?;
+    }
+    let trust = pki::bus(home)?.trust(&spec.id, &keys)?;
     for one in spec.local() {
         let id = one.id;
-        let (path, text) = (home.nats_config(id), nats::render(spec, home, one, &trust));
-        if std::fs::read_to_string(&path).ok().as_deref() != Some(text.as_str()) {
-            home::write_private(&path, text.as_bytes())?;
+        if write_if_changed(&home.nats_config(id), &nats::render(spec, home, one, &trust))? || serving() != before {
             process::signal(home, &format!("nats-{id}"), Signal::SIGHUP)?;
         }
     }
     Ok(())
+}
+
+fn write_if_changed(path: &std::path::Path, text: &str) -> std::io::Result<bool> {
+    let is_changed = std::fs::read_to_string(path).ok().as_deref() != Some(text);
+    if is_changed { home::write_private(path, text.as_bytes()).map(|()| true) } else { Ok(false) }
 }
 
 /// Every process of the cluster, in the order of starting.
@@ -186,12 +229,17 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
             ("--certificate", text(home.pki(&format!("{name}.crt")))),
             ("--key", text(home.pki(&format!("{name}.key")))),
         ];
-        let more = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-        all.push(ours(&name, "kubus-gateway", &name, more));
+        let more = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
+        all.push(ours(&name, "kubus-gateway", &name, more.chain(spec.network.gateway_arguments()).collect()));
     }
     for replica in spec.replicas() {
         let name = format!("scheduler-{replica}");
-        all.push(ours(&name, "kubus-scheduler", &name, Vec::new()));
+        all.push(ours(
+            &name,
+            "kubus-scheduler",
+            &name,
+            Vec::from_iter(spec.settings.argument("--config", SCHEDULER_CONFIG)),
+        ));
         let name = format!("controllers-{replica}");
         let more = [
             ("--node-grace-ms", spec.node_grace_ms.to_string()),
@@ -199,8 +247,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
             ("--cluster-signing-key-file", text(home.pki("ca.key"))),
         ];
         let more = more.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
-        // On one machine all pods are on one network as it is.
-        let ranges = (!spec.is_on_one_machine()).then(|| "--allocate-node-cidrs".to_owned());
+        let ranges = spec.network.controller_arguments(spec.address);
         // A process with hundreds of nodes may be late for a moment, and loses connections then.
         let stands_for_many = spec.runtime == Runtime::Sim && (spec.is_on_one_machine() || spec.nodes.len() > 1);
         let silence = stands_for_many.then(|| "--node-silence-only".to_owned());
@@ -208,7 +255,12 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         // Elsewhere each agent knows all gateways.
         let gateway = spec.gateways.first().filter(|_| !spec.is_on_one_machine());
         let gateway = gateway.map(|port| format!("--gateway-port={port}"));
-        let more = more.chain(ranges).chain(silence).chain(ingress).chain(gateway);
+        let more = more
+            .chain(ranges)
+            .chain(silence)
+            .chain(ingress)
+            .chain(gateway)
+            .chain(spec.settings.argument("--load-balancer-pool", LOAD_BALANCER_POOL));
         all.push(ours(&name, "kubus-controllers", &name, more.collect()));
     }
     all.extend(ingress::process(spec, home));
@@ -246,10 +298,15 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .chain((!spec.is_on_one_machine()).then(|| ("--node-ip", spec.address.to_string())))
     .chain(spec.gateway_addresses().into_iter().map(|address| ("--gateway", address.to_string())))
     .flat_map(|(flag, value)| [flag.to_owned(), value])
-    .chain((!spec.is_on_one_machine()).then(|| "--pod-cidr-network".to_owned()))
-    .chain(std::env::var(NODE_ARGUMENTS).unwrap_or_default().split_whitespace().map(str::to_owned))
+    .chain(spec.network.node_arguments(spec.address))
+    .chain(saved_node_arguments(spec))
     .collect();
     Process { name, program: program("kubus-nodeagent"), arguments }
+}
+
+fn saved_node_arguments(spec: &ClusterSpec) -> impl Iterator<Item = String> {
+    let words = spec.settings.variables.get(NODE_ARGUMENTS).into_iter().flat_map(|text| text.split_whitespace());
+    spec.settings.argument("--eviction-hard", EVICTION_HARD).into_iter().chain(words.map(str::to_owned))
 }
 
 /// All simulated nodes: the process takes each node's credentials from the folder they are all in.
@@ -261,7 +318,11 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
         ("--cluster", spec.id.clone()),
         ("--data-dir", text(home.data(SIM_PROCESS))),
     ];
-    let arguments = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
+    let arguments = arguments
+        .into_iter()
+        .flat_map(|(flag, value)| [flag.to_owned(), value])
+        .chain(saved_node_arguments(spec))
+        .collect();
     Process { name: SIM_PROCESS.to_owned(), program: program("kubus-nodeagent"), arguments }
 }
 
@@ -269,14 +330,6 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
 pub fn free_port(preferred: u16) -> u16 {
     let bind = |port| TcpListener::bind(("127.0.0.1", port)).and_then(|l| l.local_addr()).map(|a| a.port());
     bind(preferred).or_else(|_| bind(0)).unwrap_or(preferred)
-}
-
-fn check_docker() -> anyhow::Result<()> {
-    let path = std::env::var("DOCKER_HOST").ok().and_then(|h| Some(h.strip_prefix("unix://")?.to_owned()));
-    let path = path.unwrap_or_else(|| "/var/run/docker.sock".to_owned());
-    std::os::unix::net::UnixStream::connect(&path).map(drop).with_context(|| {
-        format!("cannot reach the Docker engine at {path}; start it (systemctl start docker), or take --runtime sim")
-    })
 }
 
 /// A connection of the admin user.
@@ -309,17 +362,5 @@ mod tests {
         let error = prepare(&args, &home).expect_err("there is no such file").to_string();
         assert_eq!(error, format!("--restore: cannot read {}", missing.display()));
         assert!(!home.spec().exists(), "the next start would begin without the backup");
-    }
-
-    #[test]
-    fn only_who_waits_for_pods_needs_an_engine_at_once() {
-        let mut spec = ClusterSpec::new("x".into());
-        let args = |supervise| UpArgs { supervise, ..UpArgs::default() };
-        assert!(!needs_engine_now(&args(false), &spec), "there is no node");
-        spec.add_node().expect("a name");
-        assert!(needs_engine_now(&args(false), &spec));
-        assert!(!needs_engine_now(&args(true), &spec), "its agent waits");
-        spec.nodes[0].stopped = true;
-        assert!(!needs_engine_now(&args(false), &spec));
     }
 }

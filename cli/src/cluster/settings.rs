@@ -1,0 +1,113 @@
+//! Operational settings of one host. They are saved with the cluster, so every later command uses them.
+
+use crate::watching::parse_duration;
+use kubus_proto::credentials::LIFETIME_S;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+/// More arguments for each node agent.
+pub const NODE_ARGUMENTS: &str = "KUBUS_NODE_ARGUMENTS";
+pub const SCHEDULER_CONFIG: &str = "KUBUS_SCHEDULER_CONFIG";
+pub const LOAD_BALANCER_POOL: &str = "KUBUS_LOAD_BALANCER_POOL";
+pub const EVICTION_HARD: &str = "KUBUS_EVICTION_HARD";
+/// Environment variables that are saved, and reach the components as arguments.
+pub const VARIABLES: [&str; 4] = [NODE_ARGUMENTS, SCHEDULER_CONFIG, LOAD_BALANCER_POOL, EVICTION_HARD];
+/// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
+const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
+
+/// Flags for backups, credentials and restarts.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub struct SettingsArgs {
+    /// Time between scheduled backups, such as 30m, or 0 for none; a new cluster has 1h
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    backup_interval: Option<u64>,
+    /// How many scheduled backups to keep; a new cluster keeps 24
+    #[arg(long, value_name = "N")]
+    backup_retention: Option<NonZeroU16>,
+    /// How long certificates and NATS tokens are valid; they are renewed halfway. A new cluster has 8760h
+    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    credential_lifetime: Option<u64>,
+    /// Whether components that exit are restarted; a new cluster has true
+    #[arg(long, value_name = "BOOL", conflicts_with = "supervise")]
+    auto_restart: Option<bool>,
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let duration = parse_duration(text)?;
+    let is_whole = duration.subsec_nanos() == 0 && !text.starts_with('-');
+    is_whole
+        .then_some(duration.as_secs())
+        .ok_or_else(|| "must be a whole number of seconds, and not negative".to_owned())
+}
+
+fn lifetime(text: &str) -> Result<u64, String> {
+    Some(seconds(text)?)
+        .filter(|life| LIFETIMES_S.contains(life))
+        .ok_or_else(|| "must be between 20s and 87600h".to_owned())
+}
+
+/// See [`SettingsArgs`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    pub backup_interval_s: u64,
+    pub backup_retention: u16,
+    pub credential_lifetime_s: u64,
+    pub auto_restart: bool,
+    pub variables: BTreeMap<String, String>,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            backup_interval_s: 3_600,
+            backup_retention: 24,
+            credential_lifetime_s: LIFETIME_S,
+            auto_restart: true,
+            variables: BTreeMap::new(),
+        }
+    }
+}
+
+impl Settings {
+    /// Applies the flags that were given.
+    pub fn change(&mut self, args: &SettingsArgs, is_control_plane: bool) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            is_control_plane
+                || (args.backup_interval.or(args.credential_lifetime).is_none() && args.backup_retention.is_none()),
+            "this host is a worker; set backups and the credential lifetime on the control planes"
+        );
+        self.backup_interval_s = args.backup_interval.unwrap_or(self.backup_interval_s);
+        self.backup_retention = args.backup_retention.map_or(self.backup_retention, NonZeroU16::get);
+        self.credential_lifetime_s = args.credential_lifetime.unwrap_or(self.credential_lifetime_s);
+        self.auto_restart = args.auto_restart.unwrap_or(self.auto_restart);
+        Ok(())
+    }
+
+    /// Saves those of [`VARIABLES`] that are set. An empty one clears its saved value.
+    pub fn read_environment(&mut self) -> std::io::Result<()> {
+        for name in VARIABLES {
+            match std::env::var(name) {
+                // For thresholds, empty means none.
+                Ok(value) if value.is_empty() && name != EVICTION_HARD => self.variables.remove(name),
+                Ok(path) if name == SCHEDULER_CONFIG => {
+                    self.variables.insert(name.to_owned(), std::path::absolute(path)?.display().to_string())
+                }
+                Ok(value) => self.variables.insert(name.to_owned(), value),
+                Err(_) => None,
+            };
+        }
+        Ok(())
+    }
+
+    /// A saved variable as the argument `flag=value`.
+    pub fn argument(&self, flag: &str, variable: &str) -> Option<String> {
+        self.variables.get(variable).map(|value| format!("{flag}={value}"))
+    }
+
+    pub fn lifetime(&self) -> Duration {
+        Duration::from_secs(self.credential_lifetime_s)
+    }
+}

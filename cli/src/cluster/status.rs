@@ -1,0 +1,98 @@
+//! `kubus status`: the condition of this host and of the control plane. It works while the cluster is down.
+
+use super::spec::ClusterSpec;
+use super::{Home, members, process, ready, supervise, up};
+use jiff::Timestamp;
+use kubus_client::{Credentials, backups, bus_token, certificate};
+use kubus_proto::duration::human;
+use kubus_proto::server_status::{Health, Member};
+use std::time::Duration;
+
+/// How early the CA's expiry is reported. Nothing renews the CA.
+const CA_WARNING: Duration = Duration::from_secs(90 * 24 * 3_600);
+/// How late a scheduled backup may be, beyond twice its interval.
+const BACKUP_SLACK_S: u64 = 120;
+
+/// Prints the status, and fails with a list of the problems.
+pub async fn run(home: &Home) -> anyhow::Result<()> {
+    let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
+    processes(&spec, home, &mut problems)?;
+    if spec.is_control_plane() {
+        println!();
+        match async { members::print(&up::connect(home).await?).await }.await {
+            Ok(members) => problems.extend(member_problems(&members)),
+            Err(error) => problems.push(format!("no API server responds: {error:#}")),
+        }
+        storage(&spec, home, &mut problems);
+    }
+    expiries(&spec, home, &mut problems)?;
+    anyhow::ensure!(problems.is_empty(), "the cluster is not healthy:\n  {}", problems.join("\n  "));
+    Ok(())
+}
+
+fn processes(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
+    let background = (!supervise::is_there(home)).then(|| supervise::BACKGROUND.to_owned());
+    let mut stopped = Vec::new();
+    println!("{:<32} {:<9} PID", "PROCESS", "STATE");
+    for name in up::processes(spec, home)?.into_iter().map(|process| process.name).chain(background) {
+        match process::running(home, &name) {
+            Some(id) => println!("{name:<32} Running   {id}"),
+            None => {
+                println!("{name:<32} Stopped   -");
+                stopped.push(name);
+            }
+        }
+    }
+    if !stopped.is_empty() {
+        problems.push(format!(
+            "not running: {}; see {}, and run: kubus up",
+            stopped.join(", "),
+            home.root().join("logs").display()
+        ));
+    }
+    Ok(())
+}
+
+fn member_problems(members: &[Member]) -> impl Iterator<Item = String> {
+    let no_leader = (!members.iter().any(|member| member.is_leader))
+        .then(|| "no leader; start the other members, or run: kubus recover".to_owned());
+    no_leader.into_iter().chain(members.iter().filter_map(|Member { id, health, .. }| match health {
+        Health::Healthy | Health::Unknown => None,
+        Health::Unreachable => Some(format!("member {id} is unreachable; start it, or run: kubus member remove {id}")),
+        Health::DiskFull => Some(format!("member {id} has a full disk; free some space")),
+        Health::Diverged => Some(format!("member {id} has diverged; on its host run: kubus member repair {id}")),
+    }))
+}
+
+fn storage(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) {
+    println!();
+    for id in spec.local().map(|one| one.id) {
+        let size = home.store_bytes(id).map_or("missing".to_owned(), |bytes| format!("{:.1} MB", bytes as f64 / 1e6));
+        println!("Store of apiserver-{id}: {size}");
+    }
+    let interval = spec.settings.backup_interval_s;
+    let Some((time, file)) = backups::list(&home.backups()).pop() else {
+        return println!("Last backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
+    };
+    let age = Timestamp::now().duration_since(time).as_secs();
+    println!("Last backup: {} ({} ago)", file.display(), human(age));
+    if interval > 0 && age.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval {
+        problems.push("the scheduled backup is overdue; see the API server's log".to_owned());
+    }
+}
+
+fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
+    let identity = if spec.is_control_plane() { "admin".to_owned() } else { ready::own_node(spec)? };
+    let token = Credentials::load(&home.credentials(&identity)).ok().and_then(|own| bus_token::expiry(&own.token));
+    let certificates = certificate::list(&home.pki("")).into_iter().map(|(name, found)| (name, found.not_after));
+    println!("\n{:<32} EXPIRES", "CERTIFICATE OR TOKEN");
+    for (name, expiry) in certificates.chain(token.map(|expiry| (format!("{identity}.json"), expiry))) {
+        println!("{name:<32} {expiry}");
+        if name == "ca.crt" && expiry < Timestamp::now() + CA_WARNING {
+            problems.push(format!("the CA is valid only until {expiry}; run: kubus rotate ca"));
+        } else if expiry < Timestamp::now() {
+            problems.push(format!("{name} has expired; run: kubus up"));
+        }
+    }
+    Ok(())
+}
