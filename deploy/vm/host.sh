@@ -10,9 +10,12 @@ set -eu
 
 KUBUS_HOME=${KUBUS_HOME:-/var/lib/kubus}
 export KUBUS_HOME
+here=$(cd "$(dirname "$0")" && pwd -P)
+# The Debian package has installed the programs and the unit already.
+is_packaged() { [ "$here" = /usr/bin ]; }
 # Where the programs are installed; they come from beside this script.
 programs=${KUBUS_PROGRAMS:-/usr/local/bin}
-here=$(cd "$(dirname "$0")" && pwd)
+if is_packaged; then programs=$here; fi
 PATH=$programs:$PATH
 begin=$KUBUS_HOME.begin
 token=$KUBUS_HOME.token
@@ -36,7 +39,7 @@ install_service() {
 
 start() {
     if has_systemd; then
-        install_service
+        is_packaged || install_service
         systemctl enable --now kubus.service
         echo "Started. To see how it goes: journalctl -fu kubus"
     else
@@ -102,6 +105,8 @@ run)
         rm -f "$begin" "$token"
         exec kubus up --supervise
     fi
+    # So that `systemctl start kubus` after the installation gives a single-host cluster.
+    if is_packaged && [ ! -f "$begin" ]; then keep up; fi
     [ -f "$begin" ] || fail "nothing to run yet; begin with: $0 first, or $0 join TOKEN"
     set --
     while IFS= read -r word; do set -- "$@" "$word"; done <"$begin"
