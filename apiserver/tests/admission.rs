@@ -1,8 +1,6 @@
 //! Quotas, ranges, classes and pod security as requests meet them.
 
-mod common;
-
-use common::{Cluster, PODS, pod};
+use crate::common::{Cluster, PODS, pod};
 use futures::future::join_all;
 use kubus_apiserver::quota_status;
 use kubus_proto::request::Method;

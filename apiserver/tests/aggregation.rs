@@ -1,12 +1,7 @@
 //! A version of a group that another server serves.
 
-mod common;
-#[path = "custom/hook.rs"]
-#[allow(dead_code, reason = "webhooks use the rest")]
-mod hook;
-
-use common::{Answer, Cluster};
-use hook::Hook;
+use crate::common::{Answer, Cluster};
+use crate::hook::Hook;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -66,15 +61,14 @@ async fn another_server_answers_for_its_version() {
     let names: Vec<&Value> = groups["groups"].as_array().expect("groups").iter().map(|group| &group["name"]).collect();
     assert!(names.contains(&&json!("custom.metrics.k8s.io")), "{names:?}");
     assert_eq!(cluster.get(METRICS).await.ok(200)["resources"][0]["name"], "pods/hits");
-    // Nobody is told to watch what cannot be watched.
-    assert_eq!(cluster.get(METRICS).await.ok(200)["resources"][0]["verbs"], json!(["get"]));
+    assert_eq!(cluster.get(METRICS).await.ok(200)["resources"][0]["verbs"], json!(["get", "watch"]));
     let aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     let answer = cluster.ask(Method::Get, "/apis").accept(aggregated).send().await;
     let groups: Value = serde_json::from_slice(&answer.bytes).expect("JSON");
     let mut groups = groups["items"].as_array().expect("groups").iter();
     let found = groups.find(|group| group["metadata"]["name"] == "custom.metrics.k8s.io");
     let verbs = &found.expect("the group")["versions"][0]["resources"][0]["subresources"][0]["verbs"];
-    assert_eq!(verbs, &json!(["get"]));
+    assert_eq!(verbs, &json!(["get", "watch"]));
     cluster.get("/kubus/v1/kinds/custom.metrics.k8s.io/v1beta1/hits").await.fails(405);
     // It hears who asks, and only from those who may.
     assert_eq!(cluster.get(HITS).await.ok(200)["user"], "admin");

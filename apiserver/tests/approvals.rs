@@ -1,10 +1,8 @@
 //! CertificateSigningRequests: who asks is who sends, and only an approval decides.
 
-mod common;
-
+use crate::common::Cluster;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use common::Cluster;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

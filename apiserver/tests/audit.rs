@@ -1,8 +1,6 @@
 //! The audit log as requests fill it.
 
-mod common;
-
-use common::{CONFIG_MAPS, Cluster};
+use crate::common::{CONFIG_MAPS, Cluster};
 use kubus_apiserver::audit::policy::Policy;
 use kubus_apiserver::audit::{Auditor, FileLimits};
 use kubus_client::metrics;

@@ -1,8 +1,6 @@
-//! The server on a real bus. Skips, and says so, where there is no `nats-server` in PATH.
+//! The server on a real bus.
 
-mod common;
-
-use common::{CONFIG_MAPS, Opened};
+use crate::common::{CONFIG_MAPS, Opened};
 use futures::StreamExt;
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::Api;
@@ -12,8 +10,8 @@ use kubus_proto::chunk::Joiner;
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method};
 use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_testbed::NatsServer;
 use serde_json::{Value, json};
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -22,36 +20,10 @@ use tokio_util::sync::CancellationToken;
 /// How long anything may take, in milliseconds.
 const PATIENCE_MS: u64 = 10_000;
 
-/// A bus server that ends with the test.
-struct Bus(Child);
-
-impl Drop for Bus {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-async fn bus() -> Option<(Bus, async_nats::Client)> {
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port();
-    let server = Command::new("nats-server")
-        .args(["-a", "127.0.0.1", "-p", &port.to_string()])
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    let Ok(server) = server else {
-        eprintln!("skipped: there is no nats-server in PATH");
-        return None;
-    };
-    let server = Bus(server);
-    let options = async_nats::ConnectOptions::new().retry_on_initial_connect();
-    let client = options.connect(format!("127.0.0.1:{port}")).await.expect("a client");
-    tokio::time::timeout(Duration::from_millis(PATIENCE_MS), client.flush())
-        .await
-        .expect("in time")
-        .expect("connected");
-    Some((server, client))
+async fn bus() -> (NatsServer, async_nats::Client) {
+    let server = NatsServer::start(&[]);
+    let client = async_nats::connect(server.url()).await.expect("a client");
+    (server, client)
 }
 
 /// Sends a request, again where it is lost as clients do, and joins its answer; `None` where nobody takes it.
@@ -93,7 +65,7 @@ fn create(name: &str, size: usize) -> ApiRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_are_always_taken_and_writes_only_by_the_leader() {
-    let Some((_bus, nats)) = bus().await else { return };
+    let (_bus, nats) = bus().await;
     let api = Api::new(Arc::new(Local::default()), Arc::new(Opened::default()));
     assert!(bootstrap::ensure(&api, None).await);
     let (leads, leadership) = watch::channel(false);

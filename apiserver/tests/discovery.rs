@@ -1,8 +1,6 @@
 //! What clients ask for before anything else, through the whole pipeline.
 
-mod common;
-
-use common::Cluster;
+use crate::common::Cluster;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

@@ -1,9 +1,7 @@
 //! Walks the kinds table: every verb of every kind, and of its subresources, is refused to whoever has no right to it, in
 //! the words that name the right, and open to whoever has exactly that one.
 
-mod common;
-
-use common::Cluster;
+use crate::common::Cluster;
 use kubus_proto::kinds::{KIND_TABLE, KindRow, Verb, review};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -67,7 +65,7 @@ impl Case {
         }
     }
 
-    async fn ask(&self, cluster: &Cluster, user: &str) -> common::Answer {
+    async fn ask(&self, cluster: &Cluster, user: &str) -> crate::common::Answer {
         let (method, path) = self.request();
         let ask = cluster.ask(method, &path).user(user, &[]).body(&self.body());
         ask.content_type("application/merge-patch+json").send().await

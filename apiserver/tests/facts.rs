@@ -1,12 +1,9 @@
 //! What a Kubernetes 1.36 apiserver refuses and stores, replayed through the whole pipeline: small manifests of every kind
 //! (`facts/defaults.jsonl`), wrong ones (`facts/errors.jsonl`), and those of the documents Kubus comes from
-//! (`facts/seeds.jsonl`). Where Kubus differs, it says so in [`differences::DIFFERENCES`], with the reason.
+//! (`facts/seeds.jsonl`). Where Kubus differs, it says so in [`crate::differences::DIFFERENCES`], with the reason.
 
-mod common;
-mod differences;
-
-use common::Cluster;
-use differences::{Difference, UNSERVED, comparable, differences_of};
+use crate::common::Cluster;
+use crate::differences::{Difference, UNSERVED, comparable, differences_of};
 use kubus_proto::kinds::{by_kind, versions};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -46,7 +43,7 @@ fn collection(object: &Value) -> String {
     }
 }
 
-async fn create(cluster: &Cluster, sent: &Value) -> common::Answer {
+async fn create(cluster: &Cluster, sent: &Value) -> crate::common::Answer {
     let path = format!("{}?fieldValidation=Strict", collection(sent));
     cluster.ask(Method::Post, &path).body(sent).send().await
 }
@@ -63,7 +60,7 @@ async fn objects_are_stored_or_refused_as_kubernetes_does() {
         let cluster = Cluster::new().await;
         // The server that was asked had no classes that claims and Ingresses get by default.
         cluster.delete("/apis/storage.k8s.io/v1/storageclasses/standard", json!({})).await.ok(200);
-        cluster.delete("/apis/networking.k8s.io/v1/ingressclasses/nginx", json!({})).await.ok(200);
+        cluster.delete("/apis/networking.k8s.io/v1/ingressclasses/kubus", json!({})).await.ok(200);
         let answer = create(&cluster, &sent).await;
         let causes = |status: &Value| -> Vec<Value> {
             let all = status["details"]["causes"].as_array().into_iter().flatten();

@@ -1,8 +1,6 @@
 //! What a request must not get beyond its right, its name or its first attempt.
 
-mod common;
-
-use common::{Answer, Cluster, pod};
+use crate::common::{Answer, Cluster, pod};
 use kubus_proto::codec;
 use kubus_proto::event::Changes;
 use kubus_proto::request::Method;

@@ -1,8 +1,6 @@
 //! Field ownership and server-side apply through the whole pipeline.
 
-mod common;
-
-use common::{Answer, CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
+use crate::common::{Answer, CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

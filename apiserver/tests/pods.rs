@@ -1,8 +1,6 @@
 //! Pods' own subresources: binding, alone and in batches, eviction, and streams.
 
-mod common;
-
-use common::{Cluster, PODS, pod};
+use crate::common::{Cluster, PODS, pod};
 use kubus_proto::binding::{BINDINGS_PATH, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::codec;
 use kubus_proto::request::Method;

@@ -1,11 +1,9 @@
 //! sled on a disk that forgets what was not synced: whatever the store was told is safe is there after a power cut. Needs
 //! root and FUSE.
 
-mod lossy_disk;
-
+use crate::lossy_disk::{Files, LossyDisk};
 use kubus_apiserver::store::SledDisk;
 use kubus_apiserver::store::disk::{Batch, Disk};
-use lossy_disk::{Files, LossyDisk};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
@@ -18,11 +16,7 @@ const KEYS: u32 = 200;
 
 #[test]
 fn what_was_synced_is_there_after_a_power_cut() {
-    if !Path::new("/dev/fuse").exists() {
-        assert!(std::env::var_os("CI").is_none(), "CI must have FUSE");
-        eprintln!("SKIPPED: this test needs /dev/fuse");
-        return;
-    }
+    kubus_testbed::require::that("/dev/fuse", Path::new("/dev/fuse").exists());
     let seed: u64 = std::env::var("KUBUS_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(rand::random);
     println!("seed {seed} (set KUBUS_SEED to replay)");
     let mut random = StdRng::seed_from_u64(seed);

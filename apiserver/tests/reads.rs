@@ -1,8 +1,6 @@
 //! get, list and watch: forms, selectors, pages, revisions, and what goes wrong.
 
-mod common;
-
-use common::{CONFIG_MAPS, Cluster, PODS};
+use crate::common::{CONFIG_MAPS, Cluster, PODS};
 use kubus_apiserver::state::Limits;
 use kubus_proto::event::{ChangeType, Changes};
 use kubus_proto::request::Method;

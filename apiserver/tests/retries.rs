@@ -1,8 +1,6 @@
 //! Exactly once: a retried request is answered, not repeated; writers of one object all get their turn.
 
-mod common;
-
-use common::{CONFIG_MAPS, Cluster, PODS, pod};
+use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;

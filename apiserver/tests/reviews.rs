@@ -1,8 +1,6 @@
 //! Reviews: who somebody is and what they may do.
 
-mod common;
-
-use common::Cluster;
+use crate::common::Cluster;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

@@ -1,8 +1,6 @@
 //! Who may do what, asked through the whole pipeline.
 
-mod common;
-
-use common::{CONFIG_MAPS, Cluster, PODS, pod};
+use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};
 use kubus_proto::request::Method;
 use kubus_proto::user::OnBehalf;
 use serde_json::{Value, json};

@@ -1,8 +1,6 @@
 //! Manifests of the documents Kubus comes from that are in older versions: stored as the newer ones are, with a warning.
 
-mod common;
-
-use common::Cluster;
+use crate::common::Cluster;
 use kubus_proto::kinds::{by_kind, versions};
 use kubus_proto::path::ResourcePath;
 use serde_json::{Value, json};
@@ -178,11 +176,11 @@ async fn misspelt_fields_are_told_with_the_right_word() {
             "matchExpressions",
         ),
     ] {
-        let answer = cluster.post(&format!("{}?fieldValidation=Strict", common::PODS), object.clone()).await;
+        let answer = cluster.post(&format!("{}?fieldValidation=Strict", crate::common::PODS), object.clone()).await;
         let said = format!("unknown field \"{path}\" (did you mean \"{meant}\"?)");
         let expected = format!("Pod in version \"v1\" cannot be handled as a Pod: strict decoding error: {said}");
         assert_eq!((answer.code, &answer.body["message"]), (400, &json!(expected)));
-        let warned = cluster.post(&format!("{}?dryRun=All", common::PODS), object).await;
+        let warned = cluster.post(&format!("{}?dryRun=All", crate::common::PODS), object).await;
         // Without the misspelt one a field that must be there may be missing.
         assert!(warned.code == 422 || warned.warnings.contains(&said), "{:?}", warned.warnings);
     }

@@ -1,8 +1,6 @@
 //! Services and what they are given: no address and no node port twice, whoever asks at the same time.
 
-mod common;
-
-use common::Cluster;
+use crate::common::Cluster;
 use futures::future::join_all;
 use kubus_proto::request::Method;
 use kubus_proto::stream::{Operation, STREAM_ACCEPT};

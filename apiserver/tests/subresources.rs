@@ -1,8 +1,6 @@
 //! Parts of objects with paths of their own, and kinds of which nothing is stored.
 
-mod common;
-
-use common::{Cluster, DEPLOYMENTS, PODS, deployment, pod};
+use crate::common::{Cluster, DEPLOYMENTS, PODS, deployment, pod};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

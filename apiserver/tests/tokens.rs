@@ -1,10 +1,8 @@
 //! Tokens: who gets one, whom it lets in, and when it no longer does.
 
-mod common;
-
+use crate::common::{Cluster, PODS, pod};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use common::{Cluster, PODS, pod};
 use kubus_proto::request::Method;
 use kubus_proto::user::UserInfo;
 use serde_json::{Value, json};

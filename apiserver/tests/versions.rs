@@ -1,8 +1,6 @@
 //! Older versions and other groups: what is sent to them is stored in the stored version, and answered in theirs.
 
-mod common;
-
-use common::{Cluster, DEPLOYMENTS};
+use crate::common::{Cluster, DEPLOYMENTS};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

@@ -1,8 +1,6 @@
 //! create, update, patch and delete: what is stored, what is answered, what is refused.
 
-mod common;
-
-use common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
+use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
 use kubus_proto::request::{Method, OBJECT_LIMIT_BYTES};
 use serde_json::{Value, json};
 

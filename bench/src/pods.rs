@@ -2,7 +2,7 @@
 
 use crate::figures::{Figure, print_value};
 use anyhow::{Context, ensure};
-use kubus_tests::{Cluster, docker_available, images};
+use kubus_tests::{Cluster, images};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// Measures `up` to first Running, and apply to Running beside `docker run`.
 pub async fn measure() -> anyhow::Result<()> {
-    if !docker_available() {
-        return Ok(());
-    }
     println!("\npods on real containers");
     images::ensure();
     let bare = bare_docker()?;

@@ -1,12 +1,10 @@
 //! Elections over a real NATS server.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::apiserver::Apiserver;
+use crate::support::{Nats, eventually, soon};
 use kubus_client::election::{self, ElectionConfig};
 use std::time::{Duration, Instant};
-use support::apiserver::Apiserver;
-use support::{Nats, eventually, soon};
 
 fn config(holder: &str) -> ElectionConfig {
     ElectionConfig { lease_ms: 800, renew_ms: 150, ..ElectionConfig::new("kube-scheduler", holder) }
@@ -14,7 +12,7 @@ fn config(holder: &str) -> ElectionConfig {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_leads_and_another_follows_when_it_resigns_or_dies() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let (one, two) = (nats.connect("scheduler-1").await, nats.connect("scheduler-2").await);
     let first = election::start(&one, config("scheduler-1"));
@@ -50,7 +48,7 @@ async fn one_leads_and_another_follows_when_it_resigns_or_dies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_many_candidates_one_leads() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let _server = Apiserver::start(nats.port).await;
     let bus = nats.connect("controllers-1").await;
     let candidates: Vec<_> = (0..5).map(|i| election::run(&bus, config(&format!("c{i}")))).collect();
@@ -60,4 +58,21 @@ async fn of_many_candidates_one_leads() {
         assert_eq!(leaders(), 1);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_candidate_competes_only_once_it_is_ready() {
+    let nats = Nats::start();
+    let _server = Apiserver::start(nats.port).await;
+    let bus = nats.connect("controllers-1").await;
+    let (ready, until_ready) = tokio::sync::oneshot::channel::<()>();
+    let early = election::start_after(&bus, config("early"), async { until_ready.await.unwrap() });
+    for name in ["second", "third"] {
+        let other = election::start(&bus, config(name));
+        eventually("the ready candidate leads", || *other.leads().borrow()).await;
+        soon("resigned", other.resign()).await;
+    }
+    assert!(!*early.leads().borrow());
+    ready.send(()).unwrap();
+    eventually("the early candidate leads", || *early.leads().borrow()).await;
 }

@@ -1,15 +1,13 @@
 //! kube-rs over the bus: requests, errors, watches and reflectors as any Kubernetes client uses them.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::apiserver::Apiserver;
+use crate::support::{Nats, eventually, soon};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::runtime::{reflector, watcher};
 use serde_json::json;
-use support::apiserver::Apiserver;
-use support::{Nats, eventually, soon};
 
 fn config_map(name: &str, value: &str) -> ConfigMap {
     serde_json::from_value(json!({"metadata": {"name": name, "labels": {"v": value}}, "data": {"v": value}})).unwrap()
@@ -17,7 +15,7 @@ fn config_map(name: &str, value: &str) -> ConfigMap {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_are_made_read_changed_and_removed() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let _server = Apiserver::start(nats.port).await;
     let maps: Api<ConfigMap> = Api::namespaced(nats.connect("admin").await.kube(), "default");
     let made = maps.create(&PostParams::default(), &config_map("é-a", "1")).await.unwrap();
@@ -42,7 +40,7 @@ async fn objects_are_made_read_changed_and_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_is_a_stream_of_lines() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     server.bookmark_every(50);
     let client = nats.connect("admin").await.kube();
@@ -76,7 +74,7 @@ async fn a_watch_is_a_stream_of_lines() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_ends_in_order_after_its_time_and_a_bad_one_is_refused() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let maps: Api<ConfigMap> = Api::all(nats.connect("admin").await.kube());
     server.put("/api/v1/namespaces/default/configmaps/a", json!(config_map("a", "1"))).await;
@@ -93,7 +91,7 @@ async fn a_watch_ends_in_order_after_its_time_and_a_bad_one_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reflectors_follow_through_lists_streams_and_reconnects() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     server.bookmark_every(50);
     let client = nats.connect("node:n1").await.kube();

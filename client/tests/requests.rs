@@ -1,16 +1,14 @@
 //! Connecting and asking, over a real NATS server.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::apiserver::Apiserver;
+use crate::support::{Nats, eventually, soon};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method, OBJECT_LIMIT_BYTES};
 use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
-use support::apiserver::Apiserver;
-use support::{Nats, eventually, soon};
 
 fn create(name: &str) -> ApiRequest {
     let mut request = ApiRequest::new(Method::Post, "/api/v1/namespaces/default/configmaps");
@@ -20,7 +18,7 @@ fn create(name: &str) -> ApiRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_answer_comes_whatever_its_code_and_size() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     assert_eq!(bus.request(create("a")).await.unwrap().code, 201);
@@ -45,7 +43,7 @@ async fn an_answer_comes_whatever_its_code_and_size() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_keep_the_id_so_that_nothing_happens_twice() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("node:n1").await;
     for (what, fault) in [
@@ -65,7 +63,7 @@ async fn retries_keep_the_id_so_that_nothing_happens_twice() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_dead_leader_was_asked_the_next_one_is_asked_at_once() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("node:n1").await;
     server.faults.silent.store(2, Ordering::SeqCst);
@@ -81,7 +79,7 @@ async fn what_a_dead_leader_was_asked_the_next_one_is_asked_at_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_leader_a_request_waits_for_one_or_says_so() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let bus = nats.connect("admin").await;
     let begun = Instant::now();
     let error = bus.with_deadline(Duration::from_millis(300)).request(create("a")).await.unwrap_err();
@@ -98,7 +96,7 @@ async fn without_a_leader_a_request_waits_for_one_or_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_outlives_its_connection() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     bus.request(create("a")).await.unwrap();
@@ -135,7 +133,7 @@ async fn a_bus_that_is_not_there_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_daemon_waits_for_its_bus() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     nats.kill();
     let credentials = nats.credentials("scheduler-1");
     let connecting = tokio::spawn(async move { Bus::connect_patiently(&credentials).await });
@@ -152,7 +150,7 @@ struct Guarded {
     _folder: tempfile::TempDir,
 }
 
-fn guarded() -> Option<Guarded> {
+fn guarded() -> Guarded {
     let folder = tempfile::tempdir().unwrap();
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::new()).unwrap();
@@ -175,7 +173,7 @@ fn guarded() -> Option<Guarded> {
         user.public_key()
     );
     std::fs::write(path("nats.conf"), config).unwrap();
-    let nats = Nats::start_with(&["-c".to_owned(), path("nats.conf")])?;
+    let nats = Nats::start_with(&["-c".to_owned(), path("nats.conf")]);
     let credentials = Credentials {
         identity: "node:n1".into(),
         servers: vec![format!("tls://127.0.0.1:{}", nats.port)],
@@ -183,12 +181,12 @@ fn guarded() -> Option<Guarded> {
         seed: user.seed().unwrap(),
         token: String::new(),
     };
-    Some(Guarded { nats, credentials, _folder: folder })
+    Guarded { nats, credentials, _folder: folder }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_right_key_gets_in_and_only_to_the_right_server() {
-    let Some(guarded) = guarded() else { return };
+    let guarded = guarded();
     let right = guarded.credentials.clone();
     let bus = Bus::connect(&right).await.unwrap();
     let error = bus.with_deadline(Duration::from_millis(200)).request(create("a")).await.unwrap_err();
@@ -208,7 +206,7 @@ async fn only_the_right_key_gets_in_and_only_to_the_right_server() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_find_their_way_among_many() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let _server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     let asks = (0..400).map(|i| {

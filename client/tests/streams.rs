@@ -1,8 +1,7 @@
 //! Both ends of a stream over a real NATS server.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::{Nats, eventually, settled, soon};
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_client::stream::{Connection, Received, StreamError, StreamReceiver, StreamSender, accept, connect, listen};
@@ -13,7 +12,6 @@ use kubus_proto::{codec, subject};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use support::{Nats, eventually, settled, soon};
 
 type Halves = (StreamSender, StreamReceiver);
 
@@ -53,7 +51,7 @@ async fn sides(client: &Bus, node: &Bus, open: &OpenStream) -> (Halves, Halves) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_goes_both_ways_and_ends_with_a_code() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let (_bus, (mut sender, mut receiver), (mut node_sender, mut node_receiver)) = pair(&nats).await;
     let input = Bytes::from(vec![7; 3 * FRAME_BYTES + 5]);
     sender.send(channel::STDIN, input.clone()).await.unwrap();
@@ -80,7 +78,7 @@ async fn data_goes_both_ways_and_ends_with_a_code() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_reader_stops_the_writer_and_loses_nothing() {
     const FRAMES: usize = 500;
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let (_bus, (_sender, mut receiver), (mut node_sender, _node_receiver)) = pair(&nats).await;
     let written = Arc::new(AtomicUsize::new(0));
     let count = written.clone();
@@ -107,7 +105,7 @@ async fn a_slow_reader_stops_the_writer_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_frame_ends_the_stream_on_both_sides() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let (bus, (_sender, mut receiver), (mut node_sender, mut node_receiver)) = pair(&nats).await;
     node_sender.send(channel::STDOUT, Bytes::from_static(b"0")).await.unwrap();
     assert!(matches!(soon("the first", receiver.next()).await.unwrap(), Received::Data { .. }));
@@ -127,7 +125,7 @@ async fn a_lost_frame_ends_the_stream_on_both_sides() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_goes_away_or_fails_says_so() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let (_bus, ours, (_node_sender, mut node_receiver)) = pair(&nats).await;
     drop(ours);
     let error = soon("the client is gone", node_receiver.next()).await.unwrap_err();
@@ -141,7 +139,7 @@ async fn who_goes_away_or_fails_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_cannot_begin_is_an_error_of_opening_it() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let (client, node) = (nats.connect("admin").await, nats.connect("node:n1").await);
     let open = open_stream();
     let refuse = async {
@@ -155,7 +153,7 @@ async fn what_cannot_begin_is_an_error_of_opening_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_is_half_closed_and_a_broken_one_does_not_look_whole() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     for (failure, expected) in [("", Ok(9)), ("the pod is gone", Err("the pod is gone"))] {
         let (_bus, (sender, receiver), (mut node_sender, mut node_receiver)) = pair(&nats).await;
         let mut connection = Connection::new(sender, receiver);
@@ -196,7 +194,7 @@ async fn ten_thousand_streams_leave_nothing_behind() {
     const ROUNDS: usize = 100;
     const AT_ONCE: usize = 100;
     let monitor = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let Some(nats) = Nats::start_with(&["-m".into(), monitor.to_string()]) else { return };
+    let nats = Nats::start_with(&["-m".into(), monitor.to_string()]);
     let (client, node) = (nats.connect("admin").await, nats.connect("node:n1").await);
     settled(client.nats().expect("NATS")).await;
     settled(node.nats().expect("NATS")).await;
@@ -255,7 +253,7 @@ fn open_files() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_are_heard_over_reconnects() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     let (node, controllers) = (nats.connect("node:n1").await, nats.connect("controllers-1").await);
     let mut heard = heartbeat::subscribe(&controllers).await.unwrap();
     settled(controllers.nats().expect("NATS")).await;

@@ -1,8 +1,8 @@
 //! Watches over a bus that loses, repeats and delays.
 #![allow(clippy::unwrap_used)]
 
-mod support;
-
+use crate::support::apiserver::Apiserver;
+use crate::support::{Nats, soon};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::watcher::Event;
@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use support::apiserver::Apiserver;
-use support::{Nats, soon};
 
 fn path(name: &str) -> String {
     format!("/api/v1/namespaces/default/pods/{name}")
@@ -54,7 +52,7 @@ impl Believer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_informer_ends_with_exactly_the_servers_state() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     server.bookmark_every(20);
     server.faults.lossy_percent.store(20, Ordering::SeqCst);
@@ -120,7 +118,7 @@ async fn an_informer_ends_with_exactly_the_servers_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn initial_events_end_with_a_bookmark() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     for i in 0..3 {
@@ -148,7 +146,7 @@ async fn initial_events_end_with_a_bookmark() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_last_change_is_found_by_its_bookmark_and_a_lost_log_ends_the_watch() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     server.put(&path("z"), json!({"metadata": {}})).await;
@@ -174,7 +172,7 @@ async fn a_lost_last_change_is_found_by_its_bookmark_and_a_lost_log_ends_the_wat
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_does_not_read_harms_no_other_and_catches_up() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let bus = nats.connect("admin").await;
     let mut lazy = watch(&bus, "/api/v1/pods", "", Some("0"));
@@ -211,7 +209,7 @@ fn told(event: Option<Result<Event<Pod>, WatchError>>) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn objects_are_told_page_by_page_then_as_they_change_and_anew_after_an_error() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let server = Apiserver::start(nats.port).await;
     let pod = json!({"metadata": {}, "spec": {"containers": []}});
     // One more than a page.

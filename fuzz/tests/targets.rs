@@ -19,7 +19,10 @@ const FOLDERS: [&str; 4] = ["proto/src", "client/src", "gateway/src", "apiserver
 const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("apiserver/src/audit/policy.rs", "parse", "the operator's own file"),
     ("apiserver/src/encryption/configuration.rs", "parse", "the operator's own file"),
+    ("apiserver/src/raft/machine.rs", "decode_applied", "reads a row of the store, which `damage_tests` corrupts"),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
+    ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
+    ("proto/src/typed/mod.rs", "decode", "calls `codec::decode`"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
 ];
 

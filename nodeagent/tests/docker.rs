@@ -1,20 +1,17 @@
-//! Pods as real containers of the Docker engine of this host, against an API in memory. Without an engine, or without
-//! a static busybox to make an image of, every test here says that it is skipped.
+//! Pods as real containers of the Docker engine of this host, against an API in memory.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::condition;
+use crate::support::host::{Host, NODE, container_id, exec, first};
 use futures::StreamExt;
 use kubus_nodeagent::runtime::{ExecSpec, LogQuery, Output, Runtime, SandboxInfo};
 use serde_json::{Value, json};
-use support::condition;
-use support::host::{Host, NODE, container_id, exec, first};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
-    let Some(host) = Host::new("share").await else { return };
+    let host = Host::new("share").await;
     let _agent = host.agent().await;
     let script = "echo hello from $ME; hostname; echo lost >&2; while :; do nc -l -p 8080 -e cat; done";
     let mut server = host.shell("server", script);
@@ -55,7 +52,7 @@ async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
             }
         }
     };
-    tokio::time::timeout(support::PATIENCE, logs).await.expect("logs");
+    tokio::time::timeout(crate::support::PATIENCE, logs).await.expect("logs");
     // What the client read over the pod's loopback is in the volume both have.
     let id = container_id(server);
     let answer = async {
@@ -66,7 +63,7 @@ async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
             }
         }
     };
-    let answer = tokio::time::timeout(support::PATIENCE, answer).await.unwrap();
+    let answer = tokio::time::timeout(crate::support::PATIENCE, answer).await.unwrap();
     assert_eq!(answer, ("ping\nvalue".to_owned(), Some(0)));
     let events = [("Pulled", 2), ("Created", 2), ("Started", 2)];
     for (reason, count) in events {
@@ -86,7 +83,7 @@ async fn containers_of_a_pod_share_network_and_name_and_leave_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_is_run_by_the_runtime_of_its_class_or_by_none() {
-    let Some(host) = Host::new("class").await else { return };
+    let host = Host::new("class").await;
     let _agent = host.agent().await;
     for name in ["runc", "unheard-of", "gone"] {
         if name != "gone" {
@@ -114,7 +111,7 @@ async fn a_pod_is_run_by_the_runtime_of_its_class_or_by_none() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_run_in_containers_with_input_terminal_and_exit_code() {
-    let Some(host) = Host::new("exec").await else { return };
+    let host = Host::new("exec").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "exec sleep 1000")]}));
     let pod = host.cluster.running("p").await;
@@ -151,7 +148,7 @@ async fn runs(host: &Host, id: &str, command: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_whose_client_has_left_is_ended() {
-    let Some(host) = Host::new("abandon").await else { return };
+    let host = Host::new("abandon").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "exec sleep 1000")]}));
     let pod = host.cluster.running("p").await;
@@ -162,18 +159,18 @@ async fn a_process_whose_client_has_left_is_ended() {
         let spec = ExecSpec { command, stdin: true, stdout: true, stderr: true, tty };
         let session = host.runtime.exec(&id, &spec).await.unwrap();
         let begun = async { while !runs(&host, &id, "sleep 321").await {} };
-        tokio::time::timeout(support::PATIENCE, begun).await.expect("it runs");
+        tokio::time::timeout(crate::support::PATIENCE, begun).await.expect("it runs");
         host.runtime.abandon(&session.id).await.unwrap();
         drop(session);
         let over = async { while runs(&host, &id, "sleep 321").await {} };
-        tokio::time::timeout(support::PATIENCE, over).await.expect("it is ended");
+        tokio::time::timeout(crate::support::PATIENCE, over).await.expect("it is ended");
     }
     assert!(runs(&host, &id, "sleep 1000").await, "the container's own process goes on");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_of_a_terminal_may_begin_with_any_byte() {
-    let Some(host) = Host::new("bytes").await else { return };
+    let host = Host::new("bytes").await;
     let _agent = host.agent().await;
     let mut container = host.shell("c", r"printf '\001\000\000\000\377tail\n'; exec sleep 1000");
     container["tty"] = json!(true);
@@ -191,7 +188,7 @@ async fn output_of_a_terminal_may_begin_with_any_byte() {
             }
         }
     };
-    let items = tokio::time::timeout(support::PATIENCE, logged).await.expect("logs");
+    let items = tokio::time::timeout(crate::support::PATIENCE, logged).await.expect("logs");
     let text: Vec<u8> = items
         .into_iter()
         .flat_map(|item| match item.unwrap() {
@@ -204,7 +201,7 @@ async fn output_of_a_terminal_may_begin_with_any_byte() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ports_are_reached_from_inside_the_pod() {
-    let Some(host) = Host::new("dial").await else { return };
+    let host = Host::new("dial").await;
     let _agent = host.agent().await;
     // It listens on the pod's loopback alone.
     let server = host.shell("c", "exec /bin/busybox httpd -f -p 127.0.0.1:8080 -h /bin");
@@ -223,7 +220,7 @@ async fn ports_are_reached_from_inside_the_pod() {
             }
         }
     };
-    let mut connection = tokio::time::timeout(support::PATIENCE, dialled).await.expect("a connection");
+    let mut connection = tokio::time::timeout(crate::support::PATIENCE, dialled).await.expect("a connection");
     connection.write_all(b"GET /nothing HTTP/1.0\r\n\r\n").await.unwrap();
     let mut answer = String::new();
     connection.read_to_string(&mut answer).await.unwrap();
@@ -234,7 +231,7 @@ async fn ports_are_reached_from_inside_the_pod() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ends_are_told_with_code_reason_and_message() {
-    let Some(host) = Host::new("ends").await else { return };
+    let host = Host::new("ends").await;
     let _agent = host.agent().await;
     let mut greedy = host.shell("c", "x=x; while :; do x=$x$x; done");
     greedy["resources"] = json!({"limits": {"memory": "16Mi"}, "requests": {"memory": "16Mi"}});
@@ -283,7 +280,7 @@ async fn ends_are_told_with_code_reason_and_message() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crashing_container_restarts_at_once_and_then_backs_off() {
-    let Some(host) = Host::new("crash").await else { return };
+    let host = Host::new("crash").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "echo again; exit 1")]}));
     let pod = host
@@ -307,7 +304,7 @@ async fn a_crashing_container_restarts_at_once_and_then_backs_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn init_containers_run_in_order_before_the_others() {
-    let Some(host) = Host::new("init").await else { return };
+    let host = Host::new("init").await;
     let _agent = host.agent().await;
     let mount = json!([{"name": "v", "mountPath": "/v"}]);
     let with = |mut container: Value| {
@@ -331,7 +328,7 @@ async fn init_containers_run_in_order_before_the_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_agent_takes_over_running_pods_and_removes_stale_ones() {
-    let Some(host) = Host::new("adopt").await else { return };
+    let host = Host::new("adopt").await;
     let agent = host.agent().await;
     for name in ["kept", "stale", "done"] {
         let script = if name == "done" { "exit 0" } else { "exec sleep 1000" };
@@ -355,7 +352,7 @@ async fn a_new_agent_takes_over_running_pods_and_removes_stale_ones() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(support::PATIENCE, gone).await.expect("the stale pod is removed");
+    tokio::time::timeout(crate::support::PATIENCE, gone).await.expect("the stale pod is removed");
     let after = host.cluster.pod("kept").unwrap();
     assert_eq!(first(&after), first(&before), "nothing of it changed");
     assert_eq!(host.cluster.pod("done").unwrap()["status"]["phase"], "Succeeded");
@@ -373,7 +370,7 @@ async fn a_new_agent_takes_over_running_pods_and_removes_stale_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_sandbox_is_made_anew_with_its_containers() {
-    let Some(host) = Host::new("sandbox").await else { return };
+    let host = Host::new("sandbox").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(
         NODE,
@@ -396,7 +393,7 @@ async fn a_dead_sandbox_is_made_anew_with_its_containers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_makes_the_writer_wait() {
-    let Some(host) = Host::new("slow").await else { return };
+    let host = Host::new("slow").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "exec sleep 1000")]}));
     let pod = host.cluster.running("p").await;
@@ -418,20 +415,20 @@ async fn a_slow_reader_makes_the_writer_wait() {
         }
         last
     };
-    let stuck = tokio::time::timeout(support::PATIENCE, stuck).await.expect("the writer waits");
+    let stuck = tokio::time::timeout(crate::support::PATIENCE, stuck).await.expect("the writer waits");
     // Reading again lets it go on.
     let goes_on = async {
         while count().await == stuck {
             session.output.next().await.unwrap().unwrap();
         }
     };
-    tokio::time::timeout(support::PATIENCE, goes_on).await.expect("the writer goes on");
+    tokio::time::timeout(crate::support::PATIENCE, goes_on).await.expect("the writer goes on");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_starts_about_as_fast_as_its_containers_alone() {
     const TRIES: usize = 5;
-    let Some(host) = Host::new("speed").await else { return };
+    let host = Host::new("speed").await;
     let _agent = host.agent().await;
     let (mut ours, mut bare) = (Vec::new(), Vec::new());
     for n in 0..TRIES {

@@ -2,11 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::condition;
+use crate::support::host::{Host, NODE, container_id, exec, first};
 use serde_json::json;
-use support::condition;
-use support::host::{Host, NODE, container_id, exec, first};
 
 /// Serves on port 8080 what `/tmp/answer` says.
 const SERVER: &str = "printf '#!/bin/sh\nhead -n 1 > /dev/null; cat /tmp/answer' > /tmp/serve; \
@@ -14,7 +12,7 @@ const SERVER: &str = "printf '#!/bin/sh\nhead -n 1 > /dev/null; cat /tmp/answer'
 
 #[tokio::test(flavor = "multi_thread")]
 async fn probes_reach_the_pods_ports_and_processes() {
-    let Some(host) = Host::new("probes").await else { return };
+    let host = Host::new("probes").await;
     let _agent = host.agent().await;
     let mut server = host.shell("server", SERVER);
     server["ports"] = json!([{"name": "web", "containerPort": 8080}]);
@@ -36,7 +34,7 @@ async fn probes_reach_the_pods_ports_and_processes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_fails_its_liveness_probe_is_started_again() {
-    let Some(host) = Host::new("liveness").await else { return };
+    let host = Host::new("liveness").await;
     let _agent = host.agent().await;
     // As process 1 without a handler it ignores SIGTERM.
     let mut stubborn = host.shell("c", "while :; do sleep 1; done");
@@ -55,7 +53,7 @@ async fn what_fails_its_liveness_probe_is_started_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hooks_run_in_their_container() {
-    let Some(host) = Host::new("hooks").await else { return };
+    let host = Host::new("hooks").await;
     let _agent = host.agent().await;
     let mount = json!([{"name": "v", "mountPath": "/v"}]);
     let hook = |word: &str| json!({"exec": {"command": ["sh", "-c", format!("echo {word} >> /v/order")]}});

@@ -2,8 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::FakeCluster;
 use kubus_nodeagent::agent::{Agent, AgentConfig};
 use kubus_nodeagent::image::collection::Policy;
 use kubus_nodeagent::image::collector;
@@ -12,7 +11,6 @@ use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
 use kubus_proto::usage::DiskUsage;
 use serde_json::json;
 use std::sync::Arc;
-use support::FakeCluster;
 
 #[tokio::test]
 async fn a_full_disk_costs_the_images_that_nobody_uses() {

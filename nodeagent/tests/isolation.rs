@@ -2,14 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::host::{Host, NODE, container_id, exec, first};
 use serde_json::json;
-use support::host::{Host, NODE, container_id, exec, first};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_have_the_names_users_and_rights_of_their_pod() {
-    let Some(host) = Host::new("rights").await else { return };
+    let host = Host::new("rights").await;
     let _agent = host.agent().await;
     let script = "busybox id; busybox hostname -f; cat /etc/hosts /etc/resolv.conf; \
         busybox grep -E 'CapEff|NoNewPrivs' /proc/self/status; { echo > /file; } 2>&1; exit 1";
@@ -58,7 +56,7 @@ async fn processes_have_the_names_users_and_rights_of_their_pod() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_pod_gets_another_container_and_other_limits() {
-    let Some(host) = Host::new("changes").await else { return };
+    let host = Host::new("changes").await;
     let _agent = host.agent().await;
     let mut container = host.shell("c", "exec sleep 1000");
     container["resources"] = json!({"limits": {"memory": "32Mi"}});
@@ -85,7 +83,7 @@ async fn a_running_pod_gets_another_container_and_other_limits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_part_of_a_volume_is_mounted_and_never_leads_out_of_it() {
-    let Some(host) = Host::new("parts").await else { return };
+    let host = Host::new("parts").await;
     let _agent = host.agent().await;
     let script = "busybox mkdir /v/in; echo inside > /v/in/file; busybox ln -s / /v/out";
     let mut writer = host.shell("writer", script);

@@ -2,8 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::{FakeCluster, condition};
 use jiff::SignedDuration;
 use kubus_nodeagent::agent::{Agent, AgentConfig};
 use kubus_nodeagent::eviction::{Settings, threshold};
@@ -13,7 +12,6 @@ use kubus_nodeagent::shutdown::Periods;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
-use support::{FakeCluster, condition};
 
 async fn agent(cluster: &FakeCluster, runtime: &SimRuntime, dir: &std::path::Path) -> Agent {
     let eviction = Settings {
@@ -51,7 +49,7 @@ async fn a_pod_goes_when_memory_is_short_and_the_node_says_so() {
     };
     runtime.set_host(host(50 << 20));
     let pressure = |holds: &'static str| {
-        move |o: &support::Objects| (condition(o.nodes.get("n")?, "MemoryPressure") == holds).then_some(())
+        move |o: &crate::support::Objects| (condition(o.nodes.get("n")?, "MemoryPressure") == holds).then_some(())
     };
     cluster.wait("pressure", pressure("True")).await;
     let status = cluster.wait_pod("greedy", "eviction", |pod| ended(pod, "Evicted")).await;
@@ -60,7 +58,8 @@ async fn a_pod_goes_when_memory_is_short_and_the_node_says_so() {
                    using 900Mi, request is 0, has larger consumption of memory. ";
     assert_eq!(status["message"], message);
     assert_eq!(condition(&json!({"status": status}), "DisruptionTarget"), "True");
-    let told = |o: &support::Objects| o.events.iter().any(|e| e["reason"] == "Evicted" && e["message"] == message);
+    let told =
+        |o: &crate::support::Objects| o.events.iter().any(|e| e["reason"] == "Evicted" && e["message"] == message);
     cluster.wait("event", |o| told(o).then_some(())).await;
     cluster.wait("no more pressure", pressure("False")).await;
     assert_eq!(condition(&cluster.pod("system").unwrap(), "Ready"), "True");

@@ -1,10 +1,8 @@
-//! Images from a real registry that wants a password: Debian's `docker-registry`. Without it the test says that it is
-//! skipped; `cargo xtask test` installs it.
+//! Images from a real registry that wants a password: Debian's `docker-registry`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::host::{Host, NODE, first};
 use base64::Engine;
 use bollard::auth::DockerCredentials;
 use bollard::query_parameters::{PushImageOptions, RemoveImageOptions, TagImageOptions};
@@ -14,7 +12,6 @@ use kubus_nodeagent::image::collector;
 use kubus_nodeagent::runtime::Runtime;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
-use support::host::{Host, NODE, first};
 
 /// `user` with this password, hashed as htpasswd does.
 const PASSWORD: &str = "s3cret";
@@ -28,7 +25,7 @@ struct Registry {
 }
 
 impl Registry {
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         let files = tempfile::tempdir().unwrap();
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let (config, passwords) = (files.path().join("config.yml"), files.path().join("htpasswd"));
@@ -39,14 +36,10 @@ impl Registry {
         std::fs::write(&config, settings.to_string()).unwrap();
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&config).stdout(Stdio::null()).stderr(Stdio::null());
-        let Ok(process) = command.spawn() else {
-            assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "docker-registry is missing");
-            eprintln!("skipped: no docker-registry");
-            return None;
-        };
+        let process = command.spawn().expect("this test needs docker-registry; run it with `cargo xtask test`");
         let up = async { while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {} };
-        tokio::time::timeout(support::PATIENCE, up).await.expect("the registry listens");
-        Some(Self { process, port, _files: files })
+        tokio::time::timeout(crate::support::PATIENCE, up).await.expect("the registry listens");
+        Self { process, port, _files: files }
     }
 }
 
@@ -60,8 +53,8 @@ impl Drop for Registry {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
-    let Some(host) = Host::new("registry").await else { return };
-    let Some(registry) = Registry::start().await else { return };
+    let host = Host::new("registry").await;
+    let registry = Registry::start().await;
     let repository = format!("localhost:{}/team/app", registry.port);
     let image = format!("{repository}:1");
     let tag = TagImageOptions { repo: Some(repository.clone()), tag: Some("1".to_owned()) };

@@ -2,15 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::{FakeCluster, condition};
 use kubus_nodeagent::agent::{Agent, AgentConfig};
 use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use support::{FakeCluster, condition};
 
 fn sim(seed: u64) -> SimRuntime {
     let config = SimConfig { seed, cpus: 8, memory_bytes: 32 << 30, ..SimConfig::default() };
@@ -139,7 +137,7 @@ async fn what_pods_leave_on_the_disk_is_removed() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(support::PATIENCE, removed).await.expect("removed");
+    tokio::time::timeout(crate::support::PATIENCE, removed).await.expect("removed");
     assert!(own.exists(), "only what the pod had for itself");
 }
 
@@ -183,7 +181,7 @@ async fn pods_the_api_lost_are_removed_and_a_namesake_is_another_pod() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(support::PATIENCE, gone).await.unwrap();
+    tokio::time::timeout(crate::support::PATIENCE, gone).await.unwrap();
     assert!(runtime.starts().keys().all(|k| runtime.starts()[k] == 1));
     second.leave().await;
     let objects = cluster.objects();
@@ -204,7 +202,7 @@ async fn containers_restart_while_the_api_cannot_be_reached() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(support::PATIENCE, restarted).await.unwrap();
+    tokio::time::timeout(crate::support::PATIENCE, restarted).await.unwrap();
     cluster.offline.store(false, Ordering::SeqCst);
     cluster
         .wait_pod("p", "restart", |p| (p["status"]["containerStatuses"][0]["restartCount"] == 1).then_some(()))
@@ -215,7 +213,7 @@ async fn containers_restart_while_the_api_cannot_be_reached() {
 async fn a_deleted_node_registers_again_and_says_that_it_lives() {
     let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
     let _agent = agent(&cluster, "n", &sim(1), dir.path()).await;
-    let ready = |o: &support::Objects| {
+    let ready = |o: &crate::support::Objects| {
         let node = o.nodes.get("n")?;
         (condition(node, "Ready") == "True").then(|| node.clone())
     };
@@ -271,7 +269,7 @@ async fn a_pods_token_is_renewed_in_its_volume() {
                 }
             }
         };
-        tokio::time::timeout(support::PATIENCE, waiting).await.expect(what)
+        tokio::time::timeout(crate::support::PATIENCE, waiting).await.expect(what)
     };
     let first = wait("a token", &|text| !text.is_empty()).await;
     let second = wait("another token", &|text| text != first).await;

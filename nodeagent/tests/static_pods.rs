@@ -2,8 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::{FakeCluster, PATIENCE};
 use kubus_nodeagent::agent::{Agent, AgentConfig};
 use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
 use kubus_nodeagent::static_pods::source::Sources;
@@ -12,7 +11,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use support::{FakeCluster, PATIENCE};
 
 const WEB: &str = "kind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: 'nginx:1'}]}\n";
 

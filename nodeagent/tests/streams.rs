@@ -1,11 +1,9 @@
 //! The agent's side of streams over a real NATS server: thousands of them, in every way they can end, leave nothing
-//! behind; what one client does not read does not disturb another. Without a `nats-server`, every test says that it is
-//! skipped.
+//! behind; what one client does not read does not disturb another.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod support;
-
+use crate::support::{FakeCluster, PATIENCE};
 use bytes::Bytes;
 use futures::future::join_all;
 use kubus_client::stream::{Connection, Received, StreamError, StreamReceiver, StreamSender, connect};
@@ -15,56 +13,22 @@ use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
 use kubus_nodeagent::streams;
 use kubus_proto::stream::{OpenStream, Operation, StreamTicket, WINDOW_FRAMES, channel};
 use kubus_proto::{codec, subject};
+use kubus_testbed::NatsServer;
 use serde_json::json;
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use support::{FakeCluster, PATIENCE};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const NODE: &str = "n1";
 
-/// A bus server that is stopped when dropped.
-struct Nats {
-    child: Child,
-    port: u16,
-}
-
-impl Nats {
-    fn start() -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let server = Command::new("nats-server")
-            .args(["-a", "127.0.0.1", "-p", &port.to_string()])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        let Ok(child) = server else {
-            eprintln!("skipped: nats-server cannot be started");
-            return None;
-        };
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
-        Some(Self { child, port })
-    }
-
-    async fn connect(&self, identity: &str) -> Bus {
-        let credentials = Credentials {
-            identity: identity.to_owned(),
-            servers: vec![format!("nats://127.0.0.1:{}", self.port)],
-            certificate_authority: String::new(),
-            seed: String::new(),
-            token: String::new(),
-        };
-        Bus::connect(&credentials).await.unwrap()
-    }
-}
-
-impl Drop for Nats {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+async fn bus(nats: &NatsServer, identity: &str) -> Bus {
+    let credentials = Credentials {
+        identity: identity.to_owned(),
+        servers: vec![nats.url()],
+        certificate_authority: String::new(),
+        seed: String::new(),
+        token: String::new(),
+    };
+    Bus::connect(&credentials).await.unwrap()
 }
 
 /// A node with one pod, and a client of its streams.
@@ -73,13 +37,13 @@ struct Bench {
     runtime: SimRuntime,
     uid: String,
     _agent: Agent,
-    _nats: Nats,
+    _nats: NatsServer,
     _folder: tempfile::TempDir,
 }
 
 impl Bench {
-    async fn new() -> Option<Self> {
-        let nats = Nats::start()?;
+    async fn new() -> Self {
+        let nats = NatsServer::start(&[]);
         let (cluster, folder) = (FakeCluster::new(), tempfile::tempdir().unwrap());
         let runtime = SimRuntime::new(SimConfig { cpus: 8, memory_bytes: 32 << 30, ..SimConfig::default() });
         let config = AgentConfig {
@@ -92,14 +56,14 @@ impl Bench {
         let agent = Agent::start(config, Arc::new(runtime.clone()), cluster.node(NODE)).await.unwrap();
         cluster.create_pod(NODE, "p", json!({"containers": [{"name": "c", "image": "nginx:1"}]}));
         let pod = cluster.running("p").await;
-        let bus = nats.connect(&subject::node_identity(NODE)).await;
-        tokio::spawn(streams::serve(bus, NODE.to_owned(), agent.pods().clone(), Arc::new(runtime.clone())));
-        let client = nats.connect("admin").await;
+        let node = bus(&nats, &subject::node_identity(NODE)).await;
+        tokio::spawn(streams::serve(node, NODE.to_owned(), agent.pods().clone(), Arc::new(runtime.clone())));
+        let client = bus(&nats, "admin").await;
         let uid = pod["metadata"]["uid"].as_str().unwrap().to_owned();
         let bench = Self { client, runtime, uid, _agent: agent, _nats: nats, _folder: folder };
         // The agent listens once it answers.
         while bench.open("first", exec(&["true"])).await.is_err() {}
-        Some(bench)
+        bench
     }
 
     /// Opens a stream as an apiserver would, for the client.
@@ -138,7 +102,7 @@ async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn input_output_and_exit_codes_go_through() {
-    let Some(bench) = Bench::new().await else { return };
+    let bench = Bench::new().await;
     let (mut sender, mut receiver) = bench.open("cat", exec(&["cat"])).await.unwrap();
     sender.send(channel::STDIN, Bytes::from_static(b"typed")).await.unwrap();
     let said = Received::Data { channel: channel::STDOUT, data: Bytes::from_static(b"typed") };
@@ -172,7 +136,7 @@ async fn input_output_and_exit_codes_go_through() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reads_nothing_stops_its_process_alone_and_is_missed() {
-    let Some(bench) = Bench::new().await else { return };
+    let bench = Bench::new().await;
     let (sender, mut receiver) = bench.open("yes", exec(&["yes"])).await.unwrap();
     // A program that never ends, and nobody who reads: others are served all the while.
     for _ in 0..50 {
@@ -193,7 +157,7 @@ async fn a_client_that_reads_nothing_stops_its_process_alone_and_is_missed() {
 async fn ten_thousand_streams_leave_nothing_on_the_node() {
     const ROUNDS: usize = 100;
     const AT_ONCE: usize = 100;
-    let Some(bench) = Bench::new().await else { return };
+    let bench = Bench::new().await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let files = || std::fs::read_dir("/proc/self/fd").unwrap().count();
     eventually("nothing is left of the beginning", || bench.runtime.sessions() == 0).await;

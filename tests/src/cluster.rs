@@ -44,8 +44,12 @@ fn remove_leftovers() {
     }
 }
 
-/// A program of ours, built before the tests run: beside the caller, or (for a test) one folder above.
+/// A program of ours, built before the tests run: beside the caller, or (for a test) one folder above. `$KUBUS_BINARIES`
+/// names another directory, such as an unpacked release.
 pub fn program(name: &str) -> PathBuf {
+    if let Some(directory) = std::env::var_os("KUBUS_BINARIES") {
+        return Path::new(&directory).join(name);
+    }
     let caller = std::env::current_exe().expect("a program has a path");
     let found = caller.ancestors().skip(1).take(2).map(|folder| folder.join(name)).find(|path| path.is_file());
     found.unwrap_or_else(|| panic!("{name} is not built beside {}; run: cargo xtask test", caller.display()))
@@ -57,8 +61,13 @@ fn command(home: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Held while a cluster of this process begins.
-static BEGINNING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+/// Serializes cluster starts across test processes. Sandboxes have their own ports and their own lock.
+fn start_lock() -> std::fs::File {
+    let path = std::env::temp_dir().join(format!("kubus-start-{}.lock", nix::unistd::getuid()));
+    let file = std::fs::File::create(path).expect("a lock file");
+    file.lock().expect("a lock");
+    file
+}
 
 impl Cluster {
     /// Starts a cluster with `kubus up` and these arguments.
@@ -72,9 +81,13 @@ impl Cluster {
         prepare(&cluster.home);
         // Tests run beside each other: none may take the ports that everyone expects.
         let mut all = vec!["up", "--gateway-port", "0", "--ingress-http-port", "0", "--ingress-https-port", "0"];
+        // Tests decide when a killed process comes back.
+        if !arguments.iter().any(|argument| argument.starts_with("--auto-restart")) {
+            all.push("--auto-restart=false");
+        }
         all.extend(arguments);
         // Free ports are looked for before they are taken; two clusters that begin at once would find the same ones.
-        let turn = BEGINNING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let turn = start_lock();
         let output = cluster.kubus(&all);
         drop(turn);
         assert!(output.status.success(), "kubus {all:?}:\n{}\n{}", text(&output.stderr), cluster.logs());
@@ -266,6 +279,8 @@ impl Drop for Cluster {
         if !output.status.success() && !std::thread::panicking() {
             panic!("kubus down --purge: {}", text(&output.stderr));
         }
+        // The test's own files.
+        _ = std::fs::remove_dir_all(&self.home);
     }
 }
 

@@ -14,7 +14,7 @@ pub mod transcript;
 pub mod tutorial;
 
 pub use cluster::Cluster;
-pub use kubus_testbed::{self as testbed, images};
+pub use kubus_testbed::{self as testbed, images, require};
 
 /// The seed of a test: `$KUBUS_SEED`, or a new one, which is printed so that the test can be replayed.
 pub fn seed() -> u64 {
@@ -23,38 +23,22 @@ pub fn seed() -> u64 {
     seed
 }
 
-/// Whether a Docker engine answers. A test that needs one returns early where there is none, after saying so; in CI
-/// (`CI=true`) a missing engine is a failure, so that nothing is skipped there.
+/// Whether a Docker daemon responds. Tests call [`require::docker`] instead.
 pub fn docker_available() -> bool {
-    available("a Docker engine", || {
-        std::process::Command::new("docker")
-            .args(["version", "--format", "{{.Server.Version}}"])
-            .output()
-            .is_ok_and(|o| o.status.success())
-    })
+    testbed::command::run("docker version").is_ok()
 }
 
-/// Whether the bus server is installed; see [`docker_available`].
+/// Whether `nats-server` is in `PATH`.
 pub fn nats_available() -> bool {
-    available("nats-server", || {
-        std::process::Command::new("nats-server").arg("--version").output().is_ok_and(|o| o.status.success())
-    })
+    testbed::command::run("nats-server --version").is_ok()
 }
 
-/// Whether kubectl, helm and the Python client are installed; see [`docker_available`].
+/// Whether kubectl, helm and the Python client are installed.
 pub fn clients_available() -> bool {
-    available("the clients that `cargo xtask test` installs", || {
-        !tools::versions("kubectl").is_empty()
-            && !tools::versions("helm").is_empty()
-            && tools::python_client().is_some()
-    })
+    !tools::versions("kubectl").is_empty() && !tools::versions("helm").is_empty() && tools::python_client().is_some()
 }
 
-fn available(what: &str, present: impl Fn() -> bool) -> bool {
-    if present() {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "CI must have {what}");
-    eprintln!("SKIPPED: this test needs {what}");
-    false
+/// Panics unless they are.
+pub fn require_clients() {
+    require::that("kubectl, helm and the Python client", clients_available());
 }

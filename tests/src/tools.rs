@@ -40,3 +40,11 @@ pub fn python_client() -> Option<PathBuf> {
         .map(|folder| folder.join("python"))
         .find(|folder| Path::new(folder).join("kubernetes").is_dir())
 }
+
+/// A tool by its name; panics if it is not installed.
+#[track_caller]
+pub fn require(name: &str) -> PathBuf {
+    let found = find(name);
+    crate::require::that(name, found.is_some());
+    found.unwrap_or_default()
+}

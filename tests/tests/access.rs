@@ -3,8 +3,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_tests::Cluster;
 use kubus_tests::cluster::text;
-use kubus_tests::{Cluster, nats_available};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -15,9 +15,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn rights_are_asked_given_and_used() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "1"]);
     others_may_what_roles_say(&cluster);
     a_token_lets_its_account_in(&cluster);

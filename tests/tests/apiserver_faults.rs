@@ -7,7 +7,7 @@ use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
 use kubus_proto::{ApiRequest, codec};
-use kubus_tests::{Cluster, nats_available};
+use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -28,9 +28,6 @@ const BUSY_STANDSTILL: Duration = Duration::from_secs(5);
 /// Variable for how many leaders are killed one after another, and how many without it.
 const KILLS: &str = "KUBUS_KILLS";
 const FEW: usize = 20;
-
-/// Several apiservers fill a small machine: two such clusters at once would judge its speed and not themselves.
-static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// What a writer was told: name and the revision it was answered with.
 type Acknowledged = BTreeMap<String, u64>;
@@ -139,10 +136,6 @@ fn restart(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leaders_die_and_no_acknowledged_write_is_lost() {
-    if !nats_available() {
-        return;
-    }
-    let _alone = ALONE.lock().await;
     let seed = kubus_tests::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let cluster = Cluster::up(&["--control-planes", "3", "--nodes", "0", "--runtime", "sim"]);
@@ -217,10 +210,6 @@ async fn leaders_die_and_no_acknowledged_write_is_lost() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_five_control_planes_may_be_lost() {
-    if !nats_available() {
-        return;
-    }
-    let _alone = ALONE.lock().await;
     let cluster = Cluster::up(&["--control-planes", "5", "--nodes", "0", "--runtime", "sim"]);
     let bus = cluster.bus().await;
     let before = create_many(&bus, "before", 200, Arc::default()).await;

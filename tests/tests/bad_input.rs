@@ -1,7 +1,7 @@
 //! Bad input, each with a clear error and nothing changed; and pods that cannot start say why.
 
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -55,9 +55,6 @@ fn objects(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn bad_input_is_refused_and_changes_nothing() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--control-planes", "1", "--nodes", "1", "--runtime", "sim"]);
     let before = objects(&cluster);
     for (name, content, expected) in REFUSED {
@@ -102,9 +99,6 @@ fn bad_input_is_refused_and_changes_nothing() {
 
 #[test]
 fn what_cannot_be_reached_says_what_to_do() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--control-planes", "1", "--nodes", "0", "--runtime", "sim"]);
     let timed = |run: &dyn Fn() -> String| {
         let started = std::time::Instant::now();
@@ -134,9 +128,6 @@ fn what_cannot_be_reached_says_what_to_do() {
 
 #[test]
 fn pods_that_cannot_start_say_why() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--control-planes", "1", "--nodes", "1"]);
     let pod = |name: &str, image: &str, command: &str| {

@@ -2,8 +2,8 @@
 //! have no registry.
 
 use kubus_tests::cluster::{program, text};
+use kubus_tests::images;
 use kubus_tests::testbed::command::output;
-use kubus_tests::{docker_available, images, nats_available};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -96,9 +96,6 @@ impl Drop for Compose {
 
 #[test]
 fn containers_form_a_cluster() {
-    if !nats_available() || !docker_available() {
-        return;
-    }
     images::ensure();
     let data = std::env::temp_dir().join(format!("{PROJECT}-{}", std::process::id()));
     std::fs::create_dir_all(&data).expect("a folder");

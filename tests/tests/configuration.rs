@@ -3,7 +3,7 @@
 
 use kubus_tests::cluster::text;
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available, tools};
+use kubus_tests::{Cluster, images, tools};
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
@@ -149,9 +149,6 @@ spec:
 
 #[test]
 fn pods_are_configured_as_the_documents_say() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&[]);
     let pods = cluster.manifest("pods.yaml", PODS);

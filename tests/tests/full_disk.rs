@@ -1,7 +1,7 @@
 //! A full disk under the store: the apiserver stops taking writes and says so, loses nothing, and goes on when there is
 //! space again.
 
-use kubus_tests::{Cluster, nats_available};
+use kubus_tests::Cluster;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -39,14 +39,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_refuses_writes_and_loses_nothing() {
-    if !nats_available() {
-        return;
-    }
-    if !nix::unistd::Uid::effective().is_root() {
-        assert!(std::env::var_os("CI").is_none(), "CI must run as root");
-        eprintln!("SKIPPED: this test needs root, to mount a small file system");
-        return;
-    }
+    kubus_tests::require::root();
     let mut disk = None;
     let cluster = Cluster::up_prepared(
         |home| disk = Some(SmallDisk::mount(&home.join("data/apiserver-1"))),

@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
+use kubus_tests::Cluster;
 use kubus_tests::cluster::program;
 use kubus_tests::https::{Http, Https, Identity, request};
-use kubus_tests::{Cluster, nats_available};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -15,13 +15,10 @@ const TABLE: &str = "accept: application/json;as=Table;v=v1;g=meta.k8s.io,applic
 const METADATA: &str = "accept: application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io,application/json";
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn cluster(more: &[&str]) -> Option<Cluster> {
-    if !nats_available() {
-        return None;
-    }
+fn cluster(more: &[&str]) -> Cluster {
     let mut arguments = vec!["--runtime", "sim", "--nodes", "0"];
     arguments.extend(more);
-    Some(Cluster::up(&arguments))
+    Cluster::up(&arguments)
 }
 
 fn config_map(name: &str, value: &str) -> Value {
@@ -41,7 +38,7 @@ fn version(object: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_go_over_both_versions_of_http() {
-    let Some(cluster) = cluster(&[]) else { return };
+    let cluster = cluster(&[]);
     for http in [Http::One, Http::Two] {
         let https = cluster.https(1).over(http);
         let mut connection = https.connect().await;
@@ -155,7 +152,7 @@ async fn warnings_and_large_answers(https: &Https) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_wrong_is_refused_in_kubernetes_words() {
-    let Some(cluster) = cluster(&[]) else { return };
+    let cluster = cluster(&[]);
     let https = cluster.https(1);
     let signed = |name, group, valid| Identity::signed(https.pki(), name, group, valid);
     let foreign = foreign_authority(&cluster);
@@ -250,7 +247,7 @@ fn foreign_authority(cluster: &Cluster) -> Identity {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_tell_what_kubernetes_watches_tell() {
-    let Some(cluster) = cluster(&[]) else { return };
+    let cluster = cluster(&[]);
     for (http, namespace) in [(Http::One, "one"), (Http::Two, "two")] {
         let https = cluster.https(1).over(http);
         https.create("/api/v1/namespaces", &json!({"metadata": {"name": namespace}})).await;
@@ -319,7 +316,7 @@ async fn watches_tell_what_kubernetes_watches_tell() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_are_slow_or_never_read_harm_nobody() {
-    let Some(cluster) = cluster(&[]) else { return };
+    let cluster = cluster(&[]);
     let https = cluster.https(1);
     // Requests whose heads never end, and handshakes that never begin.
     let mut slow = Vec::new();
@@ -394,7 +391,7 @@ impl TapData for Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_certificate_is_renewed_while_connections_stand() {
-    let Some(cluster) = cluster(&["--gateways", "2"]) else { return };
+    let cluster = cluster(&["--gateways", "2"]);
     // In place of the second gateway one whose certificate lives for seconds.
     cluster.signal("gateway-2", nix::sys::signal::Signal::SIGKILL);
     let pki = cluster.home().join("pki");
@@ -455,7 +452,7 @@ async fn a_certificate_is_renewed_while_connections_stand() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn health_metrics_and_more_than_one_gateway() {
-    let Some(cluster) = cluster(&["--gateways", "2"]) else { return };
+    let cluster = cluster(&["--gateways", "2"]);
     let (first, second) = (cluster.https(1), cluster.https(2));
     first.create(CONFIG_MAPS, &config_map("shared", "x")).await;
     assert_eq!(second.get(&format!("{CONFIG_MAPS}/shared")).await.code, 200);

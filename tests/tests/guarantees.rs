@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used)]
 
 use futures::future::{BoxFuture, join_all};
+use kubus_tests::Cluster;
 use kubus_tests::https::{Answer, Connection, Http, Https, request};
-use kubus_tests::{Cluster, nats_available};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -44,9 +44,6 @@ const PROMISES: &[Promise] = promises![
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubernetes_promises_are_kept() {
-    if !nats_available() {
-        return;
-    }
     let size = ["--control-planes", "3", "--gateways", "2", "--runtime", "sim", "--nodes", "0"];
     let cluster = Cluster::up(&size);
     let gateways = [cluster.https(1).over(Http::Two), cluster.https(2)];

@@ -10,9 +10,9 @@ use kubus_gateway::upgrade::spdy::{Encoder, Frame, Headers};
 use kubus_proto::request::Method;
 use kubus_proto::user::{Credential, OnBehalf};
 use kubus_proto::{ApiRequest, codec};
+use kubus_tests::Cluster;
 use kubus_tests::cluster::program;
 use kubus_tests::https::{Http, Https, Identity};
-use kubus_tests::{Cluster, nats_available};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -65,9 +65,6 @@ impl Bystander {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_clients_are_refused_or_bounded_and_harm_nobody() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "2", "--gateways", "2"]);
     let https = cluster.https(1);
     pods(&cluster, &https).await;

@@ -1,11 +1,12 @@
 //! A cluster over several hosts, each with its own network, and what happens when hosts are lost. Needs root.
 #![allow(clippy::unwrap_used)]
 
+use kubus_tests::chaos::faults::{Fault, Step, schedule};
 use kubus_tests::chaos::workload::Workload;
-use kubus_tests::chaos::{self, changes, faults::schedule, pods};
+use kubus_tests::chaos::{self, changes, pods};
 use kubus_tests::cluster::program;
+use kubus_tests::history;
 use kubus_tests::testbed::{Host, Link, Size, Testbed};
-use kubus_tests::{docker_available, history, nats_available};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -32,12 +33,13 @@ fn testbed(control_planes: u8, workers: u8, has_engines: bool) -> Testbed {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_lost_while_hosts_fail() {
-    if !nats_available() {
-        return;
-    }
     let seed = kubus_tests::seed();
     let testbed = testbed(3, 0, false);
-    let outcome = chaos::run(&testbed, 3, seed, &schedule(seed, 3, FAULTS), Duration::MAX).await;
+    let mut steps = schedule(seed, 3, FAULTS);
+    let on = (seed % 3) as usize;
+    let always = [Fault::Corruption(on, (seed % 100) as u8), Fault::Mistake((on + 1) % 3, on)];
+    steps.extend(always.map(|fault| Step { fault, lasts: Duration::ZERO, rest: Duration::from_secs(1) }));
+    let outcome = chaos::run(&testbed, 3, seed, &steps, Duration::MAX).await;
     let outcome = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
     println!("{}", chaos::report::markdown(&outcome));
     assert!(outcome.violations.is_empty(), "{}", outcome.violations.join("\n"));
@@ -45,9 +47,6 @@ async fn nothing_is_lost_while_hosts_fail() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_planes_come_and_go_and_no_write_fails() {
-    if !nats_available() {
-        return;
-    }
     let last = std::env::var_os(LAST_RELEASE).map_or_else(programs, PathBuf::from);
     let testbed = Testbed::up(Size { control_planes: 3, workers: 1, ..Size::default() }, &last).unwrap();
     let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };
@@ -120,9 +119,6 @@ async fn control_planes_come_and_go_and_no_write_fails() {
 
 #[test]
 fn pods_outlive_a_cut_cable_and_come_back_after_a_power_cut() {
-    if !nats_available() || !docker_available() {
-        return;
-    }
     let testbed = testbed(1, 2, true);
     pods::begin(&testbed).unwrap();
     let [_, cut, dead] = &testbed.hosts[..] else { panic!("three hosts") };

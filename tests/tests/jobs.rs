@@ -2,7 +2,7 @@
 //! clock; and what services see of pods.
 
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
@@ -19,9 +19,6 @@ fn job_yml(name: &str, spec: &str, sleep_seconds: u32) -> String {
 
 #[test]
 fn the_documents_jobs_run_word_for_word() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&[]);
     // It runs by the clock while the others run by themselves.

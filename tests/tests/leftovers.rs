@@ -1,7 +1,6 @@
 //! A program that is killed leaves a testbed with a cluster behind; the next command removes all of it. Needs root.
 
 use kubus_tests::cluster::program;
-use kubus_tests::nats_available;
 use kubus_tests::testbed::{Size, Testbed};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -26,14 +25,11 @@ fn wait_to_be_killed() {
 
 #[test]
 fn what_a_killed_program_left_is_removed() {
-    if !nats_available() {
-        return;
-    }
     if std::env::var_os(VICTIM).is_some() {
         return wait_to_be_killed();
     }
     let mut victim = Command::new(std::env::current_exe().expect("a path"))
-        .args(["--exact", "what_a_killed_program_left_is_removed", "--nocapture"])
+        .args(["--exact", "leftovers::what_a_killed_program_left_is_removed", "--nocapture"])
         .env(VICTIM, "yes")
         .stdout(Stdio::piped())
         .spawn()

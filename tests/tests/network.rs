@@ -1,6 +1,6 @@
 //! Services and names as pods and people use them: by address, by name, from outside, through every change of what is behind.
 
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::net::UdpSocket;
 use std::time::Duration;
 
@@ -43,9 +43,6 @@ fn get(cluster: &Cluster, pod: &str, host: &str, port: &str) -> String {
 
 #[test]
 fn pods_reach_services_by_address_and_name() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "2"]);
     let file = cluster.manifest("web.yaml", MANIFEST);
@@ -135,9 +132,6 @@ fn answer_datagrams(word: &'static str) -> u16 {
 
 #[test]
 fn services_are_reached_from_outside() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "1"]);
     let file = cluster.manifest("outside.yaml", OUTSIDE);

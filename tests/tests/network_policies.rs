@@ -1,6 +1,6 @@
 //! NetworkPolicies with real connections: pods of two namespaces, every one to every one, on two ports.
 
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
@@ -81,9 +81,6 @@ impl Story {
 
 #[test]
 fn policies_say_who_reaches_whom() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "2"]);
     let file = cluster.manifest("pods.yaml", &manifest());

@@ -2,7 +2,7 @@
 
 use kubus_tests::cluster::text;
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
@@ -56,9 +56,6 @@ spec:
 
 #[test]
 fn pods_run_restart_and_outlive_their_agent() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--control-planes", "1", "--nodes", "1"]);
     let file = cluster.manifest("pods.yml", PODS);

@@ -3,7 +3,7 @@
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, ObjectMeta, PostParams};
-use kubus_tests::{Cluster, nats_available};
+use kubus_tests::Cluster;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -43,9 +43,6 @@ fn audited(cluster: &Cluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Ve
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secrets_are_encrypted_and_their_readers_are_noted() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "0"]);
     let data = cluster.home().join("data");
     let https = cluster.https(1);
@@ -139,9 +136,6 @@ fn numbers(cluster: &Cluster) -> BTreeSet<usize> {
 
 #[test]
 fn a_cluster_begins_with_the_backup_of_another() {
-    if !nats_available() {
-        return;
-    }
     let size = ["--control-planes", "3", "--nodes", "1", "--runtime", "sim"];
     let old = Cluster::up(&size);
     old.run("kubectl create secret generic password --from-literal=word=Sesame");

@@ -4,7 +4,7 @@
 
 use kubus_tests::cluster::text;
 use kubus_tests::operator::INDEX;
-use kubus_tests::{Cluster, clients_available, nats_available, tools};
+use kubus_tests::{Cluster, tools};
 use serde_json::{Value, json};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -65,9 +65,6 @@ fn until_gone(cluster: &Cluster, object: &str) {
 
 #[test]
 fn an_operator_looks_after_its_kind() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "1"]);
     let operator = Operator::start(&cluster);
     let definition = "crd/websites.extensions.example.com";
@@ -166,9 +163,7 @@ fn kubectl(cluster: &Cluster, line: &str) -> Output {
 
 #[test]
 fn a_kind_is_defined_used_and_changed_with_kubectl() {
-    if !nats_available() || !clients_available() {
-        return;
-    }
+    kubus_tests::require_clients();
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "0"]);
     let run = |line: &str| {
         let output = kubectl(&cluster, line);

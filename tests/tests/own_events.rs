@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use kubus_client::watch::watch;
 use kubus_client::{Bus, Credentials};
-use kubus_tests::{Cluster, nats_available};
+use kubus_tests::Cluster;
 use serde_json::json;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,9 +19,6 @@ fn pod(name: &str, node: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_is_sent_events_of_its_own_pods_only() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--nodes", "2", "--runtime", "sim"]);
     let nodes = cluster.run("kubectl get nodes -o name");
     let nodes: Vec<&str> = nodes.lines().map(|name| name.trim_start_matches("node/")).collect();

@@ -4,7 +4,6 @@
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
 use kubus_tests::testbed::{Host, Size, Testbed};
-use kubus_tests::{docker_available, nats_available};
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
@@ -97,11 +96,8 @@ fn answering(testbed: &Testbed, pod: &str, service: &str) -> BTreeSet<String> {
 
 #[test]
 fn pods_reach_pods_of_other_hosts_under_their_own_addresses() {
-    if !nats_available() || !docker_available() {
-        return;
-    }
     let programs = program("kubus").parent().unwrap().to_owned();
-    let testbed = Testbed::up(
+    let testbed = Testbed::up_with(
         Size {
             control_planes: 1,
             workers: 1,
@@ -111,6 +107,7 @@ fn pods_reach_pods_of_other_hosts_under_their_own_addresses() {
             ..Size::default()
         },
         &programs,
+        &["--network-backend", "host-gw"],
     )
     .unwrap();
     let file = testbed.hosts[0].folder.join("web.yaml");

@@ -1,6 +1,6 @@
 //! The documents' unhealthy server beside a healthy one: its probe fails, its container is killed and started again.
 
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -42,9 +42,6 @@ spec:
 
 #[test]
 fn an_unhealthy_server_is_started_again_and_the_user_can_see_why() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--control-planes", "1", "--nodes", "1"]);
     let file = cluster.manifest("kubia.yml", PODS);

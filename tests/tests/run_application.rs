@@ -2,7 +2,7 @@
 //! command and by file, scaling, image updates, failover of a node, and placement by label.
 
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -39,9 +39,6 @@ fn pods_by_node(cluster: &Cluster) -> Vec<(String, String, String)> {
 
 #[test]
 fn the_first_document_runs_word_for_word() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--control-planes", "3", "--nodes", "3", "--node-grace-ms", "4000"]);
     deployment_by_command(&cluster);

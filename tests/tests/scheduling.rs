@@ -1,6 +1,6 @@
 //! Where pods go, as the documents tell it: labels of nodes, affinity, taints and priorities, on simulated nodes.
 
-use kubus_tests::{Cluster, nats_available};
+use kubus_tests::Cluster;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -29,9 +29,6 @@ fn refusal_of(cluster: &Cluster, pod: &str) -> String {
 
 #[test]
 fn pods_go_where_the_documents_say() {
-    if !nats_available() {
-        return;
-    }
     let cluster = Cluster::up(&["--nodes", "3", "--runtime", "sim"]);
     let nodes = cluster.run("kubectl get nodes -o 'jsonpath={.items[*].metadata.name}'");
     let [one, two, three] = nodes.split_whitespace().collect::<Vec<_>>()[..] else { panic!("three nodes: {nodes}") };

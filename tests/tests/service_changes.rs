@@ -2,7 +2,7 @@
 
 use kubus_tests::cluster::nft;
 use kubus_tests::traffic::{Outcome, Traffic};
-use kubus_tests::{Cluster, docker_available, images, lookup, nats_available};
+use kubus_tests::{Cluster, images, lookup};
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -61,9 +61,6 @@ fn report(outcomes: &[Outcome]) {
 
 #[test]
 fn nobody_notices_that_pods_are_replaced() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "2"]);
     let file = cluster.manifest("web.yaml", MANIFEST);
@@ -83,6 +80,8 @@ fn nobody_notices_that_pods_are_replaced() {
         cluster.run("kubus rollout status deployment/web --timeout=60s");
         rounds += 1;
     }
+    // `rollout status` returns while the last old pod is terminating, and only a control plane can remove its endpoint.
+    cluster.wait_for("kubus get pods -l app=web -o name", SOON, |pods| pods.lines().count() == 3);
     // Without a control plane names and services stay, and agents that die have others take over what they left.
     cluster.signal("apiserver-1", Signal::SIGKILL);
     assert_eq!(lookup::address(&network, name).expect("an answer").to_string(), address);

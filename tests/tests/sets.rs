@@ -2,7 +2,7 @@
 //! and the mongo members that keep their names.
 
 use kubus_tests::transcript::assert_reads_like;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -91,9 +91,6 @@ spec:
 
 #[test]
 fn sets_do_what_the_documents_say() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "2"]);
     a_daemon_follows_a_label(&cluster);

@@ -1,23 +1,15 @@
 //! Hundreds of simulated nodes in one process: pods are placed, spread, and the other replica takes over.
 
+use kubus_tests::Cluster;
 use kubus_tests::cluster::program;
-use kubus_tests::{Cluster, nats_available};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-
-/// Hundreds of nodes fill a small machine: two such clusters at once would judge its speed and not themselves.
-static ALONE: Mutex<()> = Mutex::new(());
 
 const SOON: Duration = Duration::from_secs(120);
 
 #[test]
 fn hundreds_of_nodes_run_a_deployment_over_the_death_of_scheduler_and_controllers() {
-    if !nats_available() {
-        return;
-    }
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let cluster = Cluster::up(&["--control-planes", "3", "--nodes", "200", "--runtime", "sim"]);
     cluster.run("kubectl create deployment wide --image=nginx --replicas=400");
     cluster.run("kubectl rollout status deployment/wide --timeout=120s");
@@ -71,10 +63,6 @@ impl Drop for Half {
 
 #[test]
 fn fifty_nodes_are_lost_at_once_and_no_healthy_one_with_them() {
-    if !nats_available() {
-        return;
-    }
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let cluster = Cluster::up(&["--nodes", "100", "--runtime", "sim"]);
     cluster.run("kubectl create deployment wide --image=nginx --replicas=100");
     cluster.run("kubectl rollout status deployment/wide --timeout=120s");

@@ -2,7 +2,6 @@
 
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::command::output;
-use kubus_tests::{docker_available, nats_available};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -107,13 +106,8 @@ fn link(from: &Path, to: &Path) {
 
 #[test]
 fn systemd_keeps_a_host_running() {
-    if !nats_available() || !docker_available() {
-        return;
-    }
-    if !Path::new(SYSTEMD).exists() {
-        eprintln!("SKIPPED: this test needs systemd to be installed, though not to run");
-        return;
-    }
+    kubus_tests::require::docker();
+    kubus_tests::require::that("systemd to be installed", Path::new(SYSTEMD).exists());
     let machine = Machine::boot();
     machine.wait(&["systemctl", "is-active", "basic.target"], |out| out.trim() == "active");
     let nodes = ["kubus", "get", "nodes", "--no-headers"];

@@ -1,7 +1,7 @@
 //! What a node has of pods that are gone: nothing. Needs root.
 
 use kubus_tests::cluster::nft;
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
@@ -82,9 +82,6 @@ impl Traces {
 
 #[test]
 fn pods_leave_nothing_behind() {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let count: u32 = std::env::var(PODS).map_or(FEW, |count| count.parse().expect("a number"));
     let cluster = Cluster::up(&[]);

@@ -1,13 +1,10 @@
 //! Every page of `docs/tutorials/`, typed line by line by a reader who wants to see what it shows.
 
 use kubus_tests::tutorial::{Page, Part, follow};
-use kubus_tests::{Cluster, docker_available, images, nats_available};
+use kubus_tests::{Cluster, images};
 use std::path::Path;
 
 fn page(name: &str) {
-    if !docker_available() || !nats_available() {
-        return;
-    }
     images::ensure();
     let page = Page::read(&folder().join(name));
     follow(&page, &Cluster::up(&["--node-name", "minikube"]));

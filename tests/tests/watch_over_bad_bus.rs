@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::{WatchStreamExt, reflector, watcher};
 use kubus_client::{Bus, Credentials};
+use kubus_tests::Cluster;
 use kubus_tests::relay::{Faults, Relay};
-use kubus_tests::{Cluster, nats_available};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -18,9 +18,6 @@ const CHANGES: usize = 1_500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_informer_over_a_bad_bus_ends_with_the_servers_state() {
-    if !nats_available() {
-        return;
-    }
     let seed = kubus_tests::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let cluster = Cluster::up(&["--control-planes", "3", "--nodes", "0", "--runtime", "sim"]);

@@ -15,8 +15,6 @@ pub enum Profile {
     Dist,
 }
 
-/// Packages that nobody needs who only uses the rest.
-const WORKSHOP: [&str; 5] = ["kubus-tests", "kubus-testbed", "kubus-fuzz", "kubus-bench", "xtask"];
 /// What `cargo clippy -- -D warnings` says to its compiler.
 const CLIPPY_ARGUMENTS: &str = "-Dwarnings__CLIPPY_HACKERY__";
 
@@ -34,10 +32,7 @@ pub fn target() -> PathBuf {
 pub fn programs(profile: Profile) -> anyhow::Result<PathBuf> {
     match profile {
         Profile::Dev => cargo(&["build", "--workspace", "--bins"])?,
-        Profile::Use => {
-            let others = WORKSHOP.iter().flat_map(|package| ["--exclude", package]);
-            cargo(&["build", "--release", "--workspace", "--bins"].into_iter().chain(others).collect::<Vec<_>>())?;
-        }
+        Profile::Use => cargo(&["build", "--release", "--package", "kubus"])?,
         Profile::Dist => cargo(&["build", "--profile", "dist", "--workspace", "--bins"])?,
     }
     Ok(target().join(match profile {

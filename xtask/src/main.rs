@@ -1,7 +1,11 @@
 //! `cargo xtask`: set up, start, test and measure Kubus from a clone.
 
 mod build;
+mod dist;
 mod fuzz;
+mod hosts;
+mod tables;
+mod test;
 mod testbed;
 mod tidy;
 mod tools;
@@ -23,7 +27,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install what is missing and run every check and test; arguments go to `cargo test`
+    /// Install what is missing and run every check and test; --quick skips those that need Docker or root,
+    /// --test NAME selects one file, other arguments go to `cargo nextest run`
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -51,6 +56,15 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Write the release archive, the Debian package and their checksums to target/dist
+    Dist,
+    /// Test the packages on another kind of host, built from Debian unstable; needs root
+    Hosts { host: hosts::Host },
+    /// Generate the tables of protobuf fields and merge keys from the Go types of Kubernetes
+    Tables {
+        /// The k8s.io directory with api, apimachinery and apiextensions-apiserver, as in Debian's golang-k8s-*-dev
+        sources: std::path::PathBuf,
+    },
     /// What CI runs
     Ci,
 }
@@ -63,11 +77,13 @@ fn main() -> anyhow::Result<()> {
             eprintln!("Programs are in {}; put that folder into PATH to type `kubus`", folder.display());
             build::run(std::process::Command::new(folder.join("kubus")).arg("up").args(arguments))
         }
-        Command::Test { arguments } => test(&arguments),
+        Command::Test { arguments } => test::run(&arguments),
         Command::Bench { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX, &tools::ETCD])?;
             let folder = build::programs(build::Profile::Dist)?;
-            build::run(std::process::Command::new(folder.join("kubus-bench")).args(arguments))
+            // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.
+            let wrapper = if tools::is_root() { build::root().join("tests/sandbox.sh") } else { "env".into() };
+            build::run(std::process::Command::new(wrapper).arg(folder.join("kubus-bench")).args(arguments))
         }
         Command::Testbed { command } => testbed::run(&command),
         Command::Chaos { arguments } => {
@@ -78,29 +94,9 @@ fn main() -> anyhow::Result<()> {
             build::run(std::process::Command::new(folder.join("kubus-chaos")).args(arguments))
         }
         Command::Fuzz { arguments } => fuzz::run(&arguments),
-        Command::Ci => test(&[]),
+        Command::Dist => dist::run().map(drop),
+        Command::Hosts { host } => hosts::run(host),
+        Command::Tables { sources } => tables::run(&sources),
+        Command::Ci => test::run(&[]),
     }
-}
-
-fn test(arguments: &[String]) -> anyhow::Result<()> {
-    tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX])?;
-    tools::ensure(&[&tools::CLIENTS, &tools::PYTHON_CLIENT, &tools::COMPOSE, &tools::REGISTRY])?;
-    tools::ensure(&[&tools::WIREFILTER, &tools::FAKETIME, &tools::OPENSSL])?;
-    tidy::check()?;
-    build::cargo(&["fmt", "--all", "--check"])?;
-    match tools::CARGO_DENY.provide() {
-        // Advisories need a database from the network: `cargo deny check advisories` where there is one.
-        Ok(()) => build::cargo(&["deny", "check", "bans", "licenses", "sources"])?,
-        Err(error) => eprintln!("SKIPPED: licences and sources of dependencies are not checked: {error:#}"),
-    }
-    // The stories start the real programs, so these are built before the tests that look for them; all targets at once,
-    // since programs alone would be built with other features, and their dependencies twice.
-    build::strict_cargo(&["build", "--workspace", "--all-targets"])?;
-    let mut all = vec!["test", "--workspace", "--no-fail-fast"];
-    if arguments.is_empty() {
-        // No documentation has code to run, and to look for it takes a minute.
-        all.push("--tests");
-    }
-    all.extend(arguments.iter().map(String::as_str));
-    build::strict_cargo(&all)
 }

@@ -5,14 +5,24 @@ use anyhow::bail;
 use std::path::{Path, PathBuf};
 
 /// Documents whose paths must exist.
-const DOCUMENTS: [&str; 5] =
-    ["README.md", "docs/ARCHITECTURE.md", "docs/DOCUMENTS.md", "docs/FEATURES.md", "docs/GUARANTEES.md"];
+const DOCUMENTS: [&str; 10] = [
+    "README.md",
+    "docs/API.md",
+    "docs/ARCHITECTURE.md",
+    "docs/DEVELOPMENT.md",
+    "docs/DOCUMENTS.md",
+    "docs/FEATURES.md",
+    "docs/GUARANTEES.md",
+    "docs/HOSTS.md",
+    "docs/OPERATIONS.md",
+    "docs/RECOVERY.md",
+];
 /// Lines up to which a source file is easy to read; a few may be longer.
 const LONG_FILE_LINES: usize = 450;
 /// How many source files may be longer than that.
 const LONG_FILES: usize = 12;
 /// Folders whose files are sources of the project.
-const CRATES: [&str; 14] = [
+const CRATES: [&str; 15] = [
     "proto",
     "client",
     "apiserver",
@@ -22,6 +32,7 @@ const CRATES: [&str; 14] = [
     "gateway",
     "ingress",
     "cli",
+    "kubus",
     "tests",
     "tests/testbed",
     "fuzz",
@@ -43,6 +54,7 @@ pub fn check() -> anyhow::Result<()> {
                 .map(|path| format!("{document} names {path}, which is not there")),
         );
     }
+    findings.extend(CRATES.iter().flat_map(|name| undeclared_tests(&root().join(name).join("tests"))));
     let mut long = Vec::new();
     for file in CRATES.iter().flat_map(|name| sources(&root().join(name).join("src"))) {
         let text = std::fs::read_to_string(&file)?;
@@ -62,6 +74,17 @@ pub fn check() -> anyhow::Result<()> {
         return Ok(());
     }
     bail!("the tree is not tidy:\n{}", findings.join("\n"));
+}
+
+/// Test files that `main.rs` does not declare. Cargo would ignore them without a word.
+fn undeclared_tests(directory: &Path) -> Vec<String> {
+    let main = std::fs::read_to_string(directory.join("main.rs")).unwrap_or_default();
+    let is_declared = |file: &PathBuf| {
+        let module = file.file_stem().unwrap_or_default().to_string_lossy();
+        module == "main" || main.contains(&format!("mod {module};"))
+    };
+    let files = sources(directory).into_iter().filter(|file| file.parent() == Some(directory) && !is_declared(file));
+    files.map(|file| format!("{} never runs: declare it in main.rs beside it", file.display())).collect()
 }
 
 /// Words in backquotes that look like paths of the project and are not there.

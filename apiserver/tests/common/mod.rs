@@ -71,7 +71,7 @@ impl Cluster {
         cluster
     }
 
-    fn over(store: Arc<Local>) -> Self {
+    pub fn over(store: Arc<Local>) -> Self {
         let opened = Opened::default();
         Self { api: Api::new(store, Arc::new(opened.clone())), opened }
     }

@@ -1,7 +1,7 @@
 //! The story of the CronTab: defined, used, changed, taken away.
 
-use super::common::{Answer, Cluster};
 use super::{CRONTABS, DEFINITIONS, cluster, crontab, eventually, my_crontab};
+use crate::common::{Answer, Cluster};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Admission policies of Kubernetes' documents, those that refuse and those that change.
 
-use super::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
 use super::{DEFINITIONS, cluster};
+use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
 use kubus_proto::request::Method;
 use kubus_proto::stream::STREAM_ACCEPT;
 use serde_json::{Value, json};
@@ -271,4 +271,20 @@ async fn policies_change_objects() {
     cluster.merge(&format!("{policies}/b"), json!({"spec": {"failurePolicy": "Ignore"}})).await.ok(200);
     let made = cluster.post(DEPLOYMENTS, replicas(4)).await.ok(201);
     assert_eq!(made["spec"]["template"]["spec"]["containers"].as_array().map(Vec::len), Some(1));
+}
+
+#[tokio::test]
+async fn variables_are_evaluated_only_when_they_are_reached() {
+    let variables = json!([{"name": "few", "expression": "object.spec.replicas < 5"}, {"name": "broken", "expression": "object.spec.missing"},
+        {"name": "guarded", "expression": "variables.few ? true : variables.broken"}]);
+    for rule in [
+        "has(variables.few) && variables.guarded",
+        "variables.?guarded.orValue(false)",
+        "variables.broken || variables.few",
+    ] {
+        let cluster = with(json!({"variables": variables, "validations": [{"expression": rule}]}), json!({})).await;
+        let refusal = cluster.post(DEPLOYMENTS, replicas(6)).await.fails(422);
+        assert!(refusal.contains("composited variable \"broken\" fails to evaluate"), "{rule}: {refusal}");
+        cluster.post(DEPLOYMENTS, replicas(1)).await.ok(201);
+    }
 }

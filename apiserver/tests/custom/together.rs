@@ -1,8 +1,8 @@
 //! Webhooks and policies beside what the server itself decides: rights, and the admission that is built in.
 
 use super::cluster;
-use super::common::{CONFIG_MAPS, Cluster, PODS, pod};
-use super::hook::{Hook, patched, reviewed};
+use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};
+use crate::hook::{Hook, patched, reviewed};
 use serde_json::{Value, json};
 
 const REGISTRATION: &str = "/apis/admissionregistration.k8s.io/v1";

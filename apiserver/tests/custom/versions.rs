@@ -1,7 +1,7 @@
 //! A kind in several versions.
 
-use super::hook::{Hook, patched, reviewed};
 use super::{DEFINITIONS, cluster};
+use crate::hook::{Hook, patched, reviewed};
 use serde_json::{Value, json};
 
 const V1: &str = "/apis/example.com/v1/namespaces/default/hosts";
@@ -156,4 +156,55 @@ async fn a_conversion_that_fails_is_told() {
          service \"convert\" not found"
     );
     assert_eq!(cluster.get(&format!("{V1}/a")).await.code, 200, "what needs no conversion is served");
+}
+
+#[tokio::test]
+async fn field_selectors_see_the_converted_object() {
+    let hook = Hook::new(|review| {
+        let (mut objects, version) = (review["request"]["objects"].clone(), &review["request"]["desiredAPIVersion"]);
+        for object in objects.as_array_mut().expect("objects") {
+            (object["apiVersion"], object["hostPort"]) = (version.clone(), object["host"].clone());
+        }
+        reviewed(review, json!({"result": {"status": "Success"}, "convertedObjects": objects}))
+    })
+    .await;
+    let cluster = cluster().await;
+    let mut definition = hosts(
+        json!({"strategy": "Webhook", "webhook": {"conversionReviewVersions": ["v1"], "clientConfig": hook.client()}}),
+    );
+    definition["spec"]["versions"][0]["selectableFields"] = json!([{"jsonPath": ".hostPort"}]);
+    cluster.post(DEFINITIONS, definition).await.ok(201);
+    cluster.post(V1, json!({"metadata": {"name": "a"}, "host": "here"})).await.ok(201);
+    let last = cluster.post(V1, json!({"metadata": {"name": "b"}, "host": "there"})).await.ok(201);
+    let names = |list: Value| {
+        list["items"].as_array().expect("items").iter().map(|item| item["metadata"]["name"].clone()).collect::<Vec<_>>()
+    };
+    let selected = format!("{V1BETA1}?fieldSelector=hostPort%3Dhere");
+    assert_eq!(names(cluster.get(&selected).await.ok(200)), ["a"]);
+    cluster.delete(&selected, Value::Null).await.ok(200);
+    assert_eq!(names(cluster.get(V1).await.ok(200)), ["b"]);
+    let watch = format!(
+        "{V1BETA1}?watch=true&resourceVersion={}",
+        last["metadata"]["resourceVersion"].as_str().expect("a version")
+    );
+    let changes = kubus_proto::event::Changes::decode(&cluster.get(&watch).await.bytes).expect("changes").changes;
+    assert_eq!(changes[0].before.as_ref().expect("a previous state").fields["hostPort"], "here");
+}
+
+#[tokio::test]
+async fn fields_that_a_webhook_adds_are_pruned() {
+    let patch = json!([{"op": "add", "path": "/host", "value": "h"}, {"op": "add", "path": "/stray", "value": "x"}]);
+    let (cluster, hook) = (cluster().await, Hook::new(move |review| patched(review, &patch)).await);
+    cluster.post(DEFINITIONS, hosts(json!({"strategy": "None"}))).await.ok(201);
+    let webhook = json!({"name": "a.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"], "clientConfig": hook.client(),
+        "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["hosts"]}]});
+    cluster
+        .post(
+            "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations",
+            json!({"metadata": {"name": "a"}, "webhooks": [webhook]}),
+        )
+        .await
+        .ok(201);
+    let created = cluster.post(V1, json!({"metadata": {"name": "a"}})).await.ok(201);
+    assert_eq!((&created["host"], &created["stray"]), (&json!("h"), &Value::Null));
 }

@@ -1,8 +1,8 @@
 //! Admission webhooks: asked over HTTPS, obeyed, bounded.
 
-use super::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
-use super::hook::{Hook, patched, reviewed};
 use super::{CRONTABS, DEFINITIONS, cluster, crontab, eventually, my_crontab};
+use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
+use crate::hook::{Hook, patched, reviewed};
 use kubus_proto::request::Method;
 use kubus_proto::stream::STREAM_ACCEPT;
 use serde_json::{Value, json};

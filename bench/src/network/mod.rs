@@ -7,7 +7,7 @@ mod wire;
 
 use crate::figures::{Figure, print_value};
 use cable::Cable;
-use kubus_tests::{Cluster, docker_available, images};
+use kubus_tests::{Cluster, images};
 use std::time::Duration;
 use wire::Wire;
 
@@ -39,9 +39,6 @@ spec: {selector: {app: far}, ports: [{name: stream, port: 7001}, {name: echo, po
 
 /// Measures everything; each figure takes `span`.
 pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
-    if !docker_available() {
-        return Ok(());
-    }
     images::ensure();
     let cable = Cable::new()?;
     let [near, far] = cable.ends();

@@ -4,59 +4,44 @@
 pub mod apiserver;
 
 use kubus_client::{Bus, Credentials};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use kubus_testbed::NatsServer;
 use std::time::{Duration, Instant};
 
 /// How long anything here may take before a test gives up.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A NATS server, stopped when dropped.
-pub struct Nats {
-    child: Child,
-    pub port: u16,
-    arguments: Vec<String>,
+/// A NATS server that hands out bus connections.
+pub struct Nats(NatsServer);
+
+impl std::ops::Deref for Nats {
+    type Target = NatsServer;
+
+    fn deref(&self) -> &NatsServer {
+        &self.0
+    }
+}
+
+impl std::ops::DerefMut for Nats {
+    fn deref_mut(&mut self) -> &mut NatsServer {
+        &mut self.0
+    }
 }
 
 impl Nats {
-    /// Starts one without encryption and keys. `None`, with a word, where there is no `nats-server` to start.
-    pub fn start() -> Option<Self> {
+    /// Starts one without encryption and keys.
+    pub fn start() -> Self {
         Self::start_with(&[])
     }
 
     /// Starts one with more arguments.
-    pub fn start_with(arguments: &[String]) -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let child = spawn(port, arguments)?;
-        let nats = Self { child, port, arguments: arguments.to_vec() };
-        nats.wait_listening();
-        Some(nats)
-    }
-
-    /// Kills it and starts it again on the same port.
-    pub fn restart(&mut self) {
-        self.kill();
-        self.child = spawn(self.port, &self.arguments).unwrap();
-        self.wait_listening();
-    }
-
-    pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-
-    fn wait_listening(&self) {
-        let begun = Instant::now();
-        while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
-            assert!(begun.elapsed() < PATIENCE, "nats-server does not listen");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+    pub fn start_with(arguments: &[String]) -> Self {
+        Self(NatsServer::start(arguments))
     }
 
     pub fn credentials(&self, identity: &str) -> Credentials {
         Credentials {
             identity: identity.to_owned(),
-            servers: vec![format!("nats://127.0.0.1:{}", self.port)],
+            servers: vec![self.url()],
             certificate_authority: String::new(),
             seed: String::new(),
             token: String::new(),
@@ -65,28 +50,6 @@ impl Nats {
 
     pub async fn connect(&self, identity: &str) -> Bus {
         Bus::connect(&self.credentials(identity)).await.unwrap()
-    }
-}
-
-impl Drop for Nats {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn spawn(port: u16, arguments: &[String]) -> Option<Child> {
-    let child = Command::new("nats-server")
-        .args(["-a", "127.0.0.1", "-p", &port.to_string()])
-        .args(arguments)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn();
-    match child {
-        Ok(child) => Some(child),
-        Err(error) => {
-            eprintln!("skipped: nats-server cannot be started: {error}");
-            None
-        }
     }
 }
 

@@ -60,7 +60,7 @@ const WORDS: &[&str] = &[
 pub static SCHEMAS: Target = Target {
     name: "schemas",
     form: Form::Json,
-    parsers: &[("apiserver/src/custom/schema/mod.rs", "parse")],
+    parsers: &[("apiserver/src/custom/schema/mod.rs", "parse"), ("apiserver/src/go_regex.rs", "compile")],
     words: WORDS,
     memory_multiple: 2_000,
     run: |input| {

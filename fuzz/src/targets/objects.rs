@@ -69,7 +69,11 @@ fn known(object: &Value) -> Option<&'static KindRow> {
 pub static OBJECTS: Target = Target {
     name: "objects",
     form: Form::Json,
-    parsers: &[("apiserver/src/behaviour/decode.rs", "decode"), ("apiserver/src/behaviour/decode.rs", "decode_as")],
+    parsers: &[
+        ("apiserver/src/behaviour/decode.rs", "decode"),
+        ("apiserver/src/behaviour/decode.rs", "decode_as"),
+        ("apiserver/src/schema/base64.rs", "decode"),
+    ],
     words: WORDS,
     memory_multiple: 2_000,
     run: |input| {

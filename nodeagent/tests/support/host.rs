@@ -7,6 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use kubus_nodeagent::agent::{Agent, AgentConfig};
 use kubus_nodeagent::runtime::docker::{self, DockerRuntime};
 use kubus_nodeagent::runtime::{ExecSpec, LogQuery, Output, Runtime};
+use kubus_testbed::require;
 use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
@@ -27,18 +28,10 @@ pub struct Host {
 }
 
 impl Host {
-    pub async fn new(test: &str) -> Option<Self> {
-        let docker = match docker::connect(None).await {
-            Ok(docker) => docker,
-            Err(error) => {
-                eprintln!("skipped: no Docker engine ({error})");
-                return None;
-            }
-        };
-        if !Path::new(BUSYBOX).exists() {
-            eprintln!("skipped: no {BUSYBOX} to make an image of (Debian's busybox-static)");
-            return None;
-        }
+    pub async fn new(test: &str) -> Self {
+        require::docker();
+        require::that("busybox-static", Path::new(BUSYBOX).exists());
+        let docker = docker::connect(None).await.unwrap();
         let label = format!("test-{test}-{}", std::process::id());
         let image = format!("kubus-nodeagent-{label}:1");
         import_busybox(&docker, &image).await;
@@ -46,7 +39,7 @@ impl Host {
         let runtime =
             DockerRuntime::new(docker.clone(), &label, NODE, dir.path()).with_oom_floor(docker::oom::floor(None).await);
         runtime.prepare().await.unwrap();
-        Some(Self { docker, runtime, cluster: FakeCluster::new(), dir, label, image })
+        Self { docker, runtime, cluster: FakeCluster::new(), dir, label, image }
     }
 
     pub async fn agent(&self) -> Agent {

@@ -20,7 +20,7 @@ impl Shell {
     pub fn new(cluster: &Cluster) -> Self {
         let folder = cluster.home().join("tutorial");
         std::fs::create_dir_all(folder.join("bin")).expect("a folder for the page's files");
-        for name in ["kubectl", "minikube"] {
+        for name in ["kubectl", "minikube", "kubus"] {
             std::os::unix::fs::symlink(program("kubus"), folder.join("bin").join(name)).expect("a name for our client");
         }
         // Nobody but the cluster itself knows which ports are free; pages have them in variables.

@@ -1,9 +1,8 @@
 //! A host's own Docker engine with a containerd of its own, so that every process of a container is the host's.
 
-use crate::command::{output, run};
+use crate::command::output;
 use crate::host::Host;
 use anyhow::{Context, bail};
-use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,13 +17,13 @@ pub fn start(host: &Host) -> anyhow::Result<()> {
     let file = |name: &str| host.folder.join(name).display().to_string();
     std::fs::create_dir_all(host.folder.join("docker"))?;
     let log = std::fs::File::create(file("dockerd.log"))?;
-    std::fs::write(file("daemon.json"), settings()?)?;
+    std::fs::write(file("daemon.json"), "{}")?;
     let mut command = host.command("dockerd");
     command
         .args(["--config-file", &file("daemon.json")])
         .args(["--data-root", &file("docker"), "--exec-root", &file("docker-run"), "--pidfile", &file("docker.pid")])
         .args(["--host", &host.docker_host(), "--bip", &format!("10.{}.{}.1/24", 200 + host.testbed, host.number)])
-        .args(["--cgroup-parent", &format!("/{}", host.name), "--userland-proxy=false"])
+        .args(["--cgroup-parent", &format!("/{}", host.name)])
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log);
@@ -59,40 +58,37 @@ fn start_containerd(host: &Host) -> anyhow::Result<String> {
     Ok(socket)
 }
 
-/// What this machine's engine is told and every other one here needs too: how it stores images, above all.
-fn settings() -> anyhow::Result<String> {
-    let text = std::fs::read_to_string("/etc/docker/daemon.json").unwrap_or_else(|_| "{}".to_owned());
-    let all: Value = serde_json::from_str(&text).context("/etc/docker/daemon.json is damaged")?;
-    let kept = ["storage-driver", "storage-opts", "exec-opts", "features"];
-    let kept = kept.into_iter().filter_map(|name| Some((name.to_owned(), all.get(name)?.clone())));
-    Ok(Value::Object(kept.collect()).to_string())
+/// Starts a daemon with default settings on the default socket. It ends with the sandbox's PID namespace.
+pub fn start_in_sandbox() -> anyhow::Result<()> {
+    let directory = std::env::temp_dir();
+    std::fs::write(directory.join("daemon.json"), "{}")?;
+    let log = std::fs::File::create(directory.join("dockerd.log"))?;
+    let mut command = Command::new("dockerd");
+    command.arg("--config-file").arg(directory.join("daemon.json")).arg("--data-root").arg(directory.join("docker"));
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("cannot run dockerd")?;
+    wait_for(&|| Command::new("docker"), &directory)
 }
 
 /// Waits until the engine answers.
 pub fn wait(host: &Host) -> anyhow::Result<()> {
+    wait_for(&|| docker(host), &host.folder)
+}
+
+fn wait_for(docker: &dyn Fn() -> Command, directory: &Path) -> anyhow::Result<()> {
     let deadline = Instant::now() + START_TIMEOUT;
-    while output(docker(host).args(["version", "--format", "{{.Server.Version}}"])).is_err() {
+    while output(docker().args(["version", "--format", "{{.Server.Version}}"])).is_err() {
         if Instant::now() > deadline {
-            let log = std::fs::read_to_string(host.folder.join("dockerd.log")).unwrap_or_default();
+            let log = std::fs::read_to_string(directory.join("dockerd.log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().rev().take(8).collect();
-            bail!("the engine of {} does not answer:\n{}", host.name, lines.join("\n"));
+            bail!("the Docker daemon in {} does not respond:\n{}", directory.display(), lines.join("\n"));
         }
         std::thread::sleep(POLL);
     }
     Ok(())
 }
 
-/// Gives the engine images from an archive.
-pub fn load(host: &Host, archive: &Path) -> anyhow::Result<()> {
-    output(docker(host).args(["load", "--quiet", "--input"]).arg(archive)).map(drop)
-}
-
-/// Puts images of this machine's engine into an archive.
-pub fn save(tags: &[String], archive: &Path) -> anyhow::Result<()> {
-    run(&format!("docker save --output {} {}", archive.display(), tags.join(" "))).map(drop)
-}
-
-fn docker(host: &Host) -> Command {
+/// The `docker` command for the daemon of `host`.
+pub fn docker(host: &Host) -> Command {
     let mut command = Command::new("docker");
     command.env("DOCKER_HOST", host.docker_host());
     command

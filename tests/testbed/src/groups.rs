@@ -28,6 +28,14 @@ impl Group {
         Ok(Self { folder })
     }
 
+    /// Whether a group of that name has processes or child groups, in any PID namespace. An unused one is removed.
+    pub fn is_in_use(name: &str) -> bool {
+        Self::named(name).is_ok_and(|group| {
+            remove(&group.folder);
+            group.folder.exists()
+        })
+    }
+
     /// Where it is.
     pub fn folder(&self) -> &Path {
         &self.folder

@@ -1,6 +1,6 @@
 //! Images the documents use, made on the spot from Debian's static busybox: tests need no registry.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use crate::command::output;
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::sync::Once;
@@ -12,8 +12,6 @@ const APPLETS: [&str; 17] = [
     "sh", "sleep", "echo", "cat", "httpd", "nc", "env", "hostname", "id", "ls", "true", "false", "kill", "touch",
     "test", "stty", "tar",
 ];
-/// Tells images of other content from ours.
-const CONTENT_LABEL: &str = "kubus.content";
 /// Serves a page until it is told to stop: process 1 of a container gets no default action for SIGTERM, so a shell
 /// traps it.
 const SERVER: &str = "trap 'exit 0' TERM; httpd -f -p 80 -h /www & wait";
@@ -52,57 +50,51 @@ pub fn tags() -> Vec<String> {
     nginx.chain(others.map(str::to_owned)).collect()
 }
 
-/// Makes every image that is not there yet, or was made with other commands; once in a test process.
+/// Starts the sandbox's Docker daemon and imports every image, once per process. Panics outside the sandbox: these images
+/// must not replace a contributor's own `nginx` or `busybox`.
 pub fn ensure() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        for version in NGINX {
-            let page = format!("nginx {version}\n");
-            make(&format!("nginx:{version}"), ("www/index.html", &page), SERVER);
-        }
-        make("busybox:latest", ("www/index.html", ""), "exec sh");
-        BATCH.iter().for_each(|tag| make(tag, ("www/index.html", ""), BATCH_WORK));
-        let servers = [(&KUBIA[..], "999999999", KUBIA_SERVER), (&KUBIA_UNHEALTHY[..], "5", DEAF_SERVER)];
-        for (tags, limit, server) in servers {
-            let answer = KUBIA_ANSWER.replace("LIMIT", limit);
-            tags.iter().for_each(|tag| make(tag, ("kubia", &answer), server));
-        }
-    });
+    crate::require::docker();
+    ONCE.call_once(|| import_all(&|| Command::new("docker")));
 }
 
-/// Makes an image of busybox, one file of its own and the command it runs.
-fn make(tag: &str, file: (&str, &str), command: &str) {
-    let mut content = DefaultHasher::new();
-    (APPLETS, file, command).hash(&mut content);
-    let content = format!("{:x}", content.finish());
-    // An import that was broken off leaves an image with its labels and nothing in it.
-    let format = format!("{{{{if .Size}}}}{{{{.Id}}}} {{{{index .Config.Labels {CONTENT_LABEL:?}}}}}{{{{end}}}}");
-    let present = Command::new("docker").args(["image", "inspect", "--format", &format, tag]).output();
-    let present = String::from_utf8(present.expect("docker runs").stdout).expect("text");
-    match present.trim_end_matches('\n').split_once(' ') {
-        Some((_, label)) if label == content => return,
-        Some((id, "")) => keep(id, tag),
-        _ => {}
+/// Imports every image into the daemon that `docker` addresses.
+pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
+    let make = |tags: &[&str], file: (&str, &str), command: &str| {
+        import(docker(), tags[0], &root_file_system(file), command);
+        for alias in &tags[1..] {
+            output(docker().args(["tag", tags[0], alias])).expect("docker tags the image");
+        }
+    };
+    for version in NGINX {
+        make(&[&format!("nginx:{version}")], ("www/index.html", &format!("nginx {version}\n")), SERVER);
     }
-    let label = format!("LABEL {CONTENT_LABEL}={content}");
-    let change = format!("CMD {}", serde_json::json!(["/bin/sh", "-c", command]));
-    let mut docker = Command::new("docker")
-        .args(["import", "--change", &change, "--change", "ENV PATH=/bin", "--change", &label, "-", tag])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("docker runs");
-    let root = root_file_system(file);
-    docker.stdin.take().expect("piped").write_all(&root).expect("docker reads the image");
-    assert!(docker.wait().expect("docker ends").success(), "docker import {tag}");
+    make(&["busybox:latest"], ("www/index.html", ""), "exec sh");
+    make(&BATCH, ("www/index.html", ""), BATCH_WORK);
+    make(&KUBIA, ("kubia", &KUBIA_ANSWER.replace("LIMIT", "999999999")), KUBIA_SERVER);
+    make(&KUBIA_UNHEALTHY, ("kubia", &KUBIA_ANSWER.replace("LIMIT", "5")), DEAF_SERVER);
 }
 
-/// Gives an image of somebody else another name, under which it stays.
-fn keep(id: &str, tag: &str) {
-    let kept = format!("kept/{tag}");
-    let status = Command::new("docker").args(["tag", id, &kept]).status().expect("docker runs");
-    assert!(status.success(), "docker tag {tag} {kept}");
-    eprintln!("{tag} is one for tests from now on; to have yours again: docker tag {kept} {tag}");
+/// Imports an image into the sandbox's daemon that holds `binary` as `/bin/<name>`, with its shared libraries.
+pub fn of_binary(tag: &str, name: &str, binary: &std::path::Path) {
+    crate::require::docker();
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_path_with_name(binary, format!("bin/{name}")).expect("the binary is installed");
+    // A Go binary may need the loader although ldd calls it static, so add what `sh` needs.
+    let ldd = |binary| output(Command::new("ldd").arg(binary)).unwrap_or_default();
+    let libraries = [binary, "/bin/sh".as_ref()].map(ldd).join("\n");
+    for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+        archive.append_path_with_name(format!("/{library}"), library).expect("a shared library");
+    }
+    import(Command::new("docker"), tag, &archive.into_inner().expect("an archive"), name);
+}
+
+fn import(mut docker: Command, tag: &str, root: &[u8], command: &str) {
+    let change = format!("CMD {}", serde_json::json!(["/bin/sh", "-c", command]));
+    docker.args(["import", "--change", &change, "--change", "ENV PATH=/bin", "-", tag]);
+    let mut docker = docker.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("docker runs");
+    docker.stdin.take().expect("piped").write_all(root).expect("docker reads the image");
+    assert!(docker.wait().expect("docker ends").success(), "docker import {tag}");
 }
 
 fn root_file_system((name, content): (&str, &str)) -> Vec<u8> {

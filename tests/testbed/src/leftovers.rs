@@ -26,7 +26,8 @@ pub fn claim() -> anyhow::Result<(u8, Flock<File>)> {
     for number in NUMBERS {
         let file = File::create(lock_file(number))?;
         if let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            if folder(number).join("testbed.json").exists() && is_kept(number) {
+            // A sandbox does not see the directory of a kept testbed, but it does see its cgroups.
+            if is_kept(number) || (!folder(number).exists() && Group::is_in_use(&format!("{}-1", bridge(number)))) {
                 continue;
             }
             remove(number)?;
@@ -50,8 +51,9 @@ pub fn remove_dead() -> anyhow::Result<usize> {
     Ok(count)
 }
 
+/// Not under `$TMPDIR`: sandboxes have their own, but share the cgroups that are named after this number.
 fn lock_file(number: u8) -> PathBuf {
-    std::env::temp_dir().join(format!("kubus-testbed-{number}.lock"))
+    PathBuf::from(format!("/tmp/kubus-testbed-{number}.lock"))
 }
 
 /// Whether a testbed was made to outlive the program that made it.

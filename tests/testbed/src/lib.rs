@@ -12,12 +12,15 @@ mod groups;
 mod host;
 pub mod images;
 mod leftovers;
+mod nats;
 pub mod network;
+pub mod require;
 mod slowness;
 mod testbed;
 mod wire;
 
 pub use host::Host;
+pub use nats::NatsServer;
 pub use network::Link;
 pub use testbed::{Size, Testbed};
 pub use wire::Delay;

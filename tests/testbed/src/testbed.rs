@@ -45,6 +45,11 @@ pub struct Testbed {
 impl Testbed {
     /// Makes hosts and a cluster on them with the programs in a folder.
     pub fn up(size: Size, programs: &Path) -> anyhow::Result<Self> {
+        Self::up_with(size, programs, &[])
+    }
+
+    /// The same with more `flags` for `kubus up` on the first host.
+    pub fn up_with(size: Size, programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
         let (number, lock) = leftovers::claim()?;
         let (folder, bridge) = (leftovers::folder(number), leftovers::bridge(number));
         std::fs::create_dir_all(&folder)?;
@@ -90,33 +95,30 @@ impl Testbed {
             }
         }
         if size.has_engines {
-            testbed.start_engines(&folder)?;
+            testbed.start_engines()?;
         }
-        testbed.form_cluster(size)?;
+        testbed.form_cluster(size, flags)?;
         Ok(testbed)
     }
 
-    fn start_engines(&self, folder: &Path) -> anyhow::Result<()> {
+    fn start_engines(&self) -> anyhow::Result<()> {
         for host in &self.hosts {
             engine::start(host)?;
         }
-        images::ensure();
-        let archive = folder.join("images.tar");
-        engine::save(&images::tags(), &archive)?;
         for host in &self.hosts {
             engine::wait(host)?;
-            engine::load(host, &archive)?;
+            images::import_all(&|| engine::docker(host));
         }
         Ok(())
     }
 
-    fn form_cluster(&self, size: Size) -> anyhow::Result<()> {
+    fn form_cluster(&self, size: Size, flags: &[&str]) -> anyhow::Result<()> {
         let runtime = if size.has_engines { "docker" } else { "sim" };
         let (first, others) = self.hosts.split_first().context("a testbed needs a host")?;
         let address = first.address.to_string();
         let families: &[&str] = if size.is_dual_stack { &["--dual-stack"] } else { &[] };
         let begin = ["first", "--address", &address, "--node-name", &first.name, "--runtime", runtime];
-        first.deploy(&[&begin, families].concat())?;
+        first.deploy(&[&begin, families, flags].concat())?;
         self.wait("the first host", || Ok(self.ready_nodes()?.contains(&first.name)))?;
         for (position, host) in others.iter().enumerate() {
             self.join(host, first, position + 1 < usize::from(size.control_planes))?;

@@ -6,7 +6,7 @@ mod helm;
 use differences::{OF_COMMANDS, OF_CONTAINERS};
 use kubus_tests::cluster::{program, text};
 use kubus_tests::story::{Client, Difference, Said, Story, compare, tell};
-use kubus_tests::{Cluster, clients_available, docker_available, images, nats_available, tools};
+use kubus_tests::{Cluster, images, tools};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -60,18 +60,14 @@ fn tell_all(cluster: &Cluster, folder: &str, right: &[Difference]) {
 
 #[test]
 fn every_client_says_the_same() {
-    if !nats_available() || !clients_available() {
-        return;
-    }
+    kubus_tests::require_clients();
     let cluster = Cluster::up(&["--runtime", "sim", "--nodes", "3"]);
     tell_all(&cluster, "stories", OF_COMMANDS);
 }
 
 #[test]
 fn containers_are_reached_by_every_client() {
-    if !nats_available() || !docker_available() || !clients_available() {
-        return;
-    }
+    kubus_tests::require_clients();
     images::ensure();
     let cluster = Cluster::up(&["--nodes", "1"]);
     std::thread::scope(|scope| {

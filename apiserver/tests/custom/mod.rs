@@ -1,21 +1,12 @@
 //! Kinds that are defined while the cluster runs, webhooks and admission policies, through the whole pipeline.
 
-mod common;
-
-#[path = "custom/definitions.rs"]
 mod definitions;
-#[path = "custom/hook.rs"]
-mod hook;
-#[path = "custom/policies.rs"]
 mod policies;
-#[path = "custom/together.rs"]
 mod together;
-#[path = "custom/versions.rs"]
 mod versions;
-#[path = "custom/webhooks.rs"]
 mod webhooks;
 
-use common::Cluster;
+use crate::common::Cluster;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -78,7 +69,11 @@ pub async fn cluster() -> Cluster {
 }
 
 /// Waits until `path` answers as `holds` wants.
-pub async fn eventually(cluster: &Cluster, path: &str, holds: impl Fn(&common::Answer) -> bool) -> common::Answer {
+pub async fn eventually(
+    cluster: &Cluster,
+    path: &str,
+    holds: impl Fn(&crate::common::Answer) -> bool,
+) -> crate::common::Answer {
     let start = Instant::now();
     loop {
         let answer = cluster.get(path).await;

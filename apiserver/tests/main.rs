@@ -1,0 +1,32 @@
+//! The crate's integration tests, linked as one binary.
+
+mod admission;
+mod aggregation;
+mod approvals;
+mod audit;
+mod bus;
+mod common;
+mod custom;
+mod differences;
+mod discovery;
+mod every_verb;
+mod facts;
+mod format_1;
+mod go_types;
+mod hook;
+mod limits;
+mod lossy_disk;
+mod ownership;
+mod patches;
+mod pods;
+mod power_cut;
+mod reads;
+mod retries;
+mod reviews;
+mod rights;
+mod seeds;
+mod services;
+mod subresources;
+mod tokens;
+mod versions;
+mod writes;

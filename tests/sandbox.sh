@@ -1,0 +1,50 @@
+#!/bin/sh
+# Runs a command in its own network, mount and PID namespaces. Needs root.
+#
+# Inside, the machine's Docker daemon, firewall and ports are out of reach, so cluster tests can run in parallel. No packet
+# leaves, and every process ends with the command.
+set -eu
+
+if [ $$ != 1 ]; then
+    # Short, because socket paths below it are limited to 107 bytes.
+    TMPDIR=$(mktemp -d /tmp/kubus.XXXXXX)
+    export TMPDIR
+    chmod 1777 "$TMPDIR"
+    trap 'rm -rf "$TMPDIR"' EXIT
+    trap 'kill -KILL $!; wait; exit 143' INT TERM
+    unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@" &
+    wait $!
+    exit
+fi
+
+address=198.51.100.2
+resolver=$(readlink -m /etc/resolv.conf)
+mount -t tmpfs -o mode=755 tmpfs /run
+mount -t tmpfs tmpfs /dev/shm
+# A new sysfs shows this namespace's links; Docker still needs the cgroups.
+mkdir /run/cgroup
+mount --rbind /sys/fs/cgroup /run/cgroup
+mount -t sysfs sysfs /sys
+mount --move /run/cgroup /sys/fs/cgroup
+# Nothing listens there, so lookups of outside names fail at once.
+echo "nameserver $address" >/run/resolv.conf
+case $resolver in
+/run/*) install -D -m 644 /run/resolv.conf "$resolver" ;;
+*) mount --bind /run/resolv.conf "$resolver" ;;
+esac
+mount --make-rshared /
+
+ip -batch - <<EOF
+link set lo up
+link add eth0 type veth peer name nowhere
+link set nowhere arp off up
+link set eth0 up
+address add $address/24 dev eth0
+route add default via 198.51.100.1
+EOF
+
+unset DOCKER_HOST
+export DOCKER_CONTEXT='' DOCKER_CONFIG="$TMPDIR/docker-config" KUBUS_SANDBOX=1
+# Not exec: this shell is process 1 and reaps orphans.
+"$@" &
+wait $!
