@@ -134,7 +134,7 @@ fn wanted(caches: &Caches, live: &Live, pods: &[Arc<Pod>], lookups: &mut Vec<Loo
         };
         sizes.extend(size);
     }
-    Ok(sizes.values().sum())
+    Ok(sizes.values().copied().fold(0, i32::saturating_add))
 }
 
 /// Who decides how many pods `owner` has, where a cache knows it: the Deployment of a ReplicaSet, else the owner itself.

@@ -5,6 +5,7 @@ pub mod autoscaler;
 pub mod back_offs;
 pub mod certificates;
 pub mod cluster_role_aggregation;
+mod command;
 pub mod control_planes;
 pub mod controller;
 pub mod cron_job;
@@ -46,3 +47,5 @@ pub mod taint_eviction;
 pub mod token_secrets;
 pub mod ttl_after_finished;
 pub mod volumes;
+
+pub use command::main;

@@ -138,7 +138,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
             return Plan { lookups: vec![lookup], ..Plan::nothing() };
         };
         let services = list["items"].as_array().into_iter().flatten();
-        let services: Vec<Service> = services.filter_map(|s| serde_json::from_value(s.clone()).ok()).collect();
+        let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
         return match from_pool(&service, &services, pool) {
             Ok(address) => write(&service, vec![address], OF_ALL),
             Err(why) => refuse(&service, &why),

@@ -67,7 +67,7 @@ pub fn plan(ranges: PodRanges, live: &Live) -> Plan {
         return plan;
     };
     let nodes = list["items"].as_array().into_iter().flatten();
-    let mut nodes: Vec<Node> = nodes.filter_map(|node| serde_json::from_value(node.clone()).ok()).collect();
+    let mut nodes: Vec<Node> = nodes.filter_map(|node| kubus_client::stored::from_value(node).ok()).collect();
     nodes.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     let texts = specs.flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));

@@ -39,6 +39,8 @@ pub struct Settings {
     pub gateway_port: Option<u16>,
     /// Ports at the control planes' addresses where clients of Ingresses come in; none where nobody carries them out.
     pub ingress_ports: Vec<u16>,
+    /// The one address that the Ingress controller listens on; `None` for all.
+    pub ingress_address: Option<std::net::Ipv4Addr>,
 }
 
 impl Default for Settings {
@@ -59,6 +61,7 @@ impl Default for Settings {
             load_balancer_pool: Vec::new(),
             gateway_port: None,
             ingress_ports: Vec::new(),
+            ingress_address: None,
         }
     }
 }

@@ -48,7 +48,7 @@ pub fn plan(now: Now, job: &Job, live: &Live) -> Plan {
             plan.lookups.push(lookup);
             return plan;
         }
-        Some(Found::Object(found)) => serde_json::from_value::<Job>(found.clone()).ok(),
+        Some(Found::Object(found)) => kubus_client::stored::from_value::<Job>(found).ok(),
         Some(_) => None,
     };
     if let Some(newest) = newest.filter(|newest| left(now, newest) == Some(Duration::ZERO)) {

@@ -7,6 +7,7 @@ pub mod activity;
 pub mod answer;
 pub mod body;
 pub mod caller;
+mod command;
 pub mod document;
 pub mod gateway;
 pub mod health;
@@ -22,4 +23,5 @@ pub mod tls;
 pub mod upgrade;
 pub mod watch;
 
+pub use command::main;
 pub use gateway::Gateway;

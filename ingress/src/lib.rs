@@ -6,9 +6,11 @@
 
 pub mod access_log;
 pub mod backends;
+mod blocklist;
 pub mod certificates;
 pub mod choice;
 pub mod cluster;
+mod command;
 pub mod doors;
 pub mod headers;
 pub mod http2;
@@ -20,3 +22,5 @@ pub mod rules;
 pub mod secrets;
 pub mod settings;
 pub mod table;
+
+pub use command::main;

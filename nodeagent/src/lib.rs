@@ -2,6 +2,7 @@
 
 pub mod agent;
 pub mod api;
+mod command;
 pub mod config;
 pub mod configs;
 pub mod event;
@@ -17,3 +18,5 @@ pub mod streams;
 pub mod sync;
 pub mod upkeep;
 pub mod usage;
+
+pub use command::main;

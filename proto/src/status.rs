@@ -4,6 +4,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+/// Reason of the cause in a 429 from API Priority and Fairness.
+pub const FLOW_CONTROL: &str = "FlowControl";
+
 /// Machine-readable reason of a failed request, with its HTTP code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]

@@ -8,6 +8,7 @@ pub mod change;
 pub mod claim_users;
 pub mod cluster;
 pub mod cluster_event;
+mod command;
 pub mod condition;
 pub mod configuration;
 pub mod crowds;
@@ -40,3 +41,5 @@ pub mod why;
 
 #[cfg(test)]
 mod fixtures;
+
+pub use command::main;

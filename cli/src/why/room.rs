@@ -34,7 +34,7 @@ pub(super) async fn ask(pod: &Value, context: &Context) -> Vec<Said> {
         )?;
         Ok::<_, CliError>(Cluster { nodes, pods, claims, volumes, classes, namespaces })
     };
-    match (read.await, serde_json::from_value(pod.clone())) {
+    match (read.await, kubus_client::stored::from_value(pod)) {
         (Ok(cluster), Ok(pod)) => cluster.ask(&pod),
         _ => Vec::new(),
     }
@@ -42,7 +42,7 @@ pub(super) async fn ask(pod: &Value, context: &Context) -> Vec<Said> {
 
 async fn all<K: DeserializeOwned>(row: &KindRow, context: &Context) -> Result<Vec<K>> {
     let items = list_all(context, row, "", Query::new(), CHUNK_SIZE).await?.items;
-    Ok(items.into_iter().filter_map(|item| serde_json::from_value(item).ok()).collect())
+    Ok(items.into_iter().filter_map(|item| kubus_client::stored::from_value(&item).ok()).collect())
 }
 
 /// Explains a pod by what the scheduler and the nodes said.

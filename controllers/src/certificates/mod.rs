@@ -49,7 +49,7 @@ pub fn plan(now: Now, key: &Key, signer: Option<&Signer>, live: &Live) -> Plan {
         Some(Found::Missing | Found::Content { .. } | Found::Kinds(_) | Found::Refused(_)) => return plan,
     };
     // One that cannot be read was refused when it was made.
-    let Ok(request) = serde_json::from_value::<CertificateSigningRequest>(found.clone()) else { return plan };
+    let Ok(request) = kubus_client::stored::from_value::<CertificateSigningRequest>(found) else { return plan };
     let conditions = request.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let has = |kind: &str| conditions.iter().any(|condition| condition.type_ == kind);
     let issued = request.status.as_ref().is_some_and(|status| status.certificate.is_some());

@@ -109,6 +109,7 @@ impl Signer {
         let params = &mut request.params;
         // What a request says of its own use and life decides nothing.
         params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
         params.key_usages = chosen(KEY_USAGES, &usages);
         params.extended_key_usages = chosen(EXTENDED_USAGES, &usages);
         let seconds = spec.expiration_seconds.and_then(|seconds| u64::try_from(seconds).ok());

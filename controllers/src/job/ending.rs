@@ -102,7 +102,7 @@ fn restarts_exceed(spec: &JobSpec, limit: i32, active: &[std::sync::Arc<Pod>]) -
         return false;
     }
     let living = active.iter().filter(|p| matches!(pods::phase(p), "Running" | "Pending"));
-    let restarts: i32 = living.map(|p| restarts(p)).sum();
+    let restarts: i32 = living.map(|p| restarts(p)).fold(0, i32::saturating_add);
     restarts > 0 && restarts >= limit
 }
 
@@ -110,7 +110,7 @@ fn restarts_exceed(spec: &JobSpec, limit: i32, active: &[std::sync::Arc<Pod>]) -
 pub fn restarts(pod: &Pod) -> i32 {
     let statuses = pod.status.iter();
     let containers = statuses.flat_map(|s| s.container_statuses.iter().chain(&s.init_container_statuses).flatten());
-    containers.map(|c| c.restart_count).sum()
+    containers.map(|c| c.restart_count).fold(0, i32::saturating_add)
 }
 
 /// How long the job may still run; `None` where that is not limited, or it does not run.

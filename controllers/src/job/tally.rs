@@ -102,8 +102,8 @@ impl Tally {
                 .iter()
                 .filter(|p| !pods::is_finished(p) && (object::is_deleting(&p.metadata) || going(p)))
                 .count(),
-            succeeded: status.succeeded.unwrap_or(0) + length(&uncounted.succeeded),
-            failed: status.failed.unwrap_or(0) + length(&uncounted.failed),
+            succeeded: status.succeeded.unwrap_or(0).saturating_add(length(&uncounted.succeeded)),
+            failed: status.failed.unwrap_or(0).saturating_add(length(&uncounted.failed)),
             succeeded_indexes: parse(&status.completed_indexes),
             failed_indexes: parse(&status.failed_indexes),
             last_failed: BTreeMap::new(),
@@ -134,7 +134,7 @@ impl Tally {
                 Some(index) => {
                     self.succeeded_indexes.0.insert(index);
                 }
-                None => self.succeeded += 1,
+                None => self.succeeded = self.succeeded.saturating_add(1),
             }
             End::Succeeded
         } else if has_failed(pod, spec) {
@@ -146,7 +146,7 @@ impl Tally {
                     self.failed_indexes.0.insert(index);
                 }
             }
-            self.failed += i32::from(is_counted);
+            self.failed = self.failed.saturating_add(i32::from(is_counted));
             if is_counted { End::Failed } else { End::Ignored }
         } else {
             return;
@@ -253,7 +253,7 @@ fn settle(mut status: JobStatus, pods: &[Arc<Pod>]) -> JobStatus {
     let count = |uids: Option<Vec<String>>, number: &mut Option<i32>| {
         let (waiting, done): (Vec<String>, Vec<String>) =
             uids.unwrap_or_default().into_iter().partition(|uid| held.contains(uid.as_str()));
-        *number = Some(number.unwrap_or(0) + length(&Some(done))).filter(|n| *n > 0);
+        *number = Some(number.unwrap_or(0).saturating_add(length(&Some(done)))).filter(|n| *n > 0);
         Some(waiting).filter(|waiting| !waiting.is_empty())
     };
     let succeeded = count(succeeded, &mut status.succeeded);

@@ -93,7 +93,7 @@ pub fn protect_claim(metadata: &ObjectMeta, used: bool, live: &Live) -> Plan {
         None => plan.lookups.push(lookup),
         Some(Found::Object(list)) => {
             let items = list["items"].as_array().into_iter().flatten();
-            let mut pods = items.filter_map(|pod| serde_json::from_value::<Pod>(pod.clone()).ok());
+            let mut pods = items.filter_map(|pod| kubus_client::stored::from_value::<Pod>(pod).ok());
             if !pods.any(|pod| uses(&pod, object::name(metadata))) {
                 plan.act(release(&persistent_volume_claim::ROW, metadata, CLAIM_FINALIZER));
             }

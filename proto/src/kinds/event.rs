@@ -62,11 +62,12 @@ fn event_cells(event: &Value, now: Timestamp) -> Vec<Value> {
 
 fn event_fields(event: &Value) -> Fields {
     let involved = &event["involvedObject"];
+    let source = Some(cells::string(&event["source"]["component"])).filter(|source| !source.is_empty());
     let mut fields: Fields = vec![
         ("reason", cells::string(&event["reason"])),
         ("type", cells::string(&event["type"])),
         ("reportingComponent", cells::string(&event["reportingComponent"])),
-        ("source", cells::string(&event["source"]["component"])),
+        ("source", source.unwrap_or_else(|| cells::string(&event["reportingComponent"]))),
     ];
     for (path, key) in [
         ("involvedObject.kind", "kind"),

@@ -1,18 +1,15 @@
 //! `kubus-gateway`: one process that speaks HTTPS on one side and the bus on the other.
-#![forbid(unsafe_code)]
 
+use crate::tls::serving::{Serving, ServingFiles};
+use crate::{Gateway, listen, tls};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::{Bus, Credentials, metrics};
-use kubus_gateway::tls::serving::{Serving, ServingFiles};
-use kubus_gateway::{Gateway, listen, tls};
-use std::io::IsTerminal;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
 /// How long a serving certificate is good for where nothing else is said, in seconds: a year.
 const CERTIFICATE_LIFE_S: u64 = 365 * 24 * 3_600;
@@ -50,11 +47,12 @@ struct Arguments {
     connections: usize,
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let colours = std::io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
+/// Runs `kubus-gateway` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
@@ -83,7 +81,7 @@ async fn main() -> anyhow::Result<()> {
     let connecting = tokio::spawn({
         let gateway = gateway.clone();
         async move {
-            let bus = Bus::connect_patiently(&credentials).await;
+            let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
             gateway.connected(bus.clone());
             metrics::serve(bus, gateway.metrics().registry()).await;
         }

@@ -1,16 +1,14 @@
 //! `kubus-scheduler`: one replica of the scheduler.
 
+use crate::configuration;
+use crate::replica::{self, LEASE};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::ElectionConfig;
 use kubus_client::{Bus, Credentials};
-use kubus_scheduler::configuration;
-use kubus_scheduler::replica::{self, LEASE};
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::pin::pin;
 use tokio::signal::unix::{SignalKind, signal};
-use tracing_subscriber::EnvFilter;
 
 /// Finds a node for each pod that has none.
 #[derive(Parser)]
@@ -24,12 +22,13 @@ struct Arguments {
     config: Option<PathBuf>,
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+/// Runs `kubus-scheduler` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let colours = std::io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
     let profiles = configuration::load(arguments.config.as_deref())?;
     let credentials = Credentials::load(&arguments.credentials)?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
@@ -41,7 +40,7 @@ async fn main() -> anyhow::Result<()> {
         }
     });
     let bus = tokio::select! {
-        bus = Bus::connect_patiently(&credentials) => bus,
+        bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
         () = &mut told_to_end => return Ok(()),
     };
     tracing::info!(identity = bus.identity(), version = kubus_proto::VERSION, "on the bus");

@@ -1,18 +1,16 @@
 //! `kubus-controllers`: deployments, replica sets, nodes, namespaces and what is left over, over the bus.
 
+use crate::certificates::signer::Signer;
+use crate::node_ranges::PodRanges;
+use crate::replica::{self, LEASE};
+use crate::settings::Settings;
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
 use kubus_client::{Bus, Credentials};
-use kubus_controllers::certificates::signer::Signer;
-use kubus_controllers::node_ranges::PodRanges;
-use kubus_controllers::replica::{self, LEASE};
-use kubus_controllers::settings::Settings;
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tracing_subscriber::EnvFilter;
 
 /// Kubus' controllers. Several replicas may run; one is active.
 #[derive(Debug, Parser)]
@@ -52,7 +50,7 @@ struct Arguments {
     #[arg(long)]
     allocate_node_cidrs: bool,
     /// Range that these come from
-    #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
+    #[arg(long, value_name = "CIDR", default_value_t = kubus_proto::network::DEFAULT_POD_CIDR)]
     cluster_cidr: ipnet::Ipv4Net,
     /// Length of the prefix of a node's range, in bits
     #[arg(long, value_name = "BITS", default_value_t = 24, value_parser = clap::value_parser!(u8).range(8..=29))]
@@ -73,6 +71,9 @@ struct Arguments {
     /// Ports where the control planes' own Ingress controllers take clients; without any, Ingresses are left to others
     #[arg(long, value_name = "PORT,…", value_delimiter = ',')]
     ingress_ports: Vec<u16>,
+    /// Address to publish in the status of Ingresses, instead of the addresses of the control planes
+    #[arg(long, value_name = "IP")]
+    ingress_address: Option<std::net::Ipv4Addr>,
     /// How long leadership lasts unrenewed, in milliseconds
     #[arg(long, default_value_t = LEASE_MS)]
     lease_ms: u64,
@@ -105,6 +106,7 @@ impl Arguments {
             load_balancer_pool: self.load_balancer_pool.clone(),
             gateway_port: self.gateway_port,
             ingress_ports: self.ingress_ports.clone(),
+            ingress_address: self.ingress_address,
             node_grace: Duration::from_millis(self.node_grace_ms),
             node_settle: Duration::from_millis(self.node_settle_ms),
             eviction_rate: self.node_eviction_rate,
@@ -117,14 +119,15 @@ impl Arguments {
     }
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let colours = std::io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
+/// Runs `kubus-controllers` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
-    let bus = Bus::connect_patiently(&credentials).await;
+    let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
     kubus_client::metrics::tell(&bus);
     let config = ElectionConfig {
         lease_ms: arguments.lease_ms,

@@ -1,21 +1,22 @@
 //! The program `kubus-nodeagent`.
 
+use crate::agent::{Agent, AgentConfig};
+use crate::api::KubeApi;
+use crate::config::{Arguments, RuntimeKind, host_address};
+use crate::network::{Network, NetworkConfig, Options};
+use crate::pod::volumes::helper;
+use crate::runtime::Runtime;
+use crate::runtime::docker::{self, DockerRuntime};
+use crate::runtime::sim::{SimConfig, SimRuntime};
+use crate::static_pods::source::Sources;
+use crate::streams;
+use crate::upkeep::{self, CommandLine};
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use kubus_client::credentials::follow_servers;
 use kubus_client::witness::Witness;
 use kubus_client::{Bus, Credentials, metrics};
-use kubus_nodeagent::agent::{Agent, AgentConfig};
-use kubus_nodeagent::api::KubeApi;
-use kubus_nodeagent::config::{Arguments, RuntimeKind, host_address};
-use kubus_nodeagent::network::{Network, NetworkConfig};
-use kubus_nodeagent::runtime::Runtime;
-use kubus_nodeagent::runtime::docker::{self, DockerRuntime};
-use kubus_nodeagent::runtime::sim::{SimConfig, SimRuntime};
-use kubus_nodeagent::static_pods::source::Sources;
-use kubus_nodeagent::streams;
-use kubus_nodeagent::upkeep::{self, CommandLine};
-use std::io::IsTerminal;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,22 +29,38 @@ const SIM_SIZE: (i64, i64) = (8, 32 << 30);
 /// Pause before an engine that does not answer is asked again.
 const ENGINE_RETRY: Duration = Duration::from_secs(1);
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| "info".into());
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr)
-        .init();
-    let line = CommandLine::parse();
+/// Runs the pods of a node
+#[derive(Parser)]
+#[command(name = "kubus-nodeagent")]
+struct Invocation {
+    #[command(flatten)]
+    line: CommandLine,
+    #[command(flatten)]
+    network: Options,
+}
+
+/// Runs `kubus-nodeagent` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
+    // Containers must be able to read their volumes, whatever the user's umask is.
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+    if std::env::args_os().nth(1).is_some_and(|first| first == helper::COMMAND) {
+        return helper::Operation::parse_from(std::env::args_os().skip(1)).run().await;
+    }
+    let Invocation { line, network } = Invocation::parse();
     if let Some(upkeep) = &line.upkeep {
         let count = upkeep::run(upkeep).await?;
         tracing::info!(containers = count, "done");
         return Ok(());
     }
     let arguments = line.agent.context("an agent needs its arguments")?;
-    std::fs::create_dir_all(&arguments.data_dir)
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&arguments.data_dir)
         .with_context(|| format!("cannot make the data directory {}", arguments.data_dir.display()))?;
     let data_dir = arguments.data_dir.canonicalize().context("cannot find the data directory")?;
     let all = credentials(&arguments)?;
@@ -53,7 +70,7 @@ async fn main() -> anyhow::Result<()> {
     let start = async {
         let mut agents = Vec::new();
         for (seed, credentials) in (0u64..).zip(all) {
-            agents.push(start(&arguments, credentials, &data_dir, seed).await?);
+            agents.push(start(&arguments, network, credentials, &data_dir, seed).await?);
         }
         anyhow::Ok(agents)
     };
@@ -106,6 +123,7 @@ fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credential
 
 async fn start(
     arguments: &Arguments,
+    network: Options,
     (file, credentials): (PathBuf, Credentials),
     data_dir: &Path,
     seed: u64,
@@ -126,7 +144,7 @@ async fn start(
             ..SimConfig::default()
         })),
     };
-    let bus = Bus::connect_patiently(&credentials).await;
+    let bus = Bus::connect_renewing(&credentials, &file).await;
     let witness = Witness::start(bus.clone(), file.clone());
     if !credentials.names_all_servers() {
         tokio::spawn(follow_servers(bus.clone(), file));
@@ -134,7 +152,11 @@ async fn start(
     let mut registry = metrics::registry();
     streams::register(&mut registry);
     tokio::spawn(metrics::serve(bus.clone(), Arc::new(registry)));
-    let api = Arc::new(KubeApi::new(bus.clone(), &node, witness));
+    let api = KubeApi::new(bus.clone(), &node, witness);
+    let api = Arc::new(match arguments.runtime {
+        RuntimeKind::Docker => api.pinned(data_dir.join("cluster-identity")),
+        RuntimeKind::Sim => api,
+    });
     let node_ip = arguments.node_ip.clone().unwrap_or_else(host_address);
     let network = match arguments.runtime {
         RuntimeKind::Docker => {
@@ -145,7 +167,7 @@ async fn start(
                 gateways: arguments.gateways.clone(),
                 has_own_range: arguments.pod_cidr_network,
             };
-            Network::start(config, runtime.clone(), api.clone()).await
+            Network::start_with(config, network, runtime.clone(), api.clone()).await
         }
         RuntimeKind::Sim => Network::default(),
     };

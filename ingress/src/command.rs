@@ -1,23 +1,21 @@
 //! `kubus-ingress`: one process that takes HTTP from outside and leads it to pods, as Ingresses say.
-#![forbid(unsafe_code)]
 
+use crate::access_log::AccessLog;
+use crate::certificates::{self, Certificates};
+use crate::doors::{Door, is_of_host, is_taken};
+use crate::metrics::Metrics;
+use crate::proxy::Proxy;
+use crate::record::Records;
+use crate::rules::Observed;
+use crate::table::Table;
+use crate::{cluster, secrets};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use clap::Parser;
 use kubus_client::{Bus, Credentials, metrics};
 use kubus_gateway::listen;
 use kubus_gateway::places::Places;
-use kubus_ingress::access_log::AccessLog;
-use kubus_ingress::certificates::{self, Certificates};
-use kubus_ingress::doors::{Door, is_of_host, is_taken};
-use kubus_ingress::metrics::Metrics;
-use kubus_ingress::proxy::Proxy;
-use kubus_ingress::record::Records;
-use kubus_ingress::rules::Observed;
-use kubus_ingress::table::Table;
-use kubus_ingress::{cluster, secrets};
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +23,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing_subscriber::EnvFilter;
 
 /// The Ingress controller of a Kubus cluster.
 #[derive(Debug, Parser)]
@@ -51,11 +48,12 @@ struct Arguments {
     connections: usize,
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
-    let colours = std::io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
+/// Runs `kubus-ingress` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
@@ -84,7 +82,7 @@ async fn main() -> anyhow::Result<()> {
         doors.push((port, open));
     }
     let following = async {
-        let bus = Bus::connect_patiently(&credentials).await;
+        let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
         tracing::info!(servers = bus.servers(), "on the bus");
         let (wanted, names) = watch::channel(BTreeSet::new());
         let publish = |observed: Observed| {
@@ -99,7 +97,7 @@ async fn main() -> anyhow::Result<()> {
             }
         };
         tokio::join!(
-            cluster::follow(bus.kube(), publish),
+            cluster::follow_bus(bus.clone(), publish),
             secrets::follow(bus.clone(), names, certificates),
             metrics::serve(bus, metrics.registry()),
         );

@@ -1,28 +1,28 @@
 //! `kubus-apiserver`: one replica of the API server.
 
+use crate::aggregation::{self, Aggregation};
+use crate::audit::policy::Policy;
+use crate::audit::{Auditor, FileLimits};
+use crate::authenticate::jws::SigningKey;
+use crate::authenticate::tokens::Tokens;
+use crate::backup::offline::{self, Offline};
+use crate::backup::schedule::Schedule;
+use crate::encryption::Keyring;
+use crate::pipeline::{Api, Doorkeeper};
+use crate::raft::{self, RaftOptions, Safeguards};
+use crate::server::{BusStreams, Server};
+use crate::store::{Consensus, Place};
+use crate::usage::{self, UsageBoard};
+use crate::{bootstrap, custom, event_ttl, monitor, quota_status};
 use anyhow::Context;
 use clap::Parser;
-use kubus_apiserver::aggregation::{self, Aggregation};
-use kubus_apiserver::audit::policy::Policy;
-use kubus_apiserver::audit::{Auditor, FileLimits};
-use kubus_apiserver::authenticate::jws::SigningKey;
-use kubus_apiserver::authenticate::tokens::Tokens;
-use kubus_apiserver::encryption::Keyring;
-use kubus_apiserver::pipeline::{Api, Doorkeeper};
-use kubus_apiserver::raft::{RaftOptions, Replica};
-use kubus_apiserver::server::{BusStreams, Server};
-use kubus_apiserver::store::Consensus;
-use kubus_apiserver::usage::{self, UsageBoard};
-use kubus_apiserver::{bootstrap, custom, event_ttl, quota_status};
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
-use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
 /// What is logged where `KUBUS_LOG` does not say: Raft tells every vote and message at `info`.
 const LOG_FILTER: &str = "info,openraft=warn";
@@ -44,6 +44,9 @@ struct Arguments {
     /// Keys that vouch for everybody on the bus, with what all control planes share beside them: lets other hosts join.
     #[arg(long, value_name = "FILE")]
     bus_authority: Option<PathBuf>,
+    /// How long the renewed tokens of nodes are valid.
+    #[arg(long, value_name = "SECONDS", default_value_t = kubus_proto::credentials::LIFETIME_S)]
+    credential_lifetime: u64,
     /// Key that signs the tokens of service accounts (ECDSA P-256, PKCS#8, PEM), the same for all replicas. Without it
     /// tokens are good for this replica alone, and until it ends.
     #[arg(long, value_name = "FILE")]
@@ -58,6 +61,9 @@ struct Arguments {
     /// best kept apart from the data folder.
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
+    /// Service addresses of a new cluster; an existing one keeps its own.
+    #[arg(long, value_name = "CIDR", default_value_t = kubus_proto::network::DEFAULT_SERVICE_CIDR)]
+    service_cidr: ipnet::Ipv4Net,
     /// Range of second addresses for services of a new cluster, which makes it dual-stack; an existing one stays as it is.
     #[arg(long, value_name = "CIDR")]
     service_ipv6_cidr: Option<ipnet::Ipv6Net>,
@@ -66,6 +72,10 @@ struct Arguments {
     event_ttl: u64,
     #[command(flatten)]
     audit: AuditArguments,
+    #[command(flatten)]
+    safeguards: Safeguards,
+    #[command(flatten)]
+    backups: Schedule,
 }
 
 /// The audit log, with the flags of kube-apiserver.
@@ -103,11 +113,15 @@ impl AuditArguments {
     }
 }
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_env("KUBUS_LOG").unwrap_or_else(|_| EnvFilter::new(LOG_FILTER));
-    let colours = std::io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colours).init();
+/// Runs `kubus-apiserver` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    if std::env::args_os().nth(1).is_some_and(|first| first == offline::COMMAND) {
+        return Offline::parse_from(std::env::args_os().skip(1)).run();
+    }
+    kubus_client::process::run(LOG_FILTER, Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(id = arguments.id, members = ?arguments.members, version = kubus_proto::VERSION, "starting");
@@ -117,7 +131,7 @@ async fn main() -> anyhow::Result<()> {
         tracing::warn!(%error, "the limit of open files stays as it is");
     }
     let bus = tokio::select! {
-        bus = Bus::connect_patiently(&credentials) => bus,
+        bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
@@ -128,16 +142,17 @@ async fn main() -> anyhow::Result<()> {
     if let Some(file) = &arguments.encryption_provider_config {
         options.keyring = Arc::new(Keyring::load(file)?);
     }
-    let replica = Replica::start(options).await.context("cannot start the store")?;
+    let replica = raft::start(options, arguments.safeguards.clone()).await.context("cannot start the store")?;
     let store: Arc<dyn Consensus> = replica.clone();
-    let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone())));
+    let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
     if let Some(path) = &arguments.service_account_key {
         let pem = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
         let key = SigningKey::from_pem(&pem).with_context(|| format!("cannot use {}", path.display()))?;
         api = api.with_tokens(Tokens::new(key, credentials.certificate_authority.clone()));
     }
     if let Some(file) = &arguments.bus_authority {
-        let doorkeeper = Doorkeeper::load(file)?;
+        let mut doorkeeper = Doorkeeper::load(file)?;
+        doorkeeper.lifetime = Duration::from_secs(arguments.credential_lifetime);
         // Without it other servers of the API cannot know that it is the API that asks.
         match doorkeeper.front_proxy() {
             Ok(own) => api = api.with_aggregation(Aggregation::showing(own)),
@@ -145,27 +160,49 @@ async fn main() -> anyhow::Result<()> {
         }
         api = api.with_doorkeeper(doorkeeper);
     }
+    let mut tasks = tokio::task::JoinSet::new();
     let board = Arc::new(UsageBoard::default());
     api = api.with_usage(board.clone());
-    let hearing = tokio::spawn(usage::listen(bus.clone(), board));
+    tasks.spawn(usage::listen(bus.clone(), board));
     let mut registry = metrics::registry();
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());
     }
-    let beginnings = tokio::spawn(bootstrap::run(api.clone(), store.leadership(), arguments.service_ipv6_cidr));
-    let keeper = tokio::spawn(custom::keeper::run(api.clone(), store.leadership()));
-    let asking = tokio::spawn(aggregation::keeper::run(api.clone(), store.leadership()));
-    let counting = tokio::spawn(quota_status::run(api.clone(), store.leadership()));
+    tasks.spawn(bootstrap::run_with(
+        api.clone(),
+        store.leadership(),
+        arguments.service_cidr,
+        arguments.service_ipv6_cidr,
+    ));
+    tasks.spawn(custom::keeper::run(api.clone(), store.leadership()));
+    tasks.spawn(aggregation::keeper::run(api.clone(), store.leadership()));
+    tasks.spawn(quota_status::run(api.clone(), store.leadership()));
+    tasks.spawn(api.clone().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
-    let forgetting = tokio::spawn(event_ttl::run(api.clone(), store.leadership(), event_ttl));
+    tasks.spawn(event_ttl::run(api.clone(), store.leadership(), event_ttl));
+    let (latest, members) = tokio::sync::watch::channel(Vec::new());
+    tasks.spawn(monitor::run(store.clone(), latest));
+    registry.register_collector(Box::new(monitor::Metrics {
+        members,
+        leadership: store.leadership(),
+        store: Place::within(&arguments.data_dir),
+        backups: arguments.backups.backup_dir.clone(),
+        certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
+    }));
+    tasks.spawn(arguments.backups.run(store.clone()));
     let stop = CancellationToken::new();
     let mut serving = tokio::spawn({
         let server = Server::new(nats.clone(), api, &mut registry);
         let (leadership, stop) = (store.leadership(), stop.clone());
-        async move { server.serve(leadership, stop).await }
+        let replica = replica.clone();
+        async move {
+            // A new member would serve reads from an empty state.
+            stop.run_until_cancelled(replica.joined()).await;
+            server.serve(leadership, stop).await;
+        }
     });
-    let measured = tokio::spawn(metrics::serve(bus.clone(), Arc::new(registry)));
+    tasks.spawn(metrics::serve(bus.clone(), Arc::new(registry)));
 
     let failure = tokio::select! {
         _ = terminate.recv() => None,
@@ -174,13 +211,7 @@ async fn main() -> anyhow::Result<()> {
         ended = &mut serving => Some(format!("the server ended: {ended:?}")),
     };
     tracing::info!("stopping");
-    beginnings.abort();
-    keeper.abort();
-    asking.abort();
-    counting.abort();
-    forgetting.abort();
-    hearing.abort();
-    measured.abort();
+    tasks.abort_all();
     stop.cancel();
     if let Some(failure) = failure {
         replica.stop().await;
