@@ -1,0 +1,222 @@
+//! The program `kubus-nodeagent`.
+
+use crate::agent::{Agent, AgentConfig};
+use crate::api::KubeApi;
+use crate::config::{Arguments, RuntimeKind, host_address};
+use crate::network::{Network, NetworkConfig, Options};
+use crate::pod::volumes::helper;
+use crate::runtime::Runtime;
+use crate::runtime::docker::{self, DockerRuntime};
+use crate::runtime::sim::{SimConfig, SimRuntime};
+use crate::static_pods::source::Sources;
+use crate::streams;
+use crate::upkeep::{self, CommandLine};
+use anyhow::{Context as _, bail, ensure};
+use clap::Parser;
+use kubus_client::credentials::follow_servers;
+use kubus_client::witness::Witness;
+use kubus_client::{Bus, Credentials, metrics};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Prefix of a node's identity.
+const NODE_IDENTITY: &str = "node:";
+/// CPUs and memory (bytes) of a simulated node that is not told otherwise.
+const SIM_SIZE: (i64, i64) = (8, 32 << 30);
+/// Pause before an engine that does not answer is asked again.
+const ENGINE_RETRY: Duration = Duration::from_secs(1);
+
+/// Runs the pods of a node
+#[derive(Parser)]
+#[command(name = "kubus-nodeagent")]
+struct Invocation {
+    #[command(flatten)]
+    line: CommandLine,
+    #[command(flatten)]
+    network: Options,
+}
+
+/// Runs `kubus-nodeagent` with the arguments of this process.
+pub fn main() -> anyhow::Result<()> {
+    kubus_client::process::run("info", Box::pin(run()))
+}
+
+async fn run() -> anyhow::Result<()> {
+    // Containers must be able to read their volumes, whatever the user's umask is.
+    nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
+    if std::env::args_os().nth(1).is_some_and(|first| first == helper::COMMAND) {
+        return helper::Operation::parse_from(std::env::args_os().skip(1)).run().await;
+    }
+    let Invocation { line, network } = Invocation::parse();
+    if let Some(upkeep) = &line.upkeep {
+        let count = upkeep::run(upkeep).await?;
+        tracing::info!(containers = count, "done");
+        return Ok(());
+    }
+    let arguments = line.agent.context("an agent needs its arguments")?;
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(&arguments.data_dir)
+        .with_context(|| format!("cannot make the data directory {}", arguments.data_dir.display()))?;
+    let data_dir = arguments.data_dir.canonicalize().context("cannot find the data directory")?;
+    let all = credentials(&arguments)?;
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    // What init systems say when the power fails; whoever shuts the host down may say it too.
+    let mut power = signal(SignalKind::from_raw(nix::sys::signal::Signal::SIGPWR as i32))?;
+    let start = async {
+        let mut agents = Vec::new();
+        for (seed, credentials) in (0u64..).zip(all) {
+            agents.push(start(&arguments, network, credentials, &data_dir, seed).await?);
+        }
+        anyhow::Ok(agents)
+    };
+    let agents = tokio::select! {
+        agents = start => agents?,
+        _ = terminate.recv() => return Ok(()),
+        _ = interrupt.recv() => return Ok(()),
+    };
+    tracing::info!(nodes = agents.len(), "running");
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+        _ = power.recv() => {
+            tracing::info!("the host goes down; ending all pods");
+            let periods = arguments.shutdown();
+            futures::future::join_all(agents.into_iter().map(|agent| agent.shut_down(periods))).await;
+            return Ok(());
+        }
+    }
+    tracing::info!("leaving; containers run on");
+    futures::future::join_all(agents.into_iter().map(Agent::leave)).await;
+    Ok(())
+}
+
+/// The credentials of every node this process stands for, and the files that they are in.
+fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credentials)>> {
+    let Some(directory) = &arguments.sim_credentials_dir else {
+        let file = arguments.credentials.clone().context("--credentials is missing")?;
+        let credentials = Credentials::load(&file)?;
+        return Ok(vec![(file, credentials)]);
+    };
+    ensure!(arguments.runtime == RuntimeKind::Sim, "--sim-credentials-dir needs --runtime sim");
+    let mut files: Vec<_> = std::fs::read_dir(directory)
+        .with_context(|| format!("cannot read {}", directory.display()))?
+        .filter_map(|entry| entry.ok().map(|e| e.path()))
+        .filter(|path| path.extension().is_some_and(|e| e == "json"))
+        .collect();
+    files.sort();
+    let mut all = Vec::new();
+    for file in files {
+        let credentials = Credentials::load(&file)?;
+        if credentials.identity.starts_with(NODE_IDENTITY) {
+            all.push((file, credentials));
+        }
+    }
+    all.truncate(arguments.sim_nodes.unwrap_or(usize::MAX));
+    ensure!(!all.is_empty(), "{} holds no credentials of a node", directory.display());
+    Ok(all)
+}
+
+async fn start(
+    arguments: &Arguments,
+    network: Options,
+    (file, credentials): (PathBuf, Credentials),
+    data_dir: &Path,
+    seed: u64,
+) -> anyhow::Result<Agent> {
+    let Some(own) = credentials.identity.strip_prefix(NODE_IDENTITY) else {
+        bail!("the credentials are for {:?}, not for a node", credentials.identity);
+    };
+    let node = arguments.node.clone().unwrap_or_else(|| own.to_owned());
+    ensure!(node == own, "the credentials are for the node {own:?}, not for {node:?}");
+    let runtime: Arc<dyn Runtime> = match arguments.runtime {
+        RuntimeKind::Docker => Arc::new(engine(arguments, &node, data_dir).await),
+        RuntimeKind::Sim => Arc::new(SimRuntime::new(SimConfig {
+            start_delay: Duration::from_millis(arguments.sim_start_delay_ms),
+            stop_delay: Duration::from_millis(arguments.sim_stop_delay_ms),
+            seed,
+            cpus: SIM_SIZE.0,
+            memory_bytes: SIM_SIZE.1,
+            ..SimConfig::default()
+        })),
+    };
+    let bus = Bus::connect_renewing(&credentials, &file).await;
+    let witness = Witness::start(bus.clone(), file.clone());
+    if !credentials.names_all_servers() {
+        tokio::spawn(follow_servers(bus.clone(), file));
+    }
+    let mut registry = metrics::registry();
+    streams::register(&mut registry);
+    tokio::spawn(metrics::serve(bus.clone(), Arc::new(registry)));
+    let api = KubeApi::new(bus.clone(), &node, witness);
+    let api = Arc::new(match arguments.runtime {
+        RuntimeKind::Docker => api.pinned(data_dir.join("cluster-identity")),
+        RuntimeKind::Sim => api,
+    });
+    let node_ip = arguments.node_ip.clone().unwrap_or_else(host_address);
+    let network = match arguments.runtime {
+        RuntimeKind::Docker => {
+            let config = NetworkConfig {
+                cluster: arguments.cluster.clone(),
+                node: node.clone(),
+                node_ip: node_ip.clone(),
+                gateways: arguments.gateways.clone(),
+                has_own_range: arguments.pod_cidr_network,
+            };
+            Network::start_with(config, network, runtime.clone(), api.clone()).await
+        }
+        RuntimeKind::Sim => Network::default(),
+    };
+    let sources = sources(arguments, data_dir)?;
+    let config = AgentConfig {
+        sources,
+        images: arguments.image_policy()?,
+        eviction: arguments.eviction().context("cannot read the eviction thresholds")?,
+        reserved: arguments.system_reserved + arguments.kube_reserved,
+        node: node.clone(),
+        node_ip,
+        labels: arguments.label_map(),
+        max_pods: arguments.max_pods,
+        data_dir: if arguments.sim_credentials_dir.is_some() { data_dir.join(&node) } else { data_dir.to_owned() },
+        cpus: arguments.cpus,
+        memory_bytes: arguments.memory_bytes,
+        network,
+    };
+    let agent = Agent::start(config, runtime.clone(), api).await.context("cannot start the agent")?;
+    tokio::spawn(streams::serve(bus, node, agent.pods().clone(), runtime));
+    Ok(agent)
+}
+
+/// Where the node's own pods are from. Simulated nodes have none unless they are told of some.
+fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
+    let own = (arguments.runtime == RuntimeKind::Docker).then(|| data_dir.join("manifests"));
+    let folder = arguments.manifests_dir.clone().or(own);
+    if let Some(folder) = &folder {
+        std::fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
+    }
+    Ok(Sources { folder, page: arguments.manifest_url.clone() })
+}
+
+/// The engine, ready to run sandboxes; waits for one that is not up yet.
+async fn engine(arguments: &Arguments, node: &str, data_dir: &Path) -> DockerRuntime {
+    loop {
+        let error = match docker::connect(arguments.docker_socket.as_deref()).await {
+            Ok(docker) => {
+                let runtime = DockerRuntime::new(docker, &arguments.cluster, node, data_dir)
+                    .with_socket(arguments.docker_socket.as_deref())
+                    .with_oom_floor(docker::oom::floor(arguments.docker_socket.as_deref()).await);
+                match runtime.prepare().await {
+                    Ok(()) => return runtime,
+                    Err(error) => error,
+                }
+            }
+            Err(error) => error,
+        };
+        tracing::warn!(%error, "the Docker engine is not usable, will try again");
+        tokio::time::sleep(ENGINE_RETRY).await;
+    }
+}
