@@ -1,6 +1,7 @@
 # What reaches into containers: logs, programs, files, ports.
 
-$ kubectl run web --image=nginx:1.14.2 --port=80
+# Without a probe the pod is Ready before its server listens.
+$ kubectl run web --image=nginx:1.14.2 --overrides='{"spec":{"containers":[{"name":"web","image":"nginx:1.14.2","ports":[{"containerPort":80}],"readinessProbe":{"tcpSocket":{"port":80},"periodSeconds":1,"timeoutSeconds":30}}]}}'
 $ kubectl wait pod/web --for=condition=Ready --timeout=60s
 $ kubectl run talker --image=busybox --restart=Never --command -- sh -c 'echo one; echo two; echo three >&2; exit 3'
 $ kubectl wait pod/talker --for=jsonpath='{.status.phase}'=Failed --timeout=60s
