@@ -16,7 +16,6 @@ pub mod cycle;
 pub mod decision;
 pub mod executor;
 pub mod fit_error;
-pub mod host_port;
 pub mod node;
 pub mod nominations;
 pub mod plugins;
@@ -43,3 +42,4 @@ pub mod why;
 mod fixtures;
 
 pub use command::main;
+pub use kubus_proto::host_port;

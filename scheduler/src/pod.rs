@@ -6,6 +6,7 @@ use crate::spread_rule::SpreadRule;
 use crate::traits::Traits;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kubus_proto::node_affinity::NodeAffinity;
+use kubus_proto::pod_resources::PodResources;
 use kubus_proto::toleration::Toleration;
 use std::sync::Arc;
 
@@ -220,7 +221,7 @@ impl ObservedPod {
                 reason: c.reason.clone().unwrap_or_default(),
                 message: c.message.clone().unwrap_or_default(),
             }),
-            demand: Demand::of(spec),
+            demand: Demand::from_totals(PodResources::in_use(pod)),
             ports: HostPort::of(spec),
             rules,
             traits: Arc::new(traits),

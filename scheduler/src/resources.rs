@@ -1,8 +1,10 @@
 //! Amounts of resources, and what a pod asks for:
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/>.
 
-use k8s_openapi::api::core::v1::{Container, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use kubus_proto::pod_resources::PodResources;
+pub use kubus_proto::pod_resources::is_sidecar;
 use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -111,60 +113,24 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Of a pod's spec: the containers and sidecars together, or the largest init container with the sidecars started
-    /// before it, whichever is more; then what the pod itself states; then its overhead.
-    /// <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>
+    /// Of a pod's spec.
     pub fn of(spec: &PodSpec) -> Self {
-        let requests = total(spec, requests_of);
-        let scored = total(spec, |resources| {
-            let mut requests = requests_of(resources);
-            let stated = resources.and_then(|r| r.requests.as_ref());
-            if stated.is_none_or(|list| !list.contains_key("cpu")) {
-                requests.cpu_milli = SCORED_CPU_MILLI;
-            }
-            if stated.is_none_or(|list| !list.contains_key("memory")) {
-                requests.memory_bytes = SCORED_MEMORY_BYTES;
-            }
-            requests
-        });
-        Self { requests, scored_cpu_milli: scored.cpu_milli, scored_memory_bytes: scored.memory_bytes }
+        Self::from_totals(PodResources::from_spec(spec))
     }
-}
 
-fn requests_of(resources: Option<&ResourceRequirements>) -> Resources {
-    Resources::from_list(resources.and_then(|r| r.requests.as_ref()))
-}
-
-fn total(spec: &PodSpec, of: impl Fn(Option<&ResourceRequirements>) -> Resources) -> Resources {
-    let container = |c: &Container| of(c.resources.as_ref());
-    let mut all = Resources::default();
-    for c in &spec.containers {
-        all.add(&container(c));
-    }
-    let (mut sidecars, mut largest) = (Resources::default(), Resources::default());
-    for c in spec.init_containers.iter().flatten() {
-        let requests = container(c);
-        if is_sidecar(c) {
-            all.add(&requests);
-            sidecars.add(&requests);
-            largest.maximum(&sidecars);
-        } else {
-            let mut while_it_runs = requests;
-            while_it_runs.add(&sidecars);
-            largest.maximum(&while_it_runs);
+    pub(crate) fn from_totals(pod: PodResources) -> Self {
+        let mut requests = Resources::default();
+        pod.requests().into_iter().for_each(|(name, amount)| requests.set(&name, amount));
+        let scored = pod
+            .with_default_request("cpu", Quantity::from_milli(SCORED_CPU_MILLI))
+            .with_default_request("memory", Quantity::from_bytes(SCORED_MEMORY_BYTES))
+            .requests();
+        Self {
+            requests,
+            scored_cpu_milli: scored.get("cpu").map_or(0, |cpu| cpu.milli_value()),
+            scored_memory_bytes: scored.get("memory").map_or(0, |memory| memory.value()),
         }
     }
-    all.maximum(&largest);
-    for (name, amount) in spec.resources.iter().filter_map(|r| r.requests.as_ref()).flatten() {
-        all.set(name, Quantity::parse(&amount.0).unwrap_or(Quantity::ZERO));
-    }
-    all.add(&Resources::from_list(spec.overhead.as_ref()));
-    all
-}
-
-/// Whether an init container goes on beside the app containers.
-pub fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
 }
 
 #[cfg(test)]

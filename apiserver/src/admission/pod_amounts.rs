@@ -1,60 +1,21 @@
-//! What a pod asks for and may use at most: its containers together, or what an init container needs alone.
-//! <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>
+//! A pod's total `requests` or `limits`, as quotas and LimitRanges name them.
 
-use super::{Amounts, amounts, items};
+use super::Amounts;
+use kubus_proto::pod_resources::PodResources;
 use serde_json::Value;
 
-/// The pod's `requests` or `limits` over all its containers, with its overhead.
+/// The total with the pod's overhead.
 pub fn of_pod(spec: &Value, which: &str) -> Amounts {
-    let (mut total, mut overhead) = (of_containers(spec, which), amounts(&spec["overhead"]));
-    if which == "limits" {
-        // What has no limit has none because of its runtime either.
-        overhead.retain(|name, _| total.contains_key(name));
-    }
-    add(&mut total, overhead);
-    total
+    side(&PodResources::from_json(spec), which)
 }
 
-/// The same without its overhead.
+/// The total without it.
 pub fn of_containers(spec: &Value, which: &str) -> Amounts {
-    let mut total = Amounts::new();
-    for container in items(spec, "containers") {
-        add(&mut total, amounts(&container["resources"][which]));
-    }
-    let (mut sidecars, mut highest) = (Amounts::new(), Amounts::new());
-    for container in items(spec, "initContainers") {
-        let own = amounts(&container["resources"][which]);
-        if container["restartPolicy"] == "Always" {
-            add(&mut sidecars, own.clone());
-            add(&mut total, own);
-            raise(&mut highest, &sidecars);
-        } else {
-            let mut at_once = sidecars.clone();
-            add(&mut at_once, own);
-            raise(&mut highest, &at_once);
-        }
-    }
-    raise(&mut total, &highest);
-    // Amounts of the pod as a whole go before those of its containers.
-    for (name, amount) in amounts(&spec["resources"][which]) {
-        total.insert(name, amount);
-    }
-    total
+    side(&PodResources::from_json(spec).without_overhead(), which)
 }
 
-fn add(total: &mut Amounts, more: Amounts) {
-    for (name, amount) in more {
-        total.entry(name).and_modify(|sum| *sum = *sum + amount).or_insert(amount);
-    }
-}
-
-fn raise(total: &mut Amounts, least: &Amounts) {
-    for (name, amount) in least {
-        let sum = total.entry(name.clone()).or_insert(*amount);
-        if *sum < *amount {
-            *sum = *amount;
-        }
-    }
+fn side(resources: &PodResources, which: &str) -> Amounts {
+    if which == "limits" { resources.limits() } else { resources.requests() }
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 use super::pod::is_terminated;
 use super::writer::{Description, list, map, or_none, text};
 use kubus_proto::kinds::node;
+use kubus_proto::pod_resources::{Amounts, PodResources, add, amounts};
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Resources that are always listed.
 const MAIN_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -100,55 +101,6 @@ fn describe_conditions(status: &Value, out: &mut Description) {
     }
 }
 
-/// Amounts of each resource.
-type Amounts = BTreeMap<String, Quantity>;
-
-fn amounts(value: &Value) -> Amounts {
-    map(value).into_iter().filter_map(|(name, text)| Some((name, Quantity::parse(&text).ok()?))).collect()
-}
-
-fn add(total: &mut Amounts, more: &Amounts) {
-    for (name, amount) in more {
-        let sum = total.get(name).copied().unwrap_or(Quantity::ZERO) + *amount;
-        total.insert(name.clone(), sum);
-    }
-}
-
-fn at_least(total: &mut Amounts, other: &Amounts) {
-    for (name, amount) in other {
-        if total.get(name).is_none_or(|have| have < amount) {
-            total.insert(name.clone(), *amount);
-        }
-    }
-}
-
-/// What a pod asks for (`requests`) or may use (`limits`): the sum of its containers, or the most that an init
-/// container needs before them, and the pod's overhead.
-/// <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>
-fn pod_amounts(pod: &Value, key: &str) -> Amounts {
-    let spec = &pod["spec"];
-    let of = |container: &Value| amounts(&container["resources"][key]);
-    let mut total = Amounts::new();
-    list(&spec["containers"]).iter().for_each(|container| add(&mut total, &of(container)));
-    let (mut sidecars, mut highest) = (Amounts::new(), Amounts::new());
-    for container in list(&spec["initContainers"]) {
-        if container["restartPolicy"] == "Always" {
-            add(&mut sidecars, &of(container));
-            add(&mut total, &of(container));
-            at_least(&mut highest, &sidecars);
-        } else {
-            let mut during = sidecars.clone();
-            add(&mut during, &of(container));
-            at_least(&mut highest, &during);
-        }
-    }
-    at_least(&mut total, &highest);
-    if !total.is_empty() {
-        add(&mut total, &amounts(&spec["overhead"]));
-    }
-    total
-}
-
 /// `250m (12%)`
 fn share(amount: Option<&Quantity>, of: Option<&Quantity>) -> String {
     let amount = amount.copied().unwrap_or(Quantity::ZERO);
@@ -167,7 +119,8 @@ fn describe_pods(status: &Value, pods: &[&Value], out: &mut Description) {
     out.line(1, "---------\t----\t\t------------\t----------\t---------------\t-------------\t---");
     let (mut requests, mut limits) = (Amounts::new(), Amounts::new());
     for pod in pods {
-        let (wanted, most) = (pod_amounts(pod, "requests"), pod_amounts(pod, "limits"));
+        let totals = PodResources::from_json(&pod["spec"]);
+        let (wanted, most) = (totals.requests(), totals.limits());
         let shares: Vec<String> = ["cpu", "memory"]
             .iter()
             .flat_map(|name| [&wanted, &most].map(|amounts| share(amounts.get(*name), allocatable.get(*name))))

@@ -1,6 +1,6 @@
 //! Ports of a node that pods take for themselves (`hostPort`).
 
-use crate::resources::is_sidecar;
+use crate::pod_resources::is_sidecar;
 use k8s_openapi::api::core::v1::PodSpec;
 
 /// The address that stands for every address of the node.
