@@ -121,6 +121,7 @@ fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
     let standard = json!({
         "metadata": {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
         "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": true,
     });
     let standard = (ResourcePath::of(&storage_class::ROW, "", "", ""), standard);
     let class = json!({

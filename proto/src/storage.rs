@@ -3,6 +3,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use sha2::{Digest, Sha256};
 
 /// Annotation that names the class of a claim or a volume where there was no field for it yet. It wins over the field.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
@@ -16,6 +17,31 @@ pub const LOCAL_FINALIZER: &str = "kubus.io/local-volume";
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
 /// Label of a node that such volumes are tied to.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Annotation of a local volume: the directory that its node copies into it before its first use.
+pub const CLONE_SOURCE: &str = "kubus.io/clone-source";
+
+/// The name of the claim that `claim` is a clone of, if its data source is a claim in its own namespace.
+pub fn cloned_claim(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let spec = claim.spec.as_ref()?;
+    let is_local = |namespace: &Option<String>| namespace.is_none() || *namespace == claim.metadata.namespace;
+    let (group, kind, name) = match (&spec.data_source_ref, &spec.data_source) {
+        (Some(source), _) if is_local(&source.namespace) => (&source.api_group, &source.kind, &source.name),
+        (None, Some(source)) => (&source.api_group, &source.kind, &source.name),
+        _ => return None,
+    };
+    (group.as_deref().unwrap_or_default().is_empty() && kind == "PersistentVolumeClaim").then_some(name)
+}
+
+/// The name of a CSI volume in a node's `status.volumesInUse`.
+pub fn unique_volume_name(driver: &str, handle: &str) -> String {
+    format!("kubernetes.io/csi/{driver}^{handle}")
+}
+
+/// The name of the VolumeAttachment of a CSI volume on a node, as Kubernetes computes it.
+pub fn attachment_name(driver: &str, handle: &str, node: &str) -> String {
+    format!("csi-{:x}", Sha256::digest(format!("{handle}{driver}{node}")))
+}
 
 fn class<'a>(metadata: &'a ObjectMeta, field: Option<&'a String>) -> &'a str {
     let older = metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));

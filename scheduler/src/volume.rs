@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::node_affinity::Term;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
-use kubus_proto::storage::{class_of_claim, class_of_volume};
+use kubus_proto::storage::{class_of_claim, class_of_volume, cloned_claim};
 use std::sync::Arc;
 
 /// Annotation of a claim: the node its first pod goes to.
@@ -49,6 +49,8 @@ pub struct Claim {
     modes: Vec<String>,
     is_block: bool,
     selector: Option<Selector>,
+    /// The name of the claim that this one is a clone of.
+    pub(crate) source: Option<Box<str>>,
 }
 
 fn bytes(list: Option<&crate::resources::ResourceList>) -> i64 {
@@ -83,6 +85,7 @@ impl Claim {
             modes: spec.access_modes.clone().unwrap_or_default(),
             is_block: spec.volume_mode.as_deref() == Some(BLOCK),
             selector: spec.selector.as_ref().and_then(|s| Selector::from_label_selector(s).ok()),
+            source: cloned_claim(claim).map(Into::into),
         };
         Some((read.key().into(), read))
     }

@@ -180,7 +180,7 @@ fn members_keep_their_names(cluster: &Cluster) {
 fn claims_find_their_volumes(cluster: &Cluster) {
     assert_reads_like(
         "NAME PROVISIONER RECLAIMPOLICY VOLUMEBINDINGMODE ALLOWVOLUMEEXPANSION AGE\n\
-         standard (default) kubus.io/local-path Delete WaitForFirstConsumer false {age}",
+         standard (default) kubus.io/local-path Delete WaitForFirstConsumer true {age}",
         &cluster.run("kubectl get storageclass"),
     );
     let file = cluster.manifest("volume.yaml", VOLUME_AND_CLAIM);

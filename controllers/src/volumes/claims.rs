@@ -1,9 +1,9 @@
 //! Claim controller: finds a volume for every claim, or has one made, and says how far that is.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>
 
-use super::local_path;
 use super::matching::{find, misfit};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, COMPONENT, SELECTED_NODE, annotation, is_kept_for};
+use super::{clones, local_path};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
 use crate::ledger::InFlight;
@@ -12,7 +12,7 @@ use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Step,
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, storage_class};
-use kubus_proto::storage::{CLASS_ANNOTATION, LOCAL_PROVISIONER, class_of_claim, class_of_volume};
+use kubus_proto::storage::{CLASS_ANNOTATION, CLONE_SOURCE, LOCAL_PROVISIONER, class_of_claim, class_of_volume};
 use serde_json::json;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
     let is_free = |v: &PersistentVolume| v.spec.as_ref().is_some_and(|s| s.claim_ref.is_none());
     if annotation(&claim.metadata, BIND_COMPLETED).is_some() {
         match named {
-            Some(volume) if is_kept_for(volume, claim) => write_status(claim, bound(volume), &mut plan),
+            Some(volume) if is_kept_for(volume, claim) => write_status(claim, bound(claim, volume), &mut plan),
             Some(volume) if is_free(volume) => tie(claim, volume, &mut plan),
             _ => lose(claim, wanted.is_some(), named.is_some(), &mut plan),
         }
@@ -229,10 +229,21 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, observed: &Obs
         }
         return;
     };
-    let Some(action) = local_path::volume_for(claim, class, node) else {
+    let Some(mut action) = local_path::volume_for(claim, class, node) else {
         plan.events.push(failed("the selected node has not said where its volumes go"));
         return;
     };
+    match (clones::source_directory(claim, &observed.volumes, node), &mut action) {
+        (Ok(Some(source)), Action::Create { object, .. }) => {
+            object["metadata"]["annotations"][CLONE_SOURCE] = json!(source)
+        }
+        (Ok(_), _) => {}
+        (Err(why), _) => return plan.events.push(failed(&why)),
+    }
+    if class.parameters.as_ref().is_some_and(|parameters| !parameters.is_empty()) {
+        let message = format!("{LOCAL_PROVISIONER} takes no parameters; those of the StorageClass have no effect");
+        plan.events.push(say(claim, Severity::Warning, "ParametersIgnored", message));
+    }
     let message = format!("Successfully provisioned volume pvc-{}", object::uid(&claim.metadata));
     plan.steps.push(Step {
         action,
@@ -271,12 +282,14 @@ fn tie(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan
     plan.act(Action::Patch { target: target(claim), subresource: "", patch });
 }
 
-fn bound(volume: &PersistentVolume) -> PersistentVolumeClaimStatus {
+fn bound(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> PersistentVolumeClaimStatus {
     let spec = volume.spec.clone().unwrap_or_default();
+    // The capacity of an expanded CSI volume is reported by its resizer or by the node, once the file system has grown.
+    let reported = claim.status.as_ref().and_then(|status| status.capacity.clone()).filter(|_| spec.csi.is_some());
     PersistentVolumeClaimStatus {
         phase: Some("Bound".to_owned()),
         access_modes: spec.access_modes,
-        capacity: spec.capacity,
+        capacity: reported.or(spec.capacity),
         ..PersistentVolumeClaimStatus::default()
     }
 }

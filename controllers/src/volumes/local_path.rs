@@ -14,6 +14,9 @@ pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
     if spec.volume_mode.as_deref() == Some("Block") {
         return Some("volumes of this provisioner are folders, and volumeMode is Block");
     }
+    if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        return Some("volumeAttributesClassName needs a CSI driver");
+    }
     let selector = spec.selector.as_ref();
     let selects = selector.is_some_and(|s| s.match_labels.is_some() || s.match_expressions.is_some());
     selects.then_some("claim.Spec.Selector is not supported")
@@ -27,7 +30,7 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
     let name = format!("pvc-{uid}");
     let labels = node.metadata.labels.as_ref();
     let host = labels.and_then(|l| l.get(HOSTNAME)).map_or(object::name(&node.metadata), String::as_str);
-    let object = json!({
+    let mut object = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {"name": name, "annotations": {PROVISIONED_BY: LOCAL_PROVISIONER}, "finalizers": [LOCAL_FINALIZER]},
         "spec": {
@@ -43,5 +46,8 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
                 {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}]}},
         },
     });
+    if let Some(options) = &class.mount_options {
+        object["spec"]["mountOptions"] = json!(options);
+    }
     Some(Action::Create { row: &persistent_volume::ROW, namespace: String::new(), name, object })
 }

@@ -40,7 +40,7 @@ fn obstacle(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<
     let modes = has.access_modes.clone().unwrap_or_default();
     if object::is_deleting(&volume.metadata) {
         Some("the volume is marked for deletion")
-    } else if size(volume) < storage(wants.resources.as_ref().and_then(|r| r.requests.as_ref())) {
+    } else if size(volume) < requested(claim) {
         Some("requested PV is too small")
     } else if mode(&has.volume_mode) != mode(&wants.volume_mode) {
         Some("incompatible volumeMode")
@@ -73,7 +73,12 @@ pub fn reaches(volume: &PersistentVolume, node: &Node) -> bool {
     affinity.is_none_or(|selector| selector.node_selector_terms.iter().any(holds))
 }
 
-fn size(volume: &PersistentVolume) -> i64 {
+/// The bytes that a claim requests.
+pub(super) fn requested(claim: &PersistentVolumeClaim) -> i64 {
+    storage(claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()))
+}
+
+pub(super) fn size(volume: &PersistentVolume) -> i64 {
     storage(volume.spec.as_ref().and_then(|s| s.capacity.as_ref()))
 }
 

@@ -2,8 +2,11 @@
 //! and volumes on nodes' own disks.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
 
+pub(crate) mod attachments;
 pub mod claims;
+mod clones;
 pub mod ephemeral;
+pub(crate) mod expansion;
 pub mod local_path;
 pub mod matching;
 pub mod phases;

@@ -113,6 +113,15 @@ fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
         // Another volume that was kept for a claim with a volume of its choice would be taken from it again and again.
         let class = surroundings.classes.get(&claim.class).filter(|class| class.waits_for_pod && !claim.is_promised);
         let Some(class) = class else { return Err(Rejection::lasting(UNBOUND)) };
+        if let Some(source) = &claim.source {
+            // A clone is created where its source is.
+            let volume =
+                surroundings.claims.get(&format!("{}/{source}", claim.namespace)).and_then(|c| c.volume.as_ref());
+            match volume.and_then(|name| surroundings.volumes.get(name)) {
+                Some(volume) => volumes.bound.push(volume.clone()),
+                None => return refuse(&format!("is a clone of \"{source}\", which is missing or not bound")),
+            }
+        }
         let all = surroundings.volumes.iter().map(|(_, volume)| volume);
         let mut free: Vec<Arc<Volume>> = all.filter(|volume| volume.suits(claim)).cloned().collect();
         if free.iter().any(|volume| volume.is_reserved()) {
