@@ -91,6 +91,10 @@ async fn updates_are_held_against_quotas_too() {
     cluster.post(CLAIMS, claim).await.ok(201);
     cluster.merge(&format!("{CLAIMS}/c/status"), json!({"status": {"phase": "Bound"}})).await.ok(200);
     let grow = |size: &str| json!({"spec": {"resources": {"requests": {"storage": size}}}});
+    let message = cluster.merge(&format!("{CLAIMS}/c"), grow("5Gi")).await.fails(403);
+    assert!(message.ends_with("must support resize"), "{message}");
+    let class = json!({"metadata": {"name": "s"}, "provisioner": "example.com/disk", "allowVolumeExpansion": true});
+    cluster.post("/apis/storage.k8s.io/v1/storageclasses", class).await.ok(201);
     let message = cluster.merge(&format!("{CLAIMS}/c"), grow("11Gi")).await.fails(403);
     let why = "exceeded quota: q, requested: requests.storage=7Gi, used: requests.storage=4Gi, limited: \
         requests.storage=10Gi";

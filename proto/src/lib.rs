@@ -43,6 +43,7 @@ pub mod subject;
 pub mod table;
 pub mod toleration;
 pub mod typed;
+pub mod unsupported;
 pub mod usage;
 pub mod user;
 

@@ -54,6 +54,10 @@ pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 /// Takes over everything but what containers may use and what a change of that does to them.
 pub fn prepare_resize(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(new, old.clone());
+    // Taken over so that a change is refused and not dropped.
+    if sent["spec"]["resources"].is_object() {
+        new["spec"]["resources"] = sent["spec"]["resources"].clone();
+    }
     for list in LISTS {
         let wanted = named(&sent, list);
         let containers = new["spec"].get_mut(list).and_then(Value::as_array_mut);
@@ -69,6 +73,9 @@ pub fn prepare_resize(new: &mut Value, old: &Value) {
 /// Only processor and memory change, no request or limit goes, and the quality of service stays.
 pub fn resize_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
+    if new["spec"]["resources"] != old["spec"]["resources"] {
+        causes.push(forbidden(path.field("resources"), "pod-level resources cannot be resized; recreate the pod"));
+    }
     let class = qos_class(&new["spec"]);
     if old["status"]["qosClass"].as_str().unwrap_or_else(|| qos_class(&old["spec"])) != class {
         causes.push(invalid(path, class, "Pod QOS Class may not change as a result of resizing"));

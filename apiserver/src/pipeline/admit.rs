@@ -79,6 +79,7 @@ impl Call {
         let more = webhooks::validate(&write, objects, state)?;
         remarks.warnings.extend(more.warnings);
         remarks.warnings.extend(crate::admission::ingress_annotations::warnings(&self.path, objects.new, state));
+        remarks.warnings.extend(crate::admission::unsupported_fields::warnings(&self.path, objects.new));
         remarks.annotations.extend(more.annotations);
         self.note(&remarks);
         Ok(remarks)

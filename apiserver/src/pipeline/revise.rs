@@ -111,6 +111,7 @@ impl Revision<'_> {
             }
         }
         refuse(row, &new, wrong)?;
+        crate::admission::claim_resize::check(row, &new, old, state)?;
         warnings.extend(surroundings::secure_update(row, &new, old, state)?);
         if self.part == Part::Whole {
             warnings.extend(conduct.warnings(&new));
