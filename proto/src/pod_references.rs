@@ -7,6 +7,7 @@ const REFERENCES: &[(&str, &str, &str)] = &[
     ("secrets", "secret", "secretName"),
     ("secrets", "secret", "name"),
     ("secrets", "secretRef", "name"),
+    ("secrets", "nodePublishSecretRef", "name"),
     ("secrets", "secretKeyRef", "name"),
     ("secrets", "imagePullSecrets", "name"),
     ("configmaps", "configMap", "name"),

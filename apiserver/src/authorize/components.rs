@@ -119,6 +119,11 @@ static RULES: &[Rule] = &[
     // The node removes the folders of volumes on its disks, and then the finalizers that wait for it.
     rule(Role::Node, "", &["persistentvolumes"], FOLLOW, Only::OwnSelected),
     rule(Role::Node, "", &["persistentvolumes"], &["patch"], Only::Own),
+    // CSI: the node registers its drivers, waits for attachments and reports expansions.
+    rule(Role::Node, "storage.k8s.io", &["csidrivers"], &["get"], Only::All),
+    rule(Role::Node, "storage.k8s.io", &["csinodes"], &["get", "create", "update", "patch"], Only::OwnName),
+    rule(Role::Node, "storage.k8s.io", &["volumeattachments"], &["get"], Only::Own),
+    rule(Role::Node, "", &["persistentvolumeclaims/status"], &["patch"], Only::Referenced),
     rule(Role::Node, "", &["serviceaccounts/token"], &["create"], Only::Referenced),
     rule(Role::Node, "", &["events"], RECORD, Only::All),
     rule(

@@ -3,7 +3,7 @@
 use crate::authorize::Relations;
 use crate::state::{Key, State};
 use kubus_proto::ingress::names_secret;
-use kubus_proto::kinds::{self, ingress, persistent_volume, pod};
+use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
 use kubus_proto::pod_references::refers;
 use serde_json::Value;
 
@@ -15,8 +15,26 @@ fn is_ephemeral(pod: &Value, claim: &str) -> bool {
     volume.is_some_and(|name| own.any(|volume| volume["name"] == name))
 }
 
+/// Whether the node needs this Secret to mount a CSI volume of one of its pods.
+fn is_volume_secret(state: &State, node: &str, namespace: &str, name: &str) -> bool {
+    state.list(&persistent_volume::ROW.resource_key(), None, None).any(|(key, volume)| {
+        let volume = volume.decode().unwrap_or_default();
+        let mut secrets = ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
+            .iter()
+            .map(|field| &volume["spec"]["csi"][field]);
+        secrets.any(|secret| secret["name"] == name && secret["namespace"] == namespace)
+            && state.node_uses(node, persistent_volume::ROW.plural, "", &key.name)
+    })
+}
+
 impl Relations for State {
     fn node_of(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
+        if resource == volume_attachment::ROW.plural {
+            let attachment = self.get(&Key::new(volume_attachment::ROW.resource_key(), "", name))?;
+            return Some(
+                attachment.decode().unwrap_or_default()["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
+            );
+        }
         let row = kinds::by_plural("", resource)?;
         self.get(&Key::new(row.resource_key(), namespace, name)).map(|object| object.scope.clone())
     }
@@ -32,11 +50,12 @@ impl Relations for State {
         }
         let pods = pod::ROW.resource_key();
         let mut own = self.list(&pods, Some(namespace), None).filter(|(_, pod)| pod.scope == node);
-        own.any(|(_, pod)| {
+        let is_used = own.any(|(_, pod)| {
             pod.decode().is_ok_and(|pod| {
                 refers(&pod["spec"], resource, name) || resource == "persistentvolumeclaims" && is_ephemeral(&pod, name)
             })
-        })
+        });
+        is_used || resource == "secrets" && is_volume_secret(self, node, namespace, name)
     }
 
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool {

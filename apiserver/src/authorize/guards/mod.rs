@@ -40,6 +40,7 @@ const REQUESTS: &str = "certificatesigningrequests";
 static GUARDS: &[Guard] = &[
     Guard { group: "", resource: "nodes", subresources: &["", "status"], check: nodes::check },
     Guard { group: "", resource: "persistentvolumes", subresources: &[""], check: nodes::volume },
+    Guard { group: "", resource: "persistentvolumeclaims", subresources: &["status"], check: nodes::claim_status },
     Guard { group: "", resource: "pods", subresources: &[""], check: pods::check },
     Guard { group: CERTIFICATES, resource: REQUESTS, subresources: &[""], check: certificates::subject },
     Guard { group: CERTIFICATES, resource: REQUESTS, subresources: &["approval"], check: certificates::approval },

@@ -83,6 +83,23 @@ pub fn volume(write: &Write<'_>) -> Result<(), ApiError> {
     Err(write.forbidden(&format!("node {node:?} is not allowed to modify the spec or labels of volumes")))
 }
 
+/// A node reports the expansion of a claim, and changes nothing else of it.
+pub fn claim_status(write: &Write<'_>) -> Result<(), ApiError> {
+    let (Some(node), Some(old)) = (write.caller.node(), write.old) else { return Ok(()) };
+    let fixed = [
+        "/metadata/labels",
+        "/metadata/annotations",
+        "/metadata/finalizers",
+        "/metadata/ownerReferences",
+        "/status/phase",
+        "/status/accessModes",
+    ];
+    if fixed.iter().all(|path| write.new.pointer(path) == old.pointer(path)) {
+        return Ok(());
+    }
+    Err(write.forbidden(&format!("node {node:?} may only update the capacity and resize status of a claim")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
