@@ -8,6 +8,11 @@ const CLUSTER_PLACE: usize = 4;
 /// Position of `proxy` in `/api/v1/namespaces/<namespace>/pods/<name>/proxy`.
 const NAMESPACED_PLACE: usize = 6;
 
+/// The port that kubelets listen on. A node agent serves it as a stream over the bus.
+pub const KUBELET_PORT: u16 = 10_250;
+/// The paths that a node agent serves on a stream to that port, because they grow with the number of pods.
+pub const USAGE_PATHS: [&str; 3] = ["/metrics/cadvisor", "/metrics/resource", "/stats/summary"];
+
 /// A path cut where the proxy begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyPath<'a> {

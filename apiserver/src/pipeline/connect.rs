@@ -60,7 +60,11 @@ impl Api {
             });
         }
         let request = match (call.row().plural, call.path.subresource.as_str()) {
-            ("nodes", _) => proxy::node(&state, &call.path)?,
+            ("nodes", _) => Request {
+                operation: port_forward(&call.query)?,
+                uid: String::new(),
+                ..proxy::node(&state, &call.path)?
+            },
             ("services", _) => proxy::service(&state, &call.path, chance::random())?,
             (_, "proxy") => proxy::pod(&state, &call.path)?,
             _ => pod_request(&state, call)?,

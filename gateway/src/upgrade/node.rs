@@ -9,13 +9,11 @@ use crate::route::not_allowed;
 use http::{Method, Response};
 use kubus_client::metrics;
 use kubus_proto::ApiError;
-use kubus_proto::proxy::{ProxyPath, ProxyTarget};
+use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
 use kubus_proto::subject::node_identity;
 
 /// What the paths of all nodes begin with.
 pub(super) const PATH: &str = "/api/v1/nodes/";
-/// Port that kubelets listen on, which monitors name.
-const KUBELET_PORT: &str = "10250";
 
 /// One page of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +22,13 @@ enum Page {
     Health,
     /// What it counts.
     Metrics,
+    /// The resource usage of its pods.
+    Usage,
+}
+
+/// Whether a request is for resource usage, which is proxied to the node agent.
+pub(super) fn is_streamed(method: &Method, cut: &ProxyPath<'_>) -> bool {
+    matches!(wanted(method, cut), Ok((_, Page::Usage)))
 }
 
 /// Answers with a page of the node's agent.
@@ -35,7 +40,7 @@ pub(super) async fn answer(opener: &Opener, method: &Method, cut: &ProxyPath<'_>
     let Some(text) = told else { return Err(failed(&"the node's agent does not answer")) };
     let (text, content_type) = match page {
         Page::Health => ("ok".to_owned(), "text/plain; charset=utf-8"),
-        Page::Metrics => (text, metrics::CONTENT_TYPE),
+        Page::Metrics | Page::Usage => (text, metrics::CONTENT_TYPE),
     };
     let mut out = Response::new(answer::full(text));
     answer::set_type(&mut out, content_type);
@@ -45,7 +50,7 @@ pub(super) async fn answer(opener: &Opener, method: &Method, cut: &ProxyPath<'_>
 /// Name of the node and the page that is meant.
 fn wanted(method: &Method, cut: &ProxyPath<'_>) -> Result<(String, Page), ApiError> {
     let target = ProxyTarget::parse(&cut.name).ok_or_else(nowhere)?;
-    if !matches!(target.port, "" | KUBELET_PORT) {
+    if !target.port.is_empty() && target.port.parse() != Ok(KUBELET_PORT) {
         return Err(failed(&"nodes open no ports"));
     }
     if !matches!(*method, Method::GET | Method::HEAD) {
@@ -54,6 +59,7 @@ fn wanted(method: &Method, cut: &ProxyPath<'_>) -> Result<(String, Page), ApiErr
     let page = match cut.rest {
         "/healthz" => Page::Health,
         "/metrics" => Page::Metrics,
+        path if USAGE_PATHS.contains(&path) => Page::Usage,
         _ => return Err(nowhere()),
     };
     Ok((target.name.to_owned(), page))

@@ -13,7 +13,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::anyone;
 use kubus_client::stream::{Connection, StreamError};
-use kubus_proto::proxy::{ProxyPath, ProxyTarget};
+use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, Reason};
 use std::time::Duration;
@@ -47,7 +47,12 @@ pub async fn answer(
     opener.bus = opener.bus.with_deadline(Duration::from_millis(DEADLINE_MS));
     if cut.resource.starts_with(node::PATH) {
         let method = request.method().clone();
-        return node::answer(&opener, &method, &cut).await;
+        if !node::is_streamed(&method, &cut) {
+            return node::answer(&opener, &method, &cut).await;
+        }
+        let (sender, receiver) = opener.port(KUBELET_PORT).await.map_err(unreached)?;
+        let target = ProxyTarget::parse(&cut.name).ok_or_else(nowhere)?;
+        return exchange(gateway, Connection::new(sender, receiver), request, &cut, &target).await;
     }
     let (sender, receiver) = opener.open().await.map_err(unreached)?;
     if cut.rest.is_empty() && matches!(*request.method(), http::Method::GET | http::Method::HEAD) {

@@ -41,7 +41,7 @@ pub(super) fn pod(state: &State, path: &ResourcePath) -> Result<Request, ApiErro
     Ok(Request::of(object, path.namespace.clone(), target.name.to_owned(), operation))
 }
 
-/// The agent of a node. It opens no port and tells its pages over the bus, so only whether they may be seen is said here.
+/// The agent of a node. A stream to it has no pod uid.
 pub(super) fn node(state: &State, path: &ResourcePath) -> Result<Request, ApiError> {
     let target = target(path)?;
     let key = Key::new(path.row.resource_key(), "", target.name);

@@ -12,7 +12,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::anyone;
 use kubus_client::stream::Received;
-use kubus_proto::proxy::{ProxyPath, ProxyTarget};
+use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
 use kubus_proto::request::Method;
 use kubus_proto::stream::{FRAME_BYTES, channel};
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};
@@ -46,12 +46,14 @@ pub(super) async fn page(
     body: Option<&Value>,
     context: &Context,
 ) -> Result<()> {
-    if cut.resource.starts_with("/api/v1/nodes/") {
-        fail!("--raw does not reach what nodes tell of themselves, which is behind: kubus proxy");
+    let is_node = cut.resource.starts_with("/api/v1/nodes/");
+    if is_node && !USAGE_PATHS.contains(&cut.rest) {
+        fail!("--raw reads only {} of a node; for other paths use: kubus proxy", USAGE_PATHS.join(", "));
     }
     let Some(target) = ProxyTarget::parse(&cut.name) else { fail!("invalid proxy request {:?}", cut.name) };
     let request = question(method, cut, &target, query, body)?;
-    let opened = session::open(ApiRequest::new(method, cut.resource), context).await;
+    let query = if is_node { format!("ports={KUBELET_PORT}") } else { String::new() };
+    let opened = session::open(ApiRequest { query, ..ApiRequest::new(method, cut.resource) }, context).await;
     let (mut writer, mut reader) = opened.map_err(broken)?;
     let (near, far) = tokio::io::duplex(FRAME_BYTES);
     let exchange = async {
