@@ -10,7 +10,8 @@ if [ $$ != 1 ]; then
     TMPDIR=$(mktemp -d /tmp/kubus.XXXXXX)
     export TMPDIR
     chmod 1777 "$TMPDIR"
-    trap 'rm -rf "$TMPDIR"' EXIT
+    export KUBUS_KUBELET_DIR="$TMPDIR/kubelet" KUBUS_POD_LOGS_DIR="$TMPDIR/log" KUBUS_CGROUP_ROOT="${TMPDIR#/tmp}"
+    trap 'rm -rf "$TMPDIR"; find /sys/fs/cgroup -depth -type d -path "*$KUBUS_CGROUP_ROOT*" -delete 2>/dev/null || :' EXIT
     trap 'kill -KILL $!; wait; exit 143' INT TERM
     unshare --net --mount --pid --fork --kill-child --mount-proc "$0" "$@" &
     wait $!

@@ -4,6 +4,7 @@ use crate::api::NodeApi;
 use crate::eviction::{self, Evictor};
 use crate::image::collection::Policy;
 use crate::image::collector;
+use crate::managers::Managers;
 use crate::network::Network;
 use crate::node::allocatable::Amounts;
 use crate::node::object::{Health, NodeFacts};
@@ -13,6 +14,7 @@ use crate::runtime::{Runtime, RuntimeError};
 use crate::shutdown::{self, Periods};
 use crate::static_pods;
 use crate::static_pods::source::Sources;
+use crate::stats::Stats;
 use crate::sync::{self, Pods};
 use crate::usage;
 use futures::stream::{self, StreamExt};
@@ -64,6 +66,7 @@ pub struct AgentConfig {
 pub struct Agent {
     context: Arc<Context>,
     pods: Pods,
+    stats: Arc<Stats>,
     tasks: JoinSet<()>,
     leaving: watch::Sender<bool>,
     heart: tokio::task::JoinHandle<()>,
@@ -76,6 +79,15 @@ impl Agent {
         config: AgentConfig,
         runtime: Arc<dyn Runtime>,
         api: Arc<dyn NodeApi>,
+    ) -> Result<Self, RuntimeError> {
+        Self::start_with(config, runtime, api, Managers::default()).await
+    }
+
+    pub(crate) async fn start_with(
+        config: AgentConfig,
+        runtime: Arc<dyn Runtime>,
+        api: Arc<dyn NodeApi>,
+        managers: Managers,
     ) -> Result<Self, RuntimeError> {
         let (host, images) = tokio::join!(runtime.facts(), images::look(runtime.as_ref()));
         let mut host = host?;
@@ -103,7 +115,10 @@ impl Agent {
             machine_id: read("/etc/machine-id"),
             boot_id: read("/proc/sys/kernel/random/boot_id"),
         };
-        let context = Arc::new(Context::new(runtime.clone(), api.clone(), node, config.network));
+        let mut context = Context::new(runtime.clone(), api.clone(), node, config.network);
+        let node_dir = managers.host.as_ref().map_or(context.node.data_dir.as_path(), |host| host.kubelet_dir.root());
+        context.images = context.images.with_node_dir(node_dir);
+        let context = Arc::new(context);
         let (health_sender, health) =
             watch::channel(Health { images: images.unwrap_or_default(), ..Health::default() });
         let (leaving, left) = watch::channel(false);
@@ -112,6 +127,14 @@ impl Agent {
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
         tasks.spawn(usage::tell(context.clone(), newest));
+        let stats = Arc::new(Stats::new(context.clone()));
+        tasks.spawn(stats.clone().follow(samples.clone()));
+        let mut devices = watch::channel(Default::default()).1;
+        if let Some(host) = &managers.host {
+            tasks.spawn(host.csi.clone().run(context.recorder.clone()));
+            tasks.spawn(host.devices.clone().run());
+            devices = host.devices.counts();
+        }
         tasks.spawn(collector::run(context.clone(), config.images));
         tasks.spawn(local_volumes::clean_with(api.clone(), runtime.clone(), volumes));
         let evictor =
@@ -119,7 +142,7 @@ impl Agent {
         tasks.spawn(evictor.run(samples, health_sender.clone()));
         tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
         tasks.spawn(heart::check(runtime, health_sender.clone()));
-        tasks.spawn(register::keep(api, facts, health, context.recorder.clone()));
+        tasks.spawn(register::keep_with(api, facts, health, devices, context.recorder.clone()));
         let changes = if config.sources.is_empty() {
             context.api.watch_pods()
         } else {
@@ -127,8 +150,8 @@ impl Agent {
             tasks.spawn(static_pods::run(context.clone(), pods.clone(), config.sources, sender));
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
-        tasks.spawn(sync::run(context.clone(), pods.clone(), changes));
-        Ok(Self { context, pods, tasks, leaving, heart, health: health_sender })
+        tasks.spawn(sync::run_with(context.clone(), Arc::new(managers), pods.clone(), changes));
+        Ok(Self { context, pods, stats, tasks, leaving, heart, health: health_sender })
     }
 
     /// What its pods share.
@@ -139,6 +162,10 @@ impl Agent {
     /// Its pods.
     pub fn pods(&self) -> &Pods {
         &self.pods
+    }
+
+    pub(crate) fn stats(&self) -> Arc<Stats> {
+        self.stats.clone()
     }
 
     /// Ends every pod, because the host goes down, and then the agent.

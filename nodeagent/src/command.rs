@@ -3,8 +3,15 @@
 use crate::agent::{Agent, AgentConfig};
 use crate::api::KubeApi;
 use crate::config::{Arguments, RuntimeKind, host_address};
+use crate::csi::Csi;
+use crate::devices::Devices;
+use crate::managers::{HostManagers, Managers};
+use crate::mounts::{self, KubeletDir};
 use crate::network::{Network, NetworkConfig, Options};
+use crate::options::NodeOptions;
+use crate::pod::admission::Policy;
 use crate::pod::volumes::helper;
+use crate::pod_logs::PodLogs;
 use crate::runtime::Runtime;
 use crate::runtime::docker::{self, DockerRuntime};
 use crate::runtime::sim::{SimConfig, SimRuntime};
@@ -31,12 +38,14 @@ const ENGINE_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the pods of a node
 #[derive(Parser)]
-#[command(name = "kubus-nodeagent")]
+#[command(name = "kubus-nodeagent", args_override_self = true)]
 struct Invocation {
     #[command(flatten)]
     line: CommandLine,
     #[command(flatten)]
     network: Options,
+    #[command(flatten)]
+    options: NodeOptions,
 }
 
 /// Runs `kubus-nodeagent` with the arguments of this process.
@@ -50,9 +59,10 @@ async fn run() -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == helper::COMMAND) {
         return helper::Operation::parse_from(std::env::args_os().skip(1)).run().await;
     }
-    let Invocation { line, network } = Invocation::parse();
+    let Invocation { line, network, options } = Invocation::parse();
     if let Some(upkeep) = &line.upkeep {
         let count = upkeep::run(upkeep).await?;
+        upkeep::clean_host(upkeep, &options).await?;
         tracing::info!(containers = count, "done");
         return Ok(());
     }
@@ -70,7 +80,7 @@ async fn run() -> anyhow::Result<()> {
     let start = async {
         let mut agents = Vec::new();
         for (seed, credentials) in (0u64..).zip(all) {
-            agents.push(start(&arguments, network, credentials, &data_dir, seed).await?);
+            agents.push(start(&arguments, network, &options, credentials, &data_dir, seed).await?);
         }
         anyhow::Ok(agents)
     };
@@ -123,7 +133,8 @@ fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credential
 
 async fn start(
     arguments: &Arguments,
-    network: Options,
+    mut network: Options,
+    options: &NodeOptions,
     (file, credentials): (PathBuf, Credentials),
     data_dir: &Path,
     seed: u64,
@@ -133,8 +144,16 @@ async fn start(
     };
     let node = arguments.node.clone().unwrap_or_else(|| own.to_owned());
     ensure!(node == own, "the credentials are for the node {own:?}, not for {node:?}");
+    let mut policy = Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), ..Policy::default() };
     let runtime: Arc<dyn Runtime> = match arguments.runtime {
-        RuntimeKind::Docker => Arc::new(engine(arguments, &node, data_dir).await),
+        RuntimeKind::Docker => {
+            let docker = engine(arguments, options, &node, data_dir).await;
+            (policy.lacks_app_armor, policy.lacks_se_linux) =
+                (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
+            network.own_address = docker.settings().node_address;
+            tokio::spawn(docker.clone().exit_with_node_network());
+            Arc::new(docker)
+        }
         RuntimeKind::Sim => Arc::new(SimRuntime::new(SimConfig {
             start_delay: Duration::from_millis(arguments.sim_start_delay_ms),
             stop_delay: Duration::from_millis(arguments.sim_stop_delay_ms),
@@ -157,7 +176,8 @@ async fn start(
         RuntimeKind::Docker => api.pinned(data_dir.join("cluster-identity")),
         RuntimeKind::Sim => api,
     });
-    let node_ip = arguments.node_ip.clone().unwrap_or_else(host_address);
+    let node_ip =
+        network.own_address.map(|own| own.to_string()).or(arguments.node_ip.clone()).unwrap_or_else(host_address);
     let network = match arguments.runtime {
         RuntimeKind::Docker => {
             let config = NetworkConfig {
@@ -186,9 +206,40 @@ async fn start(
         memory_bytes: arguments.memory_bytes,
         network,
     };
-    let agent = Agent::start(config, runtime.clone(), api).await.context("cannot start the agent")?;
-    tokio::spawn(streams::serve(bus, node, agent.pods().clone(), runtime));
+    let host = match arguments.runtime {
+        RuntimeKind::Docker if mounts::are_permitted() => {
+            host_managers(arguments, options, &node, data_dir, api.clone())
+                .await
+                .inspect_err(|error| {
+                    tracing::warn!("Secrets are written to disk, and NFS, CSI and device plugins are off: {error:#}")
+                })
+                .ok()
+        }
+        RuntimeKind::Docker | RuntimeKind::Sim => None,
+    };
+    let managers = Managers { policy, host, ..Managers::default() };
+    let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
+    tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
     Ok(agent)
+}
+
+async fn host_managers(
+    arguments: &Arguments,
+    options: &NodeOptions,
+    node: &str,
+    data_dir: &Path,
+    api: Arc<KubeApi>,
+) -> anyhow::Result<HostManagers> {
+    let kubelet_dir = KubeletDir::open(&options.kubelet_dir, &arguments.cluster, node).with_context(|| {
+        format!("cannot create {}; choose another with KUBUS_KUBELET_DIR", options.kubelet_dir.display())
+    })?;
+    mounts::check_visible(kubelet_dir.root(), arguments.docker_socket.as_deref()).await?;
+    Ok(HostManagers {
+        csi: Arc::new(Csi::new(api, node, kubelet_dir.clone())),
+        devices: Arc::new(Devices::open(kubelet_dir.clone(), data_dir, !options.own_address)),
+        logs: PodLogs::new(&options.pod_logs_dir, options.container_log_max_size),
+        kubelet_dir,
+    })
 }
 
 /// Where the node's own pods are from. Simulated nodes have none unless they are told of some.
@@ -202,15 +253,16 @@ fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
 }
 
 /// The engine, ready to run sandboxes; waits for one that is not up yet.
-async fn engine(arguments: &Arguments, node: &str, data_dir: &Path) -> DockerRuntime {
+async fn engine(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
     loop {
         let error = match docker::connect(arguments.docker_socket.as_deref()).await {
             Ok(docker) => {
                 let runtime = DockerRuntime::new(docker, &arguments.cluster, node, data_dir)
                     .with_socket(arguments.docker_socket.as_deref())
                     .with_oom_floor(docker::oom::floor(arguments.docker_socket.as_deref()).await);
-                match runtime.prepare().await {
-                    Ok(()) => return runtime,
+                let reserved = arguments.system_reserved + arguments.kube_reserved;
+                match runtime.configure(options, reserved.memory_bytes).await {
+                    Ok(runtime) => return runtime,
                     Err(error) => error,
                 }
             }

@@ -1,10 +1,12 @@
 //! Brings together what the API wants on this node and what the runtime has: one task a pod, none for what is gone.
 
 use crate::api::Change;
+use crate::managers::Managers;
 use crate::pod::container::owner;
 use crate::pod::context::Context;
-use crate::pod::message::Event;
+use crate::pod::message::{Event, Record};
 use crate::pod::perform::blocking;
+use crate::pod::state::Verdict;
 use crate::pod::task::{self, Notice, PodHandle, Reception};
 use crate::pod::volumes;
 use crate::runtime::{Listed, Observed, RuntimeError, RuntimeEvent, SANDBOX};
@@ -86,10 +88,20 @@ impl Pods {
 }
 
 /// Runs the pods that `changes` tells of for ever; returns when that ends, which it does only with the agent.
-pub async fn run(context: Arc<Context>, pods: Pods, mut changes: BoxStream<'static, Change<Pod>>) {
+pub async fn run(context: Arc<Context>, pods: Pods, changes: BoxStream<'static, Change<Pod>>) {
+    run_with(context, Arc::default(), pods, changes).await;
+}
+
+/// The same on a node with these managers.
+pub(crate) async fn run_with(
+    context: Arc<Context>,
+    managers: Arc<Managers>,
+    pods: Pods,
+    mut changes: BoxStream<'static, Change<Pod>>,
+) {
     let (done, mut ended) = mpsc::unbounded_channel();
     let (found, leaving) = (BTreeMap::new(), BTreeMap::new());
-    let mut sync = Sync { context: context.clone(), pods, done, found, leaving, known: false };
+    let mut sync = Sync { context: context.clone(), managers, pods, done, found, leaving, known: false };
     let mut news = context.runtime.events();
     sync.found = find(&context).await;
     // Pods of an agent before this one.
@@ -146,6 +158,7 @@ async fn look(context: &Context, uid: Option<&str>) -> Result<BTreeMap<String, V
 
 struct Sync {
     context: Arc<Context>,
+    managers: Arc<Managers>,
     pods: Pods,
     done: mpsc::UnboundedSender<String>,
     /// What the runtime had when the agent started, until its pods are known.
@@ -161,16 +174,29 @@ fn uid(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
 }
 
+fn is_finished(pod: &Pod) -> bool {
+    matches!(pod.status.as_ref().and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed"))
+}
+
+fn has_started(pod: &Pod) -> bool {
+    pod.status.as_ref().is_some_and(|status| status.start_time.is_some())
+}
+
 impl Sync {
     async fn change(&mut self, change: Change<Pod>) {
         match change {
-            Change::All(all) => {
+            Change::All(mut all) => {
                 let wanted: BTreeSet<String> = all.iter().map(uid).collect();
-                for pod in all {
-                    self.apply(pod).await;
-                }
                 for gone in self.pods.uids().into_iter().filter(|uid| !wanted.contains(uid)) {
                     self.vanish(gone, None).await;
+                }
+                // New pods and resizes are checked against what the running pods have.
+                all.iter()
+                    .filter(|pod| has_started(pod) && !is_finished(pod))
+                    .for_each(|pod| self.managers.allocations().adopt(pod));
+                all.sort_by_key(|pod| (!is_finished(pod), !has_started(pod), pod.metadata.creation_timestamp.clone()));
+                for pod in all {
+                    self.apply(pod).await;
                 }
                 let is_first = !std::mem::replace(&mut self.known, true);
                 for (uid, observed) in std::mem::take(&mut self.found) {
@@ -187,10 +213,15 @@ impl Sync {
                 self.vanish(uid(&pod), pod.metadata.deletion_grace_period_seconds).await;
             }
         }
+        let resized = self.managers.allocations().retry(&self.context.node);
+        for pod in resized {
+            self.pods.tell(&uid(&pod), Notice::Event(Event::Updated(pod))).await;
+        }
     }
 
     /// Lets a pod end that is gone.
     async fn vanish(&mut self, uid: String, grace_s: Option<i64>) {
+        self.managers.allocations().release(&uid);
         if let Some(handle) = self.pods.get(&uid) {
             self.leaving.insert(uid, None);
             // A task that just ended needs no notice.
@@ -216,10 +247,14 @@ impl Sync {
             *back = Some(pod);
             return;
         }
-        if let Some(handle) = self.pods.get(&uid)
-            && handle.notices.send(Notice::Event(Event::Updated(pod.clone()))).await.is_ok()
-        {
-            return;
+        if is_finished(&pod) {
+            self.managers.allocations().release(&uid);
+        }
+        if let Some(handle) = self.pods.get(&uid) {
+            let allocated = self.managers.allocations().update(pod.clone(), &self.context.node);
+            if handle.notices.send(Notice::Event(Event::Updated(allocated))).await.is_ok() {
+                return;
+            }
         }
         let observed = self.found.remove(&uid).unwrap_or_default();
         self.start(uid, pod, observed, Reception::Taken);
@@ -233,10 +268,36 @@ impl Sync {
         let refuses = observed.is_empty() && self.pods.refuses.load(Ordering::Relaxed);
         let reception = match reception {
             Reception::Taken if refuses => Reception::Refused(shutdown::refusal()),
+            Reception::Taken => {
+                self.admit(&pod, observed.is_empty()).map_or_else(Reception::Refused, |()| Reception::Taken)
+            }
             other => other,
         };
-        let handle = task::spawn(self.context.clone(), pod, observed, reception, self.done.clone());
+        let pod = self.managers.allocations().update(pod, &self.context.node);
+        let handle =
+            task::spawn_with(self.context.clone(), self.managers.clone(), pod, observed, reception, self.done.clone());
         handles.insert(uid, handle);
+    }
+
+    /// Admits a pod. One that has started, or is a static pod, is only counted.
+    fn admit(&self, pod: &Arc<Pod>, has_no_containers: bool) -> Result<(), Verdict> {
+        if is_finished(pod) {
+            return Ok(());
+        }
+        if has_no_containers && !has_started(pod) {
+            self.managers.policy.check(pod)?;
+            if let Some(message) = self.managers.policy.warning(pod) {
+                self.context.record(
+                    pod,
+                    Record { warning: true, reason: "SELinuxDisabled", message, field_path: String::new() },
+                );
+            }
+            if !self.context.mirrors.is_static(&uid(pod)) {
+                return self.managers.allocations().admit(pod, &self.context.node);
+            }
+        }
+        self.managers.allocations().adopt(pod);
+        Ok(())
     }
 
     /// Stops and removes what belongs to a pod the API does not have.

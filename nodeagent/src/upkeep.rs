@@ -1,8 +1,11 @@
 //! What is done to a node's containers while no agent runs: removed by `kubus down`, stopped as by a power cut by
 //! `kubus node stop`.
 
-use crate::network;
+use crate::options::NodeOptions;
+use crate::pod_logs::PodLogs;
 use crate::runtime::docker;
+use crate::{mounts, network};
+use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -55,6 +58,22 @@ pub async fn run(upkeep: &Upkeep) -> anyhow::Result<usize> {
         Upkeep::Purge(_) => docker::purge(&engine, cluster, node).await?,
         Upkeep::Halt(_) => docker::halt(&engine, cluster, node).await?,
     })
+}
+
+/// After a purge, removes the mounts, log files and cgroups that the pods had on the host.
+pub(crate) async fn clean_host(upkeep: &Upkeep, options: &NodeOptions) -> anyhow::Result<()> {
+    let Upkeep::Purge(Target { cluster, node, docker_socket }) = upkeep else { return Ok(()) };
+    if !mounts::are_permitted() {
+        return Ok(());
+    }
+    let logs = PodLogs::new(&options.pod_logs_dir, options.container_log_max_size);
+    for uid in
+        mounts::purge(&options.kubelet_dir, cluster, node.as_deref()).context("cannot unmount the pods' volumes")?
+    {
+        logs.remove(&uid);
+    }
+    let docker = docker::connect(docker_socket.as_deref()).await?;
+    Ok(docker::purge_cgroups(&docker, &options.cgroup_root, cluster, node.as_deref()).await?)
 }
 
 #[cfg(test)]

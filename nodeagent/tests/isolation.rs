@@ -32,8 +32,7 @@ async fn processes_have_the_names_users_and_rights_of_their_pod() {
     for expected in [
         "uid=1000 gid=3000 groups=2000,3000,4000",
         "web.shop.default.svc.cluster.local\n",
-        "192.0.2.1\tone.example",
-        "192.0.2.1\tother.example",
+        "192.0.2.1\tone.example\tother.example\n",
         "nameserver 192.0.2.53",
         "search example.com",
         "ndots:2",

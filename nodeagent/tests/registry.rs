@@ -4,24 +4,22 @@
 
 use crate::support::host::{Host, NODE, first};
 use base64::Engine;
-use bollard::auth::DockerCredentials;
-use bollard::query_parameters::{PushImageOptions, RemoveImageOptions, TagImageOptions};
-use futures::TryStreamExt;
+use bollard::query_parameters::{RemoveImageOptions, TagImageOptions};
 use kubus_nodeagent::image::collection::Policy;
 use kubus_nodeagent::image::collector;
 use kubus_nodeagent::runtime::Runtime;
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
 
-/// `user` with this password, hashed as htpasswd does.
-const PASSWORD: &str = "s3cret";
-const HTPASSWD: &str = "user:$2b$04$Xn34j1pHxXXnpaDo/8QmZur7P2VXEZGzdWq1jeGq4WLKu7i74U2kC\n";
+/// `user` with this password, hashed as htpasswd does. Its base64 is not URL-safe at any offset.
+const PASSWORD: &str = "s3~~~???>>>";
+const HTPASSWD: &str = "user:$2b$04$i1Zq5KSgaS0H9iKLiMMpueBXrunBVh71nUXQROxbltdqUzBWoLDNS\n";
 
 /// A registry that ends with the test.
 struct Registry {
     process: Child,
     port: u16,
-    _files: tempfile::TempDir,
+    files: tempfile::TempDir,
 }
 
 impl Registry {
@@ -39,7 +37,7 @@ impl Registry {
         let process = command.spawn().expect("this test needs docker-registry; run it with `cargo xtask test`");
         let up = async { while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {} };
         tokio::time::timeout(crate::support::PATIENCE, up).await.expect("the registry listens");
-        Self { process, port, _files: files }
+        Self { process, port, files }
     }
 }
 
@@ -59,13 +57,13 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     let image = format!("{repository}:1");
     let tag = TagImageOptions { repo: Some(repository.clone()), tag: Some("1".to_owned()) };
     host.docker.tag_image(&host.image, Some(tag)).await.unwrap();
-    let login = DockerCredentials {
-        username: Some("user".to_owned()),
-        password: Some(PASSWORD.to_owned()),
-        ..DockerCredentials::default()
+    let docker = |arguments: &[&str]| {
+        let output =
+            Command::new("docker").arg("--config").arg(registry.files.path()).args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     };
-    let push = PushImageOptions { tag: Some("1".to_owned()), ..PushImageOptions::default() };
-    host.docker.push_image(&repository, Some(push), Some(login)).try_collect::<Vec<_>>().await.unwrap();
+    docker(&["login", "--username", "user", "--password", PASSWORD, &format!("localhost:{}", registry.port)]);
+    docker(&["push", &image]);
     let force = RemoveImageOptions { force: true, ..RemoveImageOptions::default() };
     let untag = async || host.docker.remove_image(&image, Some(force.clone()), None).await.unwrap();
     untag().await;
@@ -103,6 +101,28 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
     assert!(id.starts_with(&format!("docker-pullable://{repository}@sha256:")), "{id}");
     assert_eq!(host.cluster.events("known", "Pulling"), [format!("Pulling image {image:?}")]);
     assert_eq!(host.cluster.events("known", "FailedToRetrieveImagePullSecret").len(), 1);
+
+    // The image is on the node now, but only for pods with its credentials.
+    let typo = format!("{repository}:typo");
+    for (name, image, secrets, message) in [
+        ("other", &image, json!([]), "no basic auth credentials"),
+        ("typo", &typo, json!([{"name": "login"}]), "manifest unknown"),
+    ] {
+        host.cluster.create_pod(NODE, name, pod(image, "IfNotPresent", secrets));
+        let fails = |p: &Value| first(p)["state"]["waiting"]["message"].as_str()?.contains(message).then_some(());
+        host.cluster.wait_pod(name, message, fails).await;
+    }
+    for name in ["anonymous", "never", "other"] {
+        host.cluster.delete(name, 0);
+        host.cluster.gone(name).await;
+    }
+    // The credentials that `docker login` left on the host serve every pod.
+    std::fs::copy(registry.files.path().join("config.json"), agent.context().node.data_dir.join("config.json"))
+        .unwrap();
+    host.cluster.create_pod(NODE, "with-host-login", pod(&image, "IfNotPresent", json!([])));
+    host.cluster.running("with-host-login").await;
+    host.cluster.delete("with-host-login", 0);
+    host.cluster.gone("with-host-login").await;
 
     // What the node pulled goes when no container has it; the name that the image had before is not the node's.
     let at_once = Policy { min_age_s: 0, ..Policy::default() };

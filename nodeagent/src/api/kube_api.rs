@@ -308,6 +308,10 @@ impl NodeApi for KubeApi {
         self.patch(path::<Node>("", &self.node) + "/status", STRATEGIC, &patch)
     }
 
+    fn request(&self, method: Method, path: String, body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
+        self.send(method, path, if method == Method::Patch { MERGE } else { "" }, &body).map(decode).boxed()
+    }
+
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>> {
         async move {
             // That cluster should not schedule pods here.

@@ -10,6 +10,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kubus_proto::heartbeat::Heartbeat;
+use kubus_proto::request::Method;
 use kubus_proto::usage::NodeUsage;
 use serde_json::Value;
 
@@ -134,6 +135,10 @@ pub trait NodeApi: Send + Sync + 'static {
     fn patch_node(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>>;
     /// Patches the node's status (strategic merge).
     fn patch_node_status(&self, patch: Value) -> BoxFuture<'_, Result<(), ApiFailure>>;
+    /// Sends any other request, and returns the response. A PATCH is a JSON merge patch, and a null `body` stands for none.
+    fn request(&self, _method: Method, path: String, _body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
+        Box::pin(std::future::ready(Err(ApiFailure::Refused(format!("{path} is not served")))))
+    }
     /// Says that the node lives.
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>>;
     /// Says what the node and its pods use.

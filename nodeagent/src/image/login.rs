@@ -62,14 +62,20 @@ impl Logins {
     /// Adds those of a Secret; false where it has none that can be read.
     pub fn add(&mut self, secret: &Secret) -> bool {
         let data = |key: &str| secret.data.as_ref().and_then(|data| data.get(key)).map(|bytes| bytes.0.as_slice());
-        let entries = match (data(CONFIG_JSON), data(CONFIG)) {
-            (Some(bytes), _) => serde_json::from_slice(bytes).map(|config: ConfigJson| config.auths),
-            (None, Some(bytes)) => serde_json::from_slice(bytes),
-            (None, None) => return false,
-        };
-        let Ok(entries) = entries else { return false };
+        match (data(CONFIG_JSON), data(CONFIG)) {
+            (Some(bytes), _) => self.add_config(bytes),
+            (None, Some(bytes)) => serde_json::from_slice(bytes).map(|entries| self.add_entries(entries)).is_ok(),
+            (None, None) => false,
+        }
+    }
+
+    /// Adds those of a Docker `config.json`; false if it cannot be read.
+    pub(super) fn add_config(&mut self, bytes: &[u8]) -> bool {
+        serde_json::from_slice(bytes).map(|config: ConfigJson| self.add_entries(config.auths)).is_ok()
+    }
+
+    fn add_entries(&mut self, entries: BTreeMap<String, Entry>) {
         self.0.extend(entries.into_iter().map(|(place, entry)| (place, entry.login())));
-        true
     }
 
     /// Those for an image, the one for the most exact place first.

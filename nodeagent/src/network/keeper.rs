@@ -5,6 +5,7 @@ use super::conntrack::{self, Backends};
 use super::dns::Knowledge;
 use super::host::{self, CHECK, ENGINE_BRIDGE, let_reach_themselves};
 use super::offer::Offer;
+use super::own_address::OwnAddress;
 use super::parting::Partings;
 use super::seen::{Seen, follow};
 use super::status::{Fault, Status};
@@ -45,6 +46,7 @@ struct Keeper {
     status: Status,
     dns_address: std::net::Ipv4Addr,
     dns_port: u16,
+    own_address: Option<OwnAddress>,
     /// Name of the table.
     name: String,
     seen: Seen,
@@ -88,6 +90,7 @@ pub(super) async fn run(
         status,
         dns_address: options.cluster_dns,
         dns_port,
+        own_address: options.own_address.map(OwnAddress::new),
         config,
     };
     keeper.table.set(Part::Names, &rules::names(options.cluster_dns, dns_port));
@@ -130,7 +133,8 @@ pub(super) async fn run(
             }
             () = &mut sync_deadline, if !is_heard && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {
-                if keeper.seen.follow_pods(change) {
+                let has_new_ports = keeper.own_address.as_mut().is_some_and(|own| own.follow(&change));
+                if keeper.seen.follow_pods(change) || has_new_ports {
                     due = soon();
                     keeper.has_stale_guards = true;
                 }
@@ -204,20 +208,26 @@ impl Keeper {
         if std::mem::take(&mut self.has_stale_guards) {
             self.table.set(Part::Guards, &rules::guards(&self.seen.guards()));
         }
-        if !self.joining.is_empty() {
+        if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
             let bridge = network.as_ref().map_or(ENGINE_BRIDGE, |own| &own.bridge);
             if let Err(error) = let_reach_themselves(bridge).await {
                 tracing::debug!(%error, "not every pod reaches itself through services");
             }
         }
-        let mut pods = rules::pods(&self.seen.own.keys().copied().collect(), &inside);
+        // Host-network pods of a node with its own address reach Services like any other pod.
+        let addresses = self.seen.own.keys().copied().chain(self.own_address.as_ref().map(|own| own.address));
+        let mut pods = rules::pods(&addresses.collect(), &inside);
+        if let Some(own) = &self.own_address {
+            own.forward(&self.seen.own, &mut pods);
+        }
         pods.put("peers", hosts.iter().map(ToString::to_string));
         self.table.set(Part::Pods, &pods);
         let script = match self.is_loaded {
             true => self.table.changes(&self.name),
             false => {
                 let clients = clients::taken_over(&self.name, &self.table.clients()).await;
-                rules::frame(&self.name, self.dns_port) + &self.table.whole(&self.name) + &clients
+                let own = self.own_address.as_ref().map(|own| own.frame(&self.name)).unwrap_or_default();
+                rules::frame(&self.name, self.dns_port) + &own + &self.table.whole(&self.name) + &clients
             }
         };
         let loaded = if script.is_empty() { Ok(()) } else { kernel::nft(&script).await };

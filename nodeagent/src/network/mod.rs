@@ -20,6 +20,7 @@ pub mod links;
 mod near;
 mod offer;
 mod options;
+mod own_address;
 mod parting;
 pub mod policy;
 pub mod protocol;

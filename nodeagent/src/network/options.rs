@@ -21,10 +21,13 @@ pub(crate) struct Options {
     /// Service address of the cluster's DNS
     #[arg(long, value_name = "IP", default_value_t = Options::default().cluster_dns, overrides_with = "cluster_dns")]
     pub cluster_dns: Ipv4Addr,
+    /// The address of a node that has a network namespace of its own.
+    #[arg(skip)]
+    pub own_address: Option<Ipv4Addr>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { network_backend: Backend::HostGw, cluster_dns: DNS_ADDRESS }
+        Self { network_backend: Backend::HostGw, cluster_dns: DNS_ADDRESS, own_address: None }
     }
 }

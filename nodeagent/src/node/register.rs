@@ -2,6 +2,7 @@
 
 use super::object::{self, Health, NodeFacts};
 use crate::api::{ApiFailure, Change, NodeApi};
+use crate::devices::Counts;
 use crate::event::Recorder;
 use futures::StreamExt;
 use jiff::Timestamp;
@@ -20,7 +21,18 @@ const PAUSE: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Keeps the node's object true for ever.
-pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, mut health: watch::Receiver<Health>, recorder: Recorder) {
+pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
+    keep_with(api, facts, health, watch::channel(Counts::default()).1, recorder).await;
+}
+
+/// The same with the resources of device plugins.
+pub(crate) async fn keep_with(
+    api: Arc<dyn NodeApi>,
+    facts: NodeFacts,
+    mut health: watch::Receiver<Health>,
+    mut devices: watch::Receiver<Counts>,
+    recorder: Recorder,
+) {
     let mut changes = api.watch_node();
     let mut known: Option<Node> = None;
     // A registration does not wait for the watch: the sooner the node is there, the sooner pods come.
@@ -32,11 +44,11 @@ pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, mut health: watch::Re
             change = changes.next() => match change {
                 Some(Change::All(nodes)) => {
                     let own = nodes.into_iter().find(|n| n.metadata.name.as_deref() == Some(&facts.name));
-                    due = due.or(next_due(own.as_ref(), &facts, &health.borrow()));
+                    due = due.or(next_due(own.as_ref(), &facts, &health.borrow(), &devices.borrow()));
                     known = own;
                 }
                 Some(Change::Applied(node)) => {
-                    due = due.or(next_due(Some(&node), &facts, &health.borrow()));
+                    due = due.or(next_due(Some(&node), &facts, &health.borrow(), &devices.borrow()));
                     known = Some(node);
                 }
                 Some(Change::Deleted(_)) => {
@@ -45,6 +57,7 @@ pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, mut health: watch::Re
                 }
                 None => return,
             },
+            Ok(()) = devices.changed() => due = Some(Instant::now()),
             changed = health.changed() => {
                 if changed.is_err() {
                     return;
@@ -53,7 +66,8 @@ pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, mut health: watch::Re
             }
             () = tokio::time::sleep_until(due.map_or(refresh, |d| d.min(refresh))) => {
                 let now_health = health.borrow_and_update().clone();
-                match write(api.as_ref(), &facts, &now_health, known.as_ref()).await {
+                let counts = devices.borrow_and_update().clone();
+                match write(api.as_ref(), &facts, &now_health, &counts, known.as_ref()).await {
                     Ok(()) => {
                         due = None;
                         refresh = Instant::now() + REFRESH;
@@ -73,14 +87,22 @@ pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, mut health: watch::Re
     }
 }
 
-fn next_due(node: Option<&Node>, facts: &NodeFacts, health: &Health) -> Option<Instant> {
-    match node {
-        None => Some(Instant::now()),
-        Some(node) => object::outdated(node, facts, health, Timestamp::now()).then(|| Instant::now() + PAUSE),
-    }
+fn next_due(node: Option<&Node>, facts: &NodeFacts, health: &Health, devices: &Counts) -> Option<Instant> {
+    let Some(mut node) = node.cloned() else { return Some(Instant::now()) };
+    let status = node.status.get_or_insert_default();
+    let has_devices = devices.are_reported(status);
+    // The rest of the status is compared without them.
+    devices.remove_from(status);
+    (!has_devices || object::outdated(&node, facts, health, Timestamp::now())).then(|| Instant::now() + PAUSE)
 }
 
-async fn write(api: &dyn NodeApi, facts: &NodeFacts, health: &Health, known: Option<&Node>) -> Result<(), ApiFailure> {
+async fn write(
+    api: &dyn NodeApi,
+    facts: &NodeFacts,
+    health: &Health,
+    devices: &Counts,
+    known: Option<&Node>,
+) -> Result<(), ApiFailure> {
     let now = Timestamp::now();
     if known.is_none() {
         match api.create_node(object::node(facts, health, now)).await {
@@ -99,6 +121,7 @@ async fn write(api: &dyn NodeApi, facts: &NodeFacts, health: &Health, known: Opt
         api.patch_node(json!({"metadata": {"labels": missing, "annotations": annotations}})).await?;
     }
     let before = known.and_then(|n| n.status.clone()).unwrap_or_default();
-    let status = object::status(facts, health, &before, now);
+    let mut status = object::status(facts, health, &before, now);
+    devices.report(&mut status);
     api.patch_node_status(json!({"status": status})).await
 }

@@ -10,6 +10,7 @@ use super::user;
 use crate::network::CLUSTER_DOMAIN;
 use crate::runtime::{BindMount, ContainerSpec, HostPort, ImageInfo, MemoryMount, Owner, Processes, SandboxSpec};
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kubus_proto::unsupported::{self, Effect};
 
 /// Longest host name Linux takes.
 const HOSTNAME_LIMIT: usize = 63;
@@ -25,10 +26,10 @@ pub fn owner(pod: &Pod) -> Owner {
     }
 }
 
-/// Why there can be no sandbox as the pod wants it: one that is less apart from the host than it says would be a trap.
+/// Why the pod must not start: it needs a field that the node does not implement.
 pub fn refusal(pod: &Pod) -> Option<String> {
-    let is_refused = spec(pod).host_users == Some(false);
-    is_refused.then(|| "can't set `spec.hostUsers: false`, runtime does not support user namespaces".to_owned())
+    let found = unsupported::in_pod(&serde_json::json!(spec(pod)));
+    found.iter().find(|found| found.field.effect == Effect::Refused).map(|found| format!("spec.{found}"))
 }
 
 /// The whole host name that a pod insists on, whatever its name and its domain are.
@@ -47,7 +48,7 @@ pub fn hostname(pod: &Pod) -> String {
 }
 
 /// The domain that a pod with a subdomain is in, as the cluster's name servers answer for it.
-fn domain(pod: &Pod) -> String {
+pub(super) fn domain(pod: &Pod) -> String {
     let subdomain = spec(pod).subdomain.as_deref().filter(|s| !s.is_empty() && hostname_override(pod).is_none());
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     subdomain.map_or_else(String::new, |s| format!("{s}.{namespace}.svc.{CLUSTER_DOMAIN}"))
@@ -93,7 +94,11 @@ pub fn sandbox(pod: &Pod, attempt: u32) -> SandboxSpec {
         dns_search: dns.searches.unwrap_or_default(),
         dns_options: options.collect(),
         memory: super::volumes::in_memory(pod),
-        sysctls: sysctls.into_iter().flatten().map(|s| (s.name.clone(), s.value.clone())).collect(),
+        sysctls: sysctls
+            .into_iter()
+            .flatten()
+            .map(|s| (super::admission::sysctl_name(&s.name), s.value.clone()))
+            .collect(),
     }
 }
 
@@ -132,19 +137,13 @@ pub fn build(start: Start<'_>) -> ContainerSpec {
     };
     let (command, args) = (expanded(&container.command), expanded(&container.args));
     let own = container.security_context.clone().unwrap_or_default();
-    let shared = spec(pod).security_context.clone().unwrap_or_default();
     let capabilities = own.capabilities.clone().unwrap_or_default();
     let mut security_options = Vec::new();
     if own.allow_privilege_escalation == Some(false) {
         security_options.push("no-new-privileges".to_owned());
     }
     security_options.extend(start.seccomp.map(|profile| format!("seccomp={profile}")));
-    let app_armor = own.app_armor_profile.as_ref().or(shared.app_armor_profile.as_ref());
-    security_options.extend(app_armor.and_then(|profile| match profile.type_.as_str() {
-        "Unconfined" => Some("apparmor=unconfined".to_owned()),
-        "Localhost" => Some(format!("apparmor={}", profile.localhost_profile.as_deref().unwrap_or_default())),
-        _ => None,
-    }));
+    security_options.extend(super::security::options(pod, container));
     let processes = if spec(pod).host_pid == Some(true) {
         Processes::Host
     } else if let Some(id) = start.processes_of {

@@ -265,7 +265,7 @@ pub fn resource(
     let resources = container.resources.as_ref();
     let (limits, requests) = (resources.and_then(|r| r.limits.as_ref()), resources.and_then(|r| r.requests.as_ref()));
     let given = match list {
-        "limits" => amount(limits, name),
+        "limits" => amount(limits, name).or_else(|| super::resources::pod_limit(pod, name)),
         "requests" => amount(requests, name),
         _ => return Err(unsupported()),
     };

@@ -11,8 +11,10 @@ use super::message::{Command, Event, Fetched, Found, ImageFailure, Record, Start
 use super::probe;
 use super::resize;
 use super::restart::{self, Wants};
+use super::restart_all;
 use super::state::{
-    Cause, Ended, Image, Intent, PodState, Removal, Role, Run, Running, Sandbox, Verdict, Volumes, Waiting, spec,
+    Cause, ContainerState, Ended, Image, Intent, PodState, Removal, Role, Run, Running, Sandbox, Verdict, Volumes,
+    Waiting, spec,
 };
 use super::stop;
 use crate::runtime::{Exit, ImageInfo, RunState, SandboxInfo};
@@ -194,16 +196,21 @@ fn sandbox_removed(state: &mut PodState, out: &mut Out) {
     for index in 0..state.containers.len() {
         let Run::Ended(ended) = state.containers[index].run.clone() else { continue };
         if state.containers[index].role.is_init() || restart::restarts(state, index, &ended) {
-            let container = &mut state.containers[index];
-            // Only the last dead container is kept for its logs.
-            if let Some(older) = container.last.replace(ended).filter(|older| !older.id.is_empty()) {
-                out.push(Command::RemoveContainer { id: older.id });
-            }
-            container.attempt += 1;
-            container.run = Run::Idle;
-            container.waiting = None;
+            retire(&mut state.containers[index], out);
         }
     }
+}
+
+/// Makes a container that has exited wait for its next attempt.
+pub(super) fn retire(container: &mut ContainerState, out: &mut Out) {
+    let Run::Ended(ended) = container.run.clone() else { return };
+    // Only the last dead container is kept for its logs.
+    if let Some(older) = container.last.replace(ended).filter(|older| !older.id.is_empty()) {
+        out.push(Command::RemoveContainer { id: older.id });
+    }
+    container.attempt += 1;
+    container.run = Run::Idle;
+    container.waiting = None;
 }
 
 fn image(state: &mut PodState, index: usize, result: Result<Fetched, ImageFailure>, now: Timestamp, out: &mut Out) {
@@ -311,6 +318,9 @@ fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
             out.wake(deadline);
         }
     }
+    if restart_all::run(state, now, out) {
+        return;
+    }
     let wants = restart::wants(state);
     // The work is done, and the dead containers stay for their logs; or a new sandbox is to come.
     if wants.finished || matches!(state.sandbox, Sandbox::Dead { .. }) {
@@ -410,7 +420,7 @@ fn start(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) {
 }
 
 /// Whether a container that ended has to wait; says so in its state and, once, in an event.
-fn in_backoff(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) -> bool {
+pub(super) fn in_backoff(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) -> bool {
     let Run::Ended(ended) = &state.containers[index].run else { return false };
     let Some(until) = state.containers[index].backoff.until(ended.exit.finished_at).filter(|until| *until > now) else {
         return false;

@@ -1,12 +1,15 @@
 //! A pod on this node: what is known of it, what happens next, what is reported, and the task that acts.
 
+pub(crate) mod admission;
 pub mod adopt;
+pub(crate) mod allocation;
 pub mod backoff;
 pub mod container;
 pub mod context;
 pub mod definition;
 pub mod env;
 pub mod ephemeral;
+mod etc_hosts;
 pub mod expansion;
 pub mod files;
 pub mod handler;
@@ -18,10 +21,13 @@ mod placement;
 pub mod probe;
 pub mod qos;
 pub mod resize;
+mod resize_progress;
 pub mod resources;
 pub mod restart;
+mod restart_all;
 pub mod runtime_class;
 mod seccomp;
+mod security;
 pub mod service_links;
 pub mod state;
 pub mod status;

@@ -6,12 +6,14 @@ use super::env::{self, Needs, Sources};
 use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec};
 use super::volumes::{self, Claimed};
-use super::{resources, runtime_class, seccomp, service_links, termination, user};
+use super::{etc_hosts, resources, runtime_class, seccomp, service_links, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
+use crate::managers::Managers;
 use crate::runtime::{
-    BindMount, ImageInfo, Listed, MemoryMount, Observed, RunState, RuntimeError, SandboxInfo, SandboxSpec, StartError,
+    BindMount, Devices, ImageInfo, Listed, MemoryMount, Observed, RunState, RuntimeError, SandboxInfo, SandboxSpec,
+    StartError,
 };
 use k8s_openapi::api::core::v1::{Container, Pod, Service};
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ const PARTING_LIMIT: Duration = Duration::from_secs(5);
 const JOIN_LIMIT: Duration = Duration::from_secs(15);
 
 /// Looks up what `needs` names in the namespace of `pod`.
-async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Result<Sources, ApiFailure> {
+pub(super) async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Result<Sources, ApiFailure> {
     let namespace = pod.metadata.namespace.clone().unwrap_or_default();
     let key = |secret, name: &str| Key { secret, namespace: namespace.clone(), name: name.to_owned() };
     let mut sources = Sources::default();
@@ -91,16 +93,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Makes the pod's directories and files.
 pub async fn prepare_volumes(context: &Context, pod: &Pod) -> Result<(), String> {
-    let sources = sources(context, pod, volumes::needs(pod))
-        .await
-        .map_err(|e| format!("Unable to attach or mount volumes: {e}"))?;
-    let around = context.surroundings(&SandboxInfo::default());
-    let mut plan = volumes::plan(pod, |_| true, &sources, &around).map_err(|e| e.to_string())?;
-    let (directory, ownership) = (pod_directory(context, pod), volumes::ownership(pod));
-    if let Some(ownership) = ownership.filter(|_| volumes::helper::is_needed()) {
-        volumes::helper::apply_ownership(context.runtime.as_ref(), &directory, &mut plan, ownership).await?;
-    }
-    blocking(move || volumes::apply(&directory, &plan, ownership).map_err(|e| e.to_string())).await
+    volumes::setup::set_up(context, &Managers::default(), pod).await
 }
 
 /// Makes the sandbox.
@@ -124,7 +117,10 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     let Ok(permit) = context.starts.acquire().await else {
         return Event::SandboxStarted(Err("the agent is stopping".to_owned()));
     };
-    let started = context.runtime.start_sandbox(&spec).await.map_err(|e| e.to_string());
+    let started = match limit_pod(context, pod).await {
+        Ok(()) => context.runtime.start_sandbox(&spec).await.map_err(|e| e.to_string()),
+        Err(error) => Err(error),
+    };
     // What follows is not the engine's work, and must not hold up the starts of others.
     drop(permit);
     if let Some(sandbox) = started.as_ref().ok().filter(|_| !spec.host_network) {
@@ -152,6 +148,18 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     Event::SandboxStarted(started)
 }
 
+/// Configures the pod's cgroup. A failure stops only a pod whose limits depend on it.
+async fn limit_pod(context: &Context, pod: &Pod) -> Result<(), String> {
+    let limits = resources::of_pod(pod);
+    let Err(error) = context.runtime.limit_pod(uid(pod), &limits).await else { return Ok(()) };
+    let running_together = containers(pod).filter(|(_, role)| *role != Role::Init).count();
+    if running_together > 1 && (limits.memory_bytes > 0 || limits.cpu_quota_us > 0) {
+        return Err(format!("cannot enforce the pod-level limits: {error}"));
+    }
+    tracing::debug!(uid = uid(pod), %error, "the pod has no cgroup of its own");
+    Ok(())
+}
+
 /// Signals a container. The first that ends of a pod that is deleted is told so once services lead to others, so that a program
 /// that stops listening at once fails nobody.
 pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, parted: &OnceCell<()>) -> Event {
@@ -168,12 +176,23 @@ pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, parted
 
 /// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
 pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
+    remove_sandbox_with(context, &Managers::default(), pod, id, is_last).await
+}
+
+pub(super) async fn remove_sandbox_with(
+    context: &Context,
+    managers: &Managers,
+    pod: &Pod,
+    id: &str,
+    is_last: bool,
+) -> Event {
     context.network.leave(uid(pod)).await;
     let mut emptied = Ok(());
     if is_last {
         for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
             emptied = emptied.and(remove_directory(context, pod, &directory).await);
         }
+        emptied = emptied.and(release(context, managers, pod).await);
     }
     let removed = context.runtime.remove(id).await.map_err(|error| error.to_string());
     Event::SandboxRemoved(removed.and(emptied))
@@ -207,7 +226,7 @@ fn field_path(pod: &Pod, index: usize, name: &str) -> String {
 }
 
 /// Who the pod's images are asked for as.
-async fn logins(context: &Context, pod: &Pod) -> Logins {
+pub(super) async fn logins(context: &Context, pod: &Pod) -> Logins {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let (mut logins, mut missing) = (Logins::default(), Vec::new());
     for reference in spec(pod).image_pull_secrets.iter().flatten() {
@@ -243,11 +262,25 @@ pub struct ContainerStart {
 
 /// Makes and starts a container.
 pub async fn start_container(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> Event {
-    let index = start.index;
-    Event::Started { index, result: try_start(context, pod, start).await }
+    start_container_with(context, &Managers::default(), pod, start).await
 }
 
-async fn try_start(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> Result<Box<Found>, StartFailure> {
+pub(super) async fn start_container_with(
+    context: &Context,
+    managers: &Managers,
+    pod: &Arc<Pod>,
+    start: ContainerStart,
+) -> Event {
+    let index = start.index;
+    Event::Started { index, result: try_start(context, managers, pod, start).await }
+}
+
+async fn try_start(
+    context: &Context,
+    managers: &Managers,
+    pod: &Arc<Pod>,
+    start: ContainerStart,
+) -> Result<Box<Found>, StartFailure> {
     let config = |message: String| StartFailure::Create { reason: "CreateContainerConfigError", message };
     let Some(container) = container_at(pod, start.index) else {
         return Err(config("the pod has no such container any more".to_owned()));
@@ -267,10 +300,16 @@ async fn try_start(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> 
     let env = env::resolve(pod, container, &sources, &around).map_err(|e| config(e.to_string()))?;
     let (mounts, memory) = {
         let (pod, container, env) = (pod.clone(), container.clone(), env.clone());
-        let (directory, attempt) = (pod_directory(context, &pod), start.attempt);
-        blocking(move || mounts(&pod, &container, &directory, &env, attempt)).await.map_err(config)?
+        let (directory, attempt, addresses) = (pod_directory(context, &pod), start.attempt, around.pod_ips.clone());
+        let prepare = move || {
+            let (mut mounts, memory) = mounts(&pod, &container, &directory, &env, attempt)?;
+            let hosts = etc_hosts::mount(&pod, &container, &directory, &addresses);
+            mounts.extend(hosts.map_err(|error| format!("cannot write the pod's /etc/hosts: {error}"))?);
+            Ok((mounts, memory))
+        };
+        blocking(prepare).await.map_err(config)?
     };
-    let spec = container::build(Start {
+    let mut spec = container::build(Start {
         pod,
         container,
         attempt: start.attempt,
@@ -283,10 +322,14 @@ async fn try_start(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> 
         seccomp,
         processes_of: start.processes_of,
     });
+    let devices = match &managers.host {
+        Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
+        None => Devices::default(),
+    };
     let Ok(_permit) = context.starts.acquire().await else {
         return Err(config("the agent is stopping".to_owned()));
     };
-    match context.runtime.start_container(&spec).await {
+    match context.runtime.start_container_with(&spec, &devices).await {
         Ok(observed) => Ok(Box::new(found(context, pod, Observed { image: start.image, ..observed }).await)),
         Err(StartError::Create(error)) => {
             Err(StartFailure::Create { reason: "CreateContainerError", message: error.to_string() })
@@ -371,35 +414,66 @@ pub fn doubtful(state: &PodState, listed: &[Listed]) -> Vec<(String, bool)> {
 
 /// Gives a container that runs the resources its pod's spec says.
 pub async fn resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Event {
-    let Some(container) = container_at(pod, index) else { return Event::Tick };
+    // The result is recorded as an event.
+    let _ = try_resize(context, pod, index, id).await;
+    Event::Tick
+}
+
+pub(super) async fn try_resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Result<(), String> {
+    let Some(container) = container_at(pod, index) else { return Ok(()) };
     let limits = resources::limits(pod, &container, context.node.memory_bytes);
-    let (warning, reason, message) = match context.runtime.resize_container(id, &limits).await {
+    let result = match context.runtime.resize_container(id, &limits).await {
+        Ok(()) => limit_pod(context, pod).await,
+        Err(error) => Err(error.to_string()),
+    };
+    let (warning, reason, message) = match &result {
         Ok(()) => (false, "ResizeCompleted", format!("Pod resize completed: container {}", container.name)),
         Err(error) => (true, "ResizeError", format!("Pod resize error: container {}: {error}", container.name)),
     };
     let field_path = field_path(pod, index, &container.name);
     context.record(pod, Record { warning, reason, message, field_path });
-    Event::Tick
+    result
 }
 
 /// Removes everything the runtime and the disk have of the pod.
 pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
+    remove_pod_with(context, &Managers::default(), pod).await
+}
+
+pub(super) async fn remove_pod_with(context: &Context, managers: &Managers, pod: &Pod) -> Event {
     let uid = pod.metadata.uid.clone().unwrap_or_default();
     if let Err(error) = context.runtime.remove_pod(&uid).await {
         tracing::warn!(%uid, %error, "cannot remove the pod's containers");
         return Event::Removed(Err(error.to_string()));
     }
     context.network.leave(&uid).await;
+    // The pod's directory goes last: a restarted agent finds unfinished removals by it.
+    if let Err(error) = release(context, managers, pod).await {
+        return Event::Removed(Err(error));
+    }
+    if let Some(host) = &managers.host {
+        host.logs.remove(&uid);
+        host.kubelet_dir.forget(&uid);
+    }
     Event::Removed(remove_directory(context, pod, &pod_directory(context, pod)).await)
 }
 
-/// Removes a directory of the pod. A failure holds up the pod's deletion, so it is reported.
-async fn remove_directory(context: &Context, pod: &Pod, directory: &std::path::Path) -> Result<(), String> {
-    volumes::helper::remove(context.runtime.as_ref(), directory).await.inspect_err(|error| {
-        tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
-        context.record(
-            pod,
-            Record { warning: true, reason: "FailedUnmount", message: error.clone(), field_path: String::new() },
-        );
-    })
+/// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
+async fn release(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
+    let Some(host) = &managers.host else { return Ok(()) };
+    host.devices.release(uid(pod)).await;
+    volumes::setup::tear_down(host, uid(pod)).await.inspect_err(|error| report_unmount(context, pod, error))
+}
+
+async fn remove_directory(context: &Context, pod: &Pod, directory: &Path) -> Result<(), String> {
+    volumes::helper::remove(context.runtime.as_ref(), directory)
+        .await
+        .inspect_err(|error| report_unmount(context, pod, error))
+}
+
+/// A failure to remove a volume holds up the pod's deletion, so it is reported.
+fn report_unmount(context: &Context, pod: &Pod, error: &str) {
+    tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
+    let (reason, message) = ("FailedUnmount", error.to_owned());
+    context.record(pod, Record { warning: true, reason, message, field_path: String::new() });
 }

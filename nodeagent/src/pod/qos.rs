@@ -1,31 +1,9 @@
 //! Quality of service class of a pod: <https://kubernetes.io/docs/concepts/workloads/pods/pod-qos/>.
 
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::pod_resources::PodResources;
+pub use kubus_proto::pod_resources::QosClass as Class;
 use kubus_proto::quantity::Quantity;
-
-/// Class of a pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
-    /// Every container has limits for cpu and memory, equal to its requests.
-    Guaranteed,
-    /// Something is requested or limited.
-    Burstable,
-    /// Nothing is.
-    BestEffort,
-}
-
-impl Class {
-    /// As the API writes it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Class::Guaranteed => "Guaranteed",
-            Class::Burstable => "Burstable",
-            Class::BestEffort => "BestEffort",
-        }
-    }
-}
-
-const COUNTED: [&str; 2] = ["cpu", "memory"];
 
 /// An amount of a resource list, `None` where it is not given or zero.
 pub fn amount(
@@ -36,30 +14,9 @@ pub fn amount(
     (quantity.milli_value() > 0).then_some(quantity)
 }
 
-fn guaranteed(resources: Option<&ResourceRequirements>) -> bool {
-    COUNTED.iter().all(|name| {
-        let limit = amount(resources.and_then(|r| r.limits.as_ref()), name);
-        // A request that is not given is the limit.
-        let request = amount(resources.and_then(|r| r.requests.as_ref()), name).or(limit);
-        limit.is_some() && limit.map(Quantity::milli_value) == request.map(Quantity::milli_value)
-    })
-}
-
-fn best_effort(resources: Option<&ResourceRequirements>) -> bool {
-    let none = |list| COUNTED.iter().all(|name| amount(list, name).is_none());
-    none(resources.and_then(|r| r.requests.as_ref())) && none(resources.and_then(|r| r.limits.as_ref()))
-}
-
-/// Class of a pod by its containers' resources.
+/// Class of a pod.
 pub fn class(pod: &Pod) -> Class {
-    let all: Vec<&Container> = super::state::containers(pod).map(|(c, _)| c).collect();
-    if all.iter().all(|c| best_effort(c.resources.as_ref())) {
-        Class::BestEffort
-    } else if all.iter().all(|c| guaranteed(c.resources.as_ref())) {
-        Class::Guaranteed
-    } else {
-        Class::Burstable
-    }
+    PodResources::from_spec(super::state::spec(pod)).qos_class()
 }
 
 #[cfg(test)]

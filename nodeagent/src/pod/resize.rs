@@ -15,8 +15,8 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
         if running.stop.is_some() || running.resources == container.resources {
             continue;
         }
-        let before = std::mem::replace(&mut running.resources, container.resources.clone());
-        if !needs_restart(container, before.as_ref()) {
+        if !needs_restart(container, running.resources.as_ref()) {
+            running.resources.clone_from(&container.resources);
             out.push(Command::Resize { index, id: running.id.clone() });
             continue;
         }

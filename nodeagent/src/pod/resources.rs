@@ -2,8 +2,10 @@
 //! <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#how-pods-with-resource-limits-are-run>
 
 use super::qos::{Class, amount, class};
+use super::state::spec;
 use crate::runtime::Limits;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 
 /// Period of the CPU limit in microseconds.
@@ -12,6 +14,8 @@ const CPU_PERIOD_US: i64 = 100_000;
 const SHARES_PER_CPU: i64 = 1024;
 /// Least shares the kernel takes.
 const SHARES_MINIMUM: i64 = 2;
+/// Most shares the kernel takes.
+const SHARES_MAXIMUM: i64 = 262_144;
 /// Least quota the kernel takes, in microseconds.
 const QUOTA_MINIMUM_US: i64 = 1_000;
 /// Least memory limit Docker takes, in bytes.
@@ -23,15 +27,32 @@ pub fn limits(pod: &Pod, container: &Container, node_memory_bytes: i64) -> Limit
     let requests = resources.and_then(|r| r.requests.as_ref());
     let limits = resources.and_then(|r| r.limits.as_ref());
     let milli = |list, name| amount(list, name).map(Quantity::milli_value);
-    let cpu_limit = milli(limits, "cpu");
-    let cpu_request = milli(requests, "cpu").or(cpu_limit).unwrap_or(0);
-    let memory_limit = amount(limits, "memory").map(Quantity::value);
+    let cpu_request = milli(requests, "cpu").or(milli(limits, "cpu")).unwrap_or(0);
+    // Runtimes size themselves by their container's limit, so it shows the pod's.
+    let limit = |name| amount(limits, name).or_else(|| pod_limit(pod, name));
+    Limits { oom_score_adj: oom_score(pod, container, node_memory_bytes), ..settings(cpu_request, limit) }
+}
+
+/// The pod-level limit of a resource.
+pub(super) fn pod_limit(pod: &Pod, name: &str) -> Option<Quantity> {
+    amount(spec(pod).resources.as_ref()?.limits.as_ref(), name)
+}
+
+/// The settings of the pod's cgroup. It has limits only where the pod sets them; the containers enforce their own.
+pub(super) fn of_pod(pod: &Pod) -> Limits {
+    let totals = PodResources::from_spec(spec(pod));
+    let cpu_request = totals.requests().get("cpu").map_or(0, |cpu| cpu.milli_value());
+    settings(cpu_request, |name| pod_limit(pod, name).and_then(|_| totals.ceiling(name)))
+}
+
+fn settings(cpu_request_milli: i64, limit: impl Fn(&'static str) -> Option<Quantity>) -> Limits {
+    let quota = |cpu: Quantity| (cpu.milli_value().saturating_mul(CPU_PERIOD_US) / 1_000).max(QUOTA_MINIMUM_US);
     Limits {
-        cpu_shares: (cpu_request * SHARES_PER_CPU / 1_000).max(SHARES_MINIMUM),
-        cpu_quota_us: cpu_limit.map_or(0, |m| (m * CPU_PERIOD_US / 1_000).max(QUOTA_MINIMUM_US)),
+        cpu_shares: (cpu_request_milli.saturating_mul(SHARES_PER_CPU) / 1_000).clamp(SHARES_MINIMUM, SHARES_MAXIMUM),
+        cpu_quota_us: limit("cpu").map_or(0, quota),
         cpu_period_us: CPU_PERIOD_US,
-        memory_bytes: memory_limit.map_or(0, |bytes| bytes.max(MEMORY_MINIMUM_BYTES)),
-        oom_score_adj: oom_score(pod, container, node_memory_bytes),
+        memory_bytes: limit("memory").map_or(0, |bytes| bytes.value().max(MEMORY_MINIMUM_BYTES)),
+        oom_score_adj: 0,
     }
 }
 

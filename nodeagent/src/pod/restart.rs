@@ -35,8 +35,7 @@ pub fn restarts(state: &PodState, index: usize, ended: &Ended) -> bool {
     }
     let code = ended.exit.code;
     let container = containers(&state.pod).nth(index).map(|(container, _)| container);
-    let mut rules = container.into_iter().flat_map(|c| c.restart_policy_rules.iter().flatten());
-    if rules.any(|rule| rule.action.starts_with("Restart") && applies(rule, code)) {
+    if matching_rule(state, index, ended).is_some_and(|rule| rule.action.starts_with("Restart")) {
         return true;
     }
     match container.and_then(|c| c.restart_policy.as_deref()).unwrap_or(policy(state)) {
@@ -45,6 +44,12 @@ pub fn restarts(state: &PodState, index: usize, ended: &Ended) -> bool {
         "Always" | "OnFailure" => code != 0,
         _ => false,
     }
+}
+
+/// The container's first restart rule that matches its exit code.
+pub(super) fn matching_rule<'a>(state: &'a PodState, index: usize, ended: &Ended) -> Option<&'a ContainerRestartRule> {
+    let (container, _) = containers(&state.pod).nth(index)?;
+    container.restart_policy_rules.iter().flatten().find(|rule| applies(rule, ended.exit.code))
 }
 
 fn applies(rule: &ContainerRestartRule, code: i32) -> bool {
@@ -95,11 +100,13 @@ pub fn wants(state: &PodState) -> Wants {
         // Whatever was started before it, such as a sidecar, has nothing left to serve.
         return Wants { finished: true, ..Wants::default() };
     }
+    // False again when the whole pod restarts, so that the app containers wait for the sidecars once more.
+    let apps_are_active = state.containers.iter().any(|c| c.role == Role::App && !matches!(c.run, Run::Idle));
     for (index, container) in state.containers.iter().enumerate().filter(|(_, c)| c.role.is_init()) {
         match (&container.run, container.role) {
             (Run::Running(running), Role::Sidecar) if running.started() => continue,
             // A sidecar that ended once the pod's work began is started again and holds nothing up.
-            (_, Role::Sidecar) if apps_began => {
+            (_, Role::Sidecar) if apps_are_active => {
                 if !container.is_live() {
                     wants.start.push(index);
                 }

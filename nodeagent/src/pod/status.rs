@@ -10,9 +10,15 @@ use k8s_openapi::api::core::v1::{
     ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kubus_proto::pod_resources::RESIZE_PENDING;
 
 /// Conditions this node owns, in the order they are written.
 const OWN_CONDITIONS: [&str; 4] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
+
+pub(super) const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";
+const ALL_RESTARTING: &str = "AllContainersRestarting";
+/// Conditions this node owns that exist only while they are true.
+pub(super) const TRANSIENT_CONDITIONS: [&str; 3] = [RESIZE_PENDING, RESIZE_IN_PROGRESS, ALL_RESTARTING];
 
 /// Condition of a pod that ends for reasons that are not its own.
 pub(super) const DISRUPTED: &str = "DisruptionTarget";
@@ -275,7 +281,12 @@ fn conditions(state: &PodState, status: &PodStatus, before: &PodStatus, now: Tim
         .zip(verdicts)
         .map(|(kind, verdict)| condition(kind, verdict, before, state, now))
         .collect();
-    all.extend(known.filter(|c| !OWN_CONDITIONS.contains(&c.type_.as_str())).cloned());
+    all.extend(
+        known.filter(|c| !OWN_CONDITIONS.iter().chain(&TRANSIENT_CONDITIONS).any(|own| *own == c.type_)).cloned(),
+    );
+    if state.intent == Intent::Run && super::restart_all::trigger(state).is_some() {
+        all.push(condition(ALL_RESTARTING, (true, Some("RestartAllContainersStarted"), None), before, state, now));
+    }
     if let Some(verdict) = state.verdict.as_ref().filter(|verdict| verdict.disrupted && done.is_some()) {
         all.retain(|c| c.type_ != DISRUPTED);
         let told: Verdict = (true, Some(BY_NODE), Some(verdict.message.clone()));
@@ -300,7 +311,13 @@ fn closed_gates(pod: &Pod) -> String {
     closed.collect::<Vec<_>>().join(", ")
 }
 
-fn condition(kind: &str, verdict: Verdict, before: &PodStatus, state: &PodState, now: Timestamp) -> PodCondition {
+pub(super) fn condition(
+    kind: &str,
+    verdict: Verdict,
+    before: &PodStatus,
+    state: &PodState,
+    now: Timestamp,
+) -> PodCondition {
     let (holds, reason, message) = verdict;
     let text = if holds { "True" } else { "False" };
     let old = before.conditions.iter().flatten().find(|c| c.type_ == kind && c.status == text);

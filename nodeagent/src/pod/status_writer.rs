@@ -1,6 +1,6 @@
 //! Which status has to be written to the API and as what patch.
 
-use super::status::{BY_NODE, DISRUPTED};
+use super::status::{BY_NODE, DISRUPTED, TRANSIENT_CONDITIONS};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::{Value, json};
 
@@ -75,8 +75,10 @@ impl StatusWriter {
         let own = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady"];
         if let Some(conditions) = body["conditions"].as_array_mut() {
             let ours = |c: &Value| c["type"] == DISRUPTED && c["reason"] == BY_NODE;
-            conditions.retain(|c| c["type"].as_str().is_some_and(|t| own.contains(&t)) || ours(c));
-            for condition in conditions {
+            conditions.retain(|c| {
+                c["type"].as_str().is_some_and(|t| own.contains(&t) || TRANSIENT_CONDITIONS.contains(&t)) || ours(c)
+            });
+            for condition in conditions.iter_mut() {
                 for key in ["reason", "message"] {
                     // What holds now may have no reason where what held before had one.
                     if condition.get(key).is_none() {
@@ -84,6 +86,10 @@ impl StatusWriter {
                     }
                 }
             }
+            let has = |status: &PodStatus, kind: &str| status.conditions.iter().flatten().any(|c| c.type_ == kind);
+            let had = |kind: &str| has(api, kind) || self.written.as_ref().is_some_and(|written| has(written, kind));
+            let over = TRANSIENT_CONDITIONS.into_iter().filter(|kind| had(kind) && !has(status, kind));
+            conditions.extend(over.map(|kind| json!({"type": kind, "$patch": "delete"})));
         }
         let old = api.pod_ips.iter().flatten().map(|ip| ip.ip.clone());
         let new: Vec<String> = status.pod_ips.iter().flatten().map(|ip| ip.ip.clone()).collect();

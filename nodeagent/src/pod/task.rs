@@ -7,21 +7,27 @@ use super::machine::step;
 use super::message::{Command, Event};
 use super::perform::{self, ContainerStart};
 use super::placement;
+use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};
-use super::status::status;
+use super::status::{RESIZE_IN_PROGRESS, condition, status};
 use super::status_writer::StatusWriter;
 use super::view::View;
+use super::{container, volumes};
 use crate::api::ApiFailure;
+use crate::managers::Managers;
+use crate::pod_logs::LogCopies;
 use crate::runtime::{Listed, Observed, RunState, SandboxInfo};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubus_proto::pod_resources::RESIZE_PENDING;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Notices that wait for a pod's task.
 const INBOX_LIMIT: usize = 256;
@@ -72,6 +78,18 @@ pub fn spawn(
     reception: Reception,
     done: mpsc::UnboundedSender<String>,
 ) -> PodHandle {
+    spawn_with(context, Arc::default(), pod, observed, reception, done)
+}
+
+/// The same on a node with these managers.
+pub(crate) fn spawn_with(
+    context: Arc<Context>,
+    managers: Arc<Managers>,
+    pod: Arc<Pod>,
+    observed: Vec<Observed>,
+    reception: Reception,
+    done: mpsc::UnboundedSender<String>,
+) -> PodHandle {
     let (notices, inbox) = mpsc::channel(INBOX_LIMIT);
     let state = PodState::new(pod.clone(), Timestamp::now());
     let (view_sender, view) = watch::channel(View::of(&state));
@@ -80,6 +98,12 @@ pub fn spawn(
     let known = pod.status.clone().unwrap_or_default();
     let task = Task {
         context,
+        managers,
+        refusal: container::refusal(&pod),
+        resizes: ResizeProgress::default(),
+        resizing: FuturesUnordered::new(),
+        volume_setup: CancellationToken::new(),
+        log_copies: LogCopies::default(),
         state,
         inbox,
         view: view_sender,
@@ -113,6 +137,14 @@ enum Write {
 
 struct Task {
     context: Arc<Context>,
+    managers: Arc<Managers>,
+    /// The unsupported field that keeps the pod from starting.
+    refusal: Option<String>,
+    resizes: ResizeProgress,
+    resizing: FuturesUnordered<BoxFuture<'static, (Attempt, Result<(), String>)>>,
+    /// Cancelled before the volumes are unmounted, so that no mount follows.
+    volume_setup: CancellationToken,
+    log_copies: LogCopies,
     state: PodState,
     inbox: mpsc::Receiver<Notice>,
     view: watch::Sender<View>,
@@ -180,6 +212,10 @@ impl Task {
                     None => return,
                 },
                 Some(event) = self.work.next(), if !self.work.is_empty() => over = self.step(event),
+                Some((attempt, result)) = self.resizing.next(), if !self.resizing.is_empty() => {
+                    self.resizes.finish(attempt, result, Timestamp::now());
+                    over = self.step(Event::Tick);
+                }
                 outcome = pending(&mut self.write) => over = self.wrote(outcome),
                 () = &mut files, if !finished => {}
                 () = sleep_until(wake) => {
@@ -218,6 +254,10 @@ impl Task {
         for command in commands {
             over |= self.perform(command, now);
         }
+        self.resize(now);
+        if let Some(host) = &self.managers.host {
+            self.log_copies.follow(&host.logs, &self.context.runtime, &self.state);
+        }
         if let Some((id, sandbox)) = begun {
             // It may have ended since it was seen to run, and who told of that found nobody here who knew its id.
             self.start_look(id, sandbox);
@@ -232,10 +272,43 @@ impl Task {
         });
         self.tell_files();
         if self.state.adopted {
-            self.status = status(&self.state, &self.status, &self.context.node.host_ip, now);
+            self.status = self.next_status(now);
             self.write_if_needed();
         }
         over
+    }
+
+    /// Starts the resizes that are due.
+    fn resize(&mut self, now: Timestamp) {
+        for attempt in self.resizes.due(&self.state, now) {
+            let (context, pod) = (self.context.clone(), self.state.pod.clone());
+            let resized = async move {
+                let result = perform::try_resize(&context, &pod, attempt.index, &attempt.id).await;
+                (attempt, result)
+            };
+            self.resizing.push(resized.boxed());
+        }
+        let retry = self.resizes.retry_at().map(|at| instant(at, now));
+        self.wake = self.wake.into_iter().chain(retry).min();
+    }
+
+    /// The status of the state, with what only this task knows.
+    fn next_status(&self, now: Timestamp) -> PodStatus {
+        let mut next = status(&self.state, &self.status, &self.context.node.host_ip, now);
+        self.resizes.amend(&mut next);
+        let pending = self.managers.allocations().pending(self.state.uid());
+        let pending = pending.map(|pending| (RESIZE_PENDING, (true, Some(pending.reason), Some(pending.message))));
+        let in_progress = self.resizes.in_progress();
+        let in_progress = in_progress.map(|error| (RESIZE_IN_PROGRESS, (true, error.as_ref().map(|_| "Error"), error)));
+        let conditions = next.conditions.get_or_insert_default();
+        for (kind, verdict) in pending.into_iter().chain(in_progress) {
+            conditions.push(condition(kind, verdict, &self.status, &self.state, now));
+        }
+        let blocked = conditions.iter_mut().find(|c| c.type_ == "PodReadyToStartContainers" && c.status == "False");
+        if let Some((blocked, refusal)) = blocked.zip(self.refusal.clone()) {
+            (blocked.reason, blocked.message) = (Some("UnsupportedField".to_owned()), Some(refusal));
+        }
+        next
     }
 
     fn tell_files(&self) {
@@ -252,23 +325,37 @@ impl Task {
     }
 
     fn perform(&mut self, command: Command, now: Timestamp) -> bool {
-        let (context, pod) = (self.context.clone(), self.state.pod.clone());
+        let (context, managers, pod) = (self.context.clone(), self.managers.clone(), self.state.pod.clone());
+        if matches!(command, Command::RemovePod | Command::RemoveSandbox { is_last: true, .. }) {
+            self.volume_setup.cancel();
+        }
         let future: BoxFuture<'static, Event> = match command {
             Command::PrepareVolumes => {
-                async move { Event::Volumes(perform::prepare_volumes(&context, &pod).await) }.boxed()
+                let setup = async move { Event::Volumes(volumes::setup::set_up(&context, &managers, &pod).await) };
+                self.volume_setup
+                    .clone()
+                    .run_until_cancelled_owned(setup)
+                    .map(|event| event.unwrap_or(Event::Tick))
+                    .boxed()
             }
             Command::StartSandbox { attempt } => {
                 async move { perform::start_sandbox(&context, &pod, attempt).await }.boxed()
             }
             Command::RemoveSandbox { id, is_last } => {
-                async move { perform::remove_sandbox(&context, &pod, &id, is_last).await }.boxed()
+                async move { perform::remove_sandbox_with(&context, &managers, &pod, &id, is_last).await }.boxed()
             }
             Command::FetchImage { index } => async move { perform::fetch_image(&context, &pod, index).await }.boxed(),
             Command::StartContainer { index, attempt, sandbox, image, processes_of } => {
                 let start = ContainerStart { index, attempt, sandbox, image, processes_of };
-                async move { perform::start_container(&context, &pod, start).await }.boxed()
+                async move { perform::start_container_with(&context, &managers, &pod, start).await }.boxed()
             }
-            Command::Resize { index, id } => async move { perform::resize(&context, &pod, index, &id).await }.boxed(),
+            Command::Resize { index, id } => {
+                let mut reported =
+                    self.status.init_container_statuses.iter().chain(&self.status.container_statuses).flatten();
+                let reported = reported.find(|status| status.name == self.state.containers[index].name);
+                self.resizes.begin(id, reported.and_then(|status| status.resources.clone()));
+                return false;
+            }
             Command::Probe { index, id, kind, network } => async move {
                 let target = Target { context: &context, pod: &pod, index, id: &id, network: &network };
                 let outcome = handler::probe(target, kind).await;
@@ -292,7 +379,7 @@ impl Task {
                 Event::Tick
             }
             .boxed(),
-            Command::RemovePod => async move { perform::remove_pod(&context, &pod).await }.boxed(),
+            Command::RemovePod => async move { perform::remove_pod_with(&context, &managers, &pod).await }.boxed(),
             Command::DeleteFromApi => {
                 self.delete_wanted = true;
                 return false;
@@ -304,8 +391,7 @@ impl Task {
                 return false;
             }
             Command::WakeAt(at) => {
-                let wait = Duration::try_from(at.duration_since(now)).unwrap_or_default();
-                self.wake = Some(Instant::now() + wait);
+                self.wake = Some(instant(at, now));
                 return false;
             }
             Command::Finish => return true,
@@ -424,6 +510,10 @@ fn begun(event: &Event) -> Option<(String, bool)> {
 fn names(pod: &Pod) -> (&str, &str) {
     let meta = &pod.metadata;
     (meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default())
+}
+
+fn instant(at: Timestamp, now: Timestamp) -> Instant {
+    Instant::now() + Duration::try_from(at.duration_since(now)).unwrap_or_default()
 }
 
 async fn sleep_until(at: Option<Instant>) {

@@ -39,9 +39,14 @@ pub(super) fn groups(pod: &Pod) -> Vec<String> {
     groups.map(ToString::to_string).collect()
 }
 
-/// Why a container that must not run as root may not start.
+/// Why a container may not start as its user.
 pub(super) fn refusal(pod: &Pod, container: &Container, image: &ImageInfo) -> Option<String> {
     let (shared, own) = contexts(pod, container);
+    // Docker leaves out the image's supplementary groups only when it is given the primary group.
+    let effective = Some(user(pod, container, image)).filter(|user| !user.is_empty()).unwrap_or(image.user.clone());
+    if shared.supplemental_groups_policy.as_deref() == Some("Strict") && !effective.contains(':') {
+        return Some("supplementalGroupsPolicy Strict needs runAsGroup on this runtime".to_owned());
+    }
     if own.run_as_non_root.or(shared.run_as_non_root) != Some(true) {
         return None;
     }

@@ -11,8 +11,13 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+mod devices;
 pub mod docker;
 pub mod sim;
+mod statistics;
+
+pub use devices::{DeviceNode, Devices};
+pub use statistics::{Interface, Statistics};
 
 /// Labels that tell whose a container is.
 pub mod label {
@@ -598,6 +603,30 @@ pub trait Runtime: Send + Sync + 'static {
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>>;
     /// Makes and starts a container; one of the same attempt that was started already is taken, whatever became of it.
     fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>>;
+    /// The same with devices.
+    fn start_container_with<'a>(
+        &'a self,
+        spec: &'a ContainerSpec,
+        _devices: &'a Devices,
+    ) -> BoxFuture<'a, Result<Observed, StartError>> {
+        self.start_container(spec)
+    }
+    /// Creates or updates the cgroup that holds all containers of a pod.
+    fn limit_pod<'a>(&'a self, _uid: &'a str, _limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+    /// Detailed counters of the node's running containers and of their pods.
+    fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
+        Box::pin(async { Ok(self.counters().await?.into_iter().filter(|c| c.own).map(Statistics::from).collect()) })
+    }
+    /// Writes the files of the image with this id into an existing directory.
+    fn unpack_image<'a>(
+        &'a self,
+        _id: &'a str,
+        _directory: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Changes the limits of a container that runs.
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Sends a signal (`SIGTERM`, `SIGKILL`); one that does not run is fine.

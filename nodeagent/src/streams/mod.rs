@@ -2,11 +2,13 @@
 
 use crate::pod::view::View;
 use crate::runtime::Runtime;
+use crate::stats::Stats;
 use crate::sync::Pods;
 use futures::StreamExt;
 use kubus_client::Bus;
 use kubus_client::metrics::Registry;
 use kubus_client::stream::{self, StreamReceiver, StreamSender};
+use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::request::REQUEST_TIMEOUT_MS;
 use kubus_proto::stream::{OpenStream, Operation};
 use prometheus_client::metrics::gauge::Gauge;
@@ -50,7 +52,19 @@ impl StreamFailure {
 
 /// Serves the streams of `node` for ever.
 pub async fn serve(bus: Bus, node: String, pods: Pods, runtime: Arc<dyn Runtime>) {
+    serve_with(bus, node, pods, runtime, None).await;
+}
+
+/// The same, and the node's resource usage.
+pub(crate) async fn serve_with(
+    bus: Bus,
+    node: String,
+    pods: Pods,
+    runtime: Arc<dyn Runtime>,
+    stats: Option<Arc<Stats>>,
+) {
     let server = Server {
+        stats,
         bus,
         pods,
         runtime,
@@ -76,6 +90,7 @@ struct Server {
     bus: Bus,
     pods: Pods,
     runtime: Arc<dyn Runtime>,
+    stats: Option<Arc<Stats>>,
     slots: Arc<Semaphore>,
     opening: Arc<Semaphore>,
     sessions: Arc<Mutex<Sessions>>,
@@ -144,10 +159,15 @@ impl Server {
     async fn session(&self, open: OpenStream, halves: (StreamSender, StreamReceiver), has_slot: bool) {
         let (mut sender, mut receiver) = halves;
         let view = self.pods.in_api(&open.uid).map(|handle| handle.view.borrow().clone());
-        let result = match view {
+        let stats = self
+            .stats
+            .clone()
+            .filter(|_| open.uid.is_empty() && matches!(open.operation, Operation::PortForward { port: KUBELET_PORT }));
+        let result = match (view, stats) {
             _ if !has_slot => Err(StreamFailure(format!("node {:?} has too many streams", open.ticket.node))),
-            Some(view) => run(&view, open.operation, self.runtime.as_ref(), &mut sender, &mut receiver).await,
-            None => Err(StreamFailure(format!("pod {:?} is not on this node", open.pod))),
+            (_, Some(stats)) => port::carry(stats.connect(), &mut sender, &mut receiver).await.map(|()| None),
+            (Some(view), None) => run(&view, open.operation, self.runtime.as_ref(), &mut sender, &mut receiver).await,
+            (None, None) => Err(StreamFailure(format!("pod {:?} is not on this node", open.pod))),
         };
         let (code, error) = match result {
             Ok(code) => (code, String::new()),

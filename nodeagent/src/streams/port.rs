@@ -2,7 +2,7 @@
 
 use super::StreamFailure;
 use crate::pod::view::View;
-use crate::runtime::Runtime;
+use crate::runtime::{Connection, Runtime};
 use bytes::BytesMut;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_proto::stream::{FRAME_BYTES, channel};
@@ -18,7 +18,15 @@ pub(super) async fn run(
 ) -> Result<(), StreamFailure> {
     let network = view.sandbox.as_ref();
     let network = network.ok_or_else(|| StreamFailure(format!("pod {:?} has no network at the moment", view.pod)))?;
-    let connection = runtime.dial(network, port).await.map_err(StreamFailure::of)?;
+    carry(runtime.dial(network, port).await.map_err(StreamFailure::of)?, sender, receiver).await
+}
+
+/// Joins a connection to a stream.
+pub(super) async fn carry(
+    connection: Box<dyn Connection>,
+    sender: &mut StreamSender,
+    receiver: &mut StreamReceiver,
+) -> Result<(), StreamFailure> {
     let mut client = sender.watcher();
     let (mut read, mut write) = tokio::io::split(connection);
     let from_pod = async {

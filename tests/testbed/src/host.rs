@@ -40,6 +40,11 @@ impl Host {
         self.folder.join("kubus")
     }
 
+    /// Where its node mounts volumes and finds plugins.
+    pub fn kubelet_dir(&self) -> PathBuf {
+        self.folder.join("kubelet")
+    }
+
     /// Its engine, as `DOCKER_HOST` names it.
     pub fn docker_host(&self) -> String {
         format!("unix://{}", self.folder.join("docker.sock").display())
@@ -60,6 +65,9 @@ impl Host {
         command.env("KUBUS_SYSTEMD", "no");
         // All hosts are on one disk, which may be nearly full: their pods are to stay all the same.
         command.env("KUBUS_EVICTION_HARD", "memory.available<100Mi");
+        command.env("KUBUS_KUBELET_DIR", self.kubelet_dir()).env("KUBUS_POD_LOGS_DIR", self.folder.join("log"));
+        // A power cut kills what is in the host's cgroup.
+        command.env("KUBUS_CGROUP_ROOT", format!("/{}", self.name));
         command.env("DOCKER_HOST", self.docker_host()).current_dir(&self.folder);
         command
     }

@@ -53,7 +53,7 @@ pub fn backing(pod: &Pod, claim: &str, sources: &Sources) -> Result<Backing, Str
         Ok(Backing::Host { path: PathBuf::from(&local.path), kind: "Directory".to_owned(), open: true, given: true })
     } else {
         Err(failed(format!(
-            "no volume plugin matched the volume {name}: nodes of this cluster know hostPath and local"
+            "no volume plugin matched the volume {name}: nodes mount hostPath, local, nfs and csi volumes"
         )))
     }
 }

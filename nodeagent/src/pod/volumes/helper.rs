@@ -21,6 +21,8 @@ pub enum Operation {
     Remove { directory: PathBuf },
     /// Remove the contents of a directory
     Empty { directory: PathBuf },
+    /// Copy the contents of a directory into another
+    Copy { source: PathBuf, target: PathBuf },
     /// Make new files in these directories belong to a group
     Inherit { group: u32, directories: Vec<PathBuf> },
     /// Apply an fsGroup to these volumes
@@ -41,6 +43,7 @@ impl Operation {
                 remove(&runtime, &directory).await.map_err(anyhow::Error::msg)?;
             }
             Self::Empty { directory } => empty(&directory)?,
+            Self::Copy { source, target } => super::clone::copy(&source, &target)?,
             Self::Inherit { group, directories } => {
                 directories.iter().try_for_each(|path| write::inherit_group(path, group))?
             }
@@ -65,7 +68,7 @@ pub fn is_needed() -> bool {
     !nix::unistd::Uid::effective().is_root()
 }
 
-async fn run(runtime: &dyn Runtime, operation: &str, directories: &[PathBuf]) -> Result<(), String> {
+pub(super) async fn run(runtime: &dyn Runtime, operation: &str, directories: &[PathBuf]) -> Result<(), String> {
     if directories.is_empty() {
         return Ok(());
     }

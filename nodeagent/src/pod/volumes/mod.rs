@@ -2,16 +2,19 @@
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
 mod claim;
+mod clone;
 pub(crate) mod helper;
 mod host_path;
 mod mounts;
 mod ownership;
 mod payload;
+pub(crate) mod setup;
 mod size;
 mod write;
 
 pub use claim::{Claimed, bound};
 pub use mounts::{MountError, mounts};
+pub(crate) use ownership::give as apply_ownership;
 pub use ownership::{Ownership, of as ownership};
 pub use payload::File;
 pub use size::size;
@@ -21,6 +24,7 @@ use super::state::spec;
 use super::tokens::TokenNeed;
 use crate::runtime::MemoryVolume;
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
 use std::io;
@@ -172,7 +176,9 @@ pub fn in_memory(pod: &Pod) -> Vec<MemoryVolume> {
     let memory = volumes.filter_map(|volume| {
         let empty = volume.empty_dir.as_ref().filter(|e| e.medium.as_deref() == Some("Memory"))?;
         let limit = empty.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
-        let size_bytes = limit.map_or(0, Quantity::value);
+        let ceiling = PodResources::from_spec(spec(pod)).ceiling("memory");
+        let size_bytes =
+            limit.into_iter().chain(ceiling).map(Quantity::value).filter(|bytes| *bytes > 0).min().unwrap_or(0);
         let id = format!("kubus_{uid}_{}", volume.name);
         Some(MemoryVolume { name: volume.name.clone(), id, size_bytes, group })
     });

@@ -5,7 +5,7 @@ use super::{has_files, in_memory, relative, volume_directory};
 use crate::pod::expansion::expand;
 use crate::pod::state::spec;
 use crate::runtime::{BindMount, MemoryMount};
-use k8s_openapi::api::core::v1::{Container, Pod, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -87,12 +87,11 @@ pub fn mounts(
         if has_files(volume) && Path::new(&mount.mount_path) == Path::new("/etc") {
             make_room(&source).map_err(sub_path)?;
         }
-        let claimed_read_only = volume.persistent_volume_claim.as_ref().is_some_and(|c| c.read_only == Some(true));
         binds.push(BindMount {
             source: source.display().to_string(),
             part,
             target: mount.mount_path.clone(),
-            read_only: mount.read_only == Some(true) || claimed_read_only || has_files(volume),
+            read_only: mount.read_only == Some(true) || is_read_only(volume),
             propagation: match mount.mount_propagation.as_deref() {
                 Some("HostToContainer") => "rslave",
                 Some("Bidirectional") => "rshared",
@@ -101,6 +100,16 @@ pub fn mounts(
         });
     }
     Ok((binds, in_memory))
+}
+
+/// Whether no container may write to the volume.
+pub(super) fn is_read_only(volume: &Volume) -> bool {
+    let flags = [
+        volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only),
+        volume.nfs.as_ref().and_then(|nfs| nfs.read_only),
+        volume.csi.as_ref().and_then(|csi| csi.read_only),
+    ];
+    flags.contains(&Some(true)) || volume.image.is_some() || has_files(volume)
 }
 
 fn make_room(source: &Path) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! What a container has used, from its control group: <https://docs.kernel.org/admin-guide/cgroup-v2.html> and version 1.
 
+use super::DockerRuntime;
 use std::path::{Path, PathBuf};
 
 /// Where control groups are.
@@ -14,31 +15,83 @@ pub(super) struct Reading {
     pub memory_bytes: u64,
 }
 
-/// The group of a container in a hierarchy: as Docker itself names it, or as it lets systemd name it.
-fn group(hierarchy: &Path, id: &str) -> Option<PathBuf> {
-    let names = [format!("docker/{id}"), format!("system.slice/docker-{id}.scope")];
-    names.into_iter().map(|name| hierarchy.join(name)).find(|path| path.is_dir())
+/// The files of one cgroup.
+pub(super) struct Files {
+    root: PathBuf,
+    /// The cgroup's path in each hierarchy.
+    pub path: String,
+    /// It is in a cgroup v2 hierarchy.
+    pub is_unified: bool,
 }
 
-/// Reads the groups below `root`; none where the agent does not see them, as from within a container.
-pub(super) fn read(root: &Path, id: &str) -> Option<Reading> {
-    let text = |path: PathBuf| std::fs::read_to_string(path).ok();
-    let number = |path: PathBuf| text(path)?.trim().parse::<u64>().ok();
-    if let Some(group) = group(root, id) {
-        let cpu_us = field(&text(group.join("cpu.stat"))?, "usage_usec")?;
-        let used = number(group.join("memory.current"))?;
-        let idle = field(&text(group.join("memory.stat"))?, "inactive_file")?;
-        return Some(Reading { cpu_ns: cpu_us.saturating_mul(1_000), memory_bytes: used.saturating_sub(idle) });
+impl Files {
+    /// The cgroup with this path, if this process sees it.
+    pub fn open(root: &Path, path: String) -> Option<Self> {
+        let is_unified = root.join(&path).is_dir();
+        (is_unified || root.join("memory").join(&path).is_dir()).then(|| Self {
+            root: root.to_owned(),
+            path,
+            is_unified,
+        })
     }
-    let cpu_ns = number(group(&root.join("cpuacct"), id)?.join("cpuacct.usage"))?;
-    let memory = group(&root.join("memory"), id)?;
-    let used = number(memory.join("memory.usage_in_bytes"))?;
-    let idle = field(&text(memory.join("memory.stat"))?, "total_inactive_file")?;
-    Some(Reading { cpu_ns, memory_bytes: used.saturating_sub(idle) })
+
+    /// The cgroup of a container: below its pod's, or at Docker's default places.
+    pub fn of_container(root: &Path, pod: Option<&str>, id: &str) -> Option<Self> {
+        let in_pod = pod.into_iter().flat_map(|pod| [format!("{pod}/{id}"), format!("{pod}/docker-{id}.scope")]);
+        in_pod
+            .chain([format!("docker/{id}"), format!("system.slice/docker-{id}.scope")])
+            .find_map(|path| Self::open(root, path))
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        let controller = match name.split('.').next() {
+            _ if self.is_unified => "",
+            Some("cgroup") | None => "memory",
+            Some(controller) => controller,
+        };
+        self.root.join(controller).join(&self.path).join(name)
+    }
+
+    pub fn text(&self, name: &str) -> Option<String> {
+        std::fs::read_to_string(self.file(name)).ok()
+    }
+
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.text(name)?.trim().parse().ok()
+    }
+
+    /// All memory in use, in bytes.
+    pub fn memory_usage(&self) -> Option<u64> {
+        self.number(if self.is_unified { "memory.current" } else { "memory.usage_in_bytes" })
+    }
+
+    pub fn reading(&self) -> Option<Reading> {
+        let (cpu_ns, idle) = match self.is_unified {
+            true => (field(&self.text("cpu.stat")?, "usage_usec")?.saturating_mul(1_000), "inactive_file"),
+            false => (self.number("cpuacct.usage")?, "total_inactive_file"),
+        };
+        Some(Reading {
+            cpu_ns,
+            memory_bytes: self.memory_usage()?.saturating_sub(field(&self.text("memory.stat")?, idle)?),
+        })
+    }
+
+    /// Makes the OOM killer end all processes of the cgroup at once, as Kubernetes does on cgroup v2.
+    pub fn kill_together(&self) {
+        if self.is_unified {
+            // The container may have exited, or the agent may not be root.
+            let _ = std::fs::write(self.file("memory.oom.group"), "1");
+        }
+    }
+}
+
+/// The cgroup of a container of this node.
+pub(super) fn find(runtime: &DockerRuntime, uid: &str, id: &str) -> Option<Files> {
+    Files::of_container(Path::new(ROOT), runtime.pod_cgroup(uid).map(|pod| pod.path()).as_deref(), id)
 }
 
 /// The number behind a name, one a line.
-fn field(text: &str, name: &str) -> Option<u64> {
+pub(super) fn field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.find(|(key, _)| *key == name).and_then(|(_, value)| value.trim().parse().ok())
 }
@@ -46,6 +99,10 @@ fn field(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn read(root: &Path, id: &str) -> Option<Reading> {
+        Files::of_container(root, None, id)?.reading()
+    }
 
     #[test]
     fn both_versions_are_read() {

@@ -36,10 +36,10 @@ pub(super) async fn hijack(socket: &Path, path: &str, body: &str, tty: bool) -> 
     );
     let (stream, buffer) = exchange(socket, path, &request).await?;
     let (read, input) = tokio::io::split(stream);
-    Ok(Hijacked { output: frames(read, buffer, tty), input })
+    Ok(Hijacked { output: frames(read, buffer, Frames::new(tty)), input })
 }
 
-/// Gets `path`; the answer is framed output.
+/// Gets `path`; each item of the response is one frame.
 pub(super) async fn get(
     socket: &Path,
     path: &str,
@@ -48,11 +48,11 @@ pub(super) async fn get(
     // In HTTP/1.0 there are no chunks: the rest of the connection is the answer.
     let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n");
     let (stream, buffer) = exchange(socket, path, &request).await?;
-    Ok(frames(stream, buffer, tty))
+    Ok(frames(stream, buffer, Frames { is_whole: true, ..Frames::new(tty) }))
 }
 
 /// Sends a request; gives the connection, and what was read of the body already, or the engine's refusal.
-async fn exchange(socket: &Path, path: &str, request: &str) -> Result<(UnixStream, BytesMut), RuntimeError> {
+pub(super) async fn exchange(socket: &Path, path: &str, request: &str) -> Result<(UnixStream, BytesMut), RuntimeError> {
     let unreachable = |error: io::Error| RuntimeError::Unreachable(error.to_string());
     let mut stream = UnixStream::connect(socket).await.map_err(unreachable)?;
     stream.write_all(request.as_bytes()).await.map_err(unreachable)?;
@@ -69,12 +69,12 @@ async fn exchange(socket: &Path, path: &str, request: &str) -> Result<(UnixStrea
 fn frames(
     read: impl AsyncRead + Send + Unpin + 'static,
     buffer: BytesMut,
-    tty: bool,
+    decoder: Frames,
 ) -> BoxStream<'static, Result<Output, RuntimeError>> {
     // What came together with the head is read first: were it put into the decoder's buffer, it would wait there until
     // more comes, and a program that has said all would seem to say nothing.
     let read = AsyncReadExt::chain(io::Cursor::new(buffer), read);
-    let frames = FramedRead::with_capacity(read, Frames::new(tty), READ_BYTES);
+    let frames = FramedRead::with_capacity(read, decoder, READ_BYTES);
     frames.map(|item| item.map_err(|error| RuntimeError::Unreachable(error.to_string()))).boxed()
 }
 
@@ -121,13 +121,15 @@ fn refusal(code: u16, path: &str, body: Bytes) -> RuntimeError {
 /// Output parts as they come: framed, or a terminal's bare bytes. Long parts are passed on in pieces.
 struct Frames {
     tty: bool,
+    /// Frames of up to [`READ_BYTES`] are passed on in one piece.
+    is_whole: bool,
     /// Stream and bytes left of the part that is being read.
     part: Option<(u8, usize)>,
 }
 
 impl Frames {
     fn new(tty: bool) -> Self {
-        Self { tty, part: None }
+        Self { tty, is_whole: false, part: None }
     }
 }
 
@@ -143,6 +145,7 @@ impl Decoder for Frames {
             match self.part {
                 Some((_, 0)) => self.part = None,
                 Some(_) if source.is_empty() => return Ok(None),
+                Some((_, left)) if self.is_whole && source.len() < left.min(READ_BYTES) => return Ok(None),
                 Some((stream, left)) => {
                     let piece = source.split_to(left.min(source.len())).freeze();
                     self.part = Some((stream, left - piece.len()));
@@ -218,7 +221,7 @@ mod tests {
     #[tokio::test]
     async fn what_came_with_the_head_waits_for_nothing() {
         let (engine, read) = tokio::io::duplex(64);
-        let mut output = frames(read, BytesMut::from(&frame(1, "all there is")[..]), false);
+        let mut output = frames(read, BytesMut::from(&frame(1, "all there is")[..]), Frames::new(false));
         let first = futures::FutureExt::now_or_never(output.next()).expect("at once");
         assert_eq!(first, Some(Ok(Output::Stdout("all there is".into()))));
         drop(engine);

@@ -1,28 +1,12 @@
-//! Images in the engine: found, pulled, and the sandbox's own, made here.
+//! Images in the engine: found, removed, and the sandbox's own, made here.
 
-use super::super::{ImageInfo, NamedImage, PullError, RuntimeError};
+use super::super::{ImageInfo, NamedImage, RuntimeError};
 use super::{failure, pause};
-use crate::image::login::Login;
 use bollard::Docker;
-use bollard::auth::DockerCredentials;
 use bollard::models::ImageInspect;
-use bollard::query_parameters::{
-    CreateImageOptions, ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions,
-};
+use bollard::query_parameters::{ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions};
 use futures::TryStreamExt;
 use std::collections::BTreeSet;
-
-/// What the engine says when it does not get through to a registry, as opposed to a registry that says no.
-const UNREACHABLE: [&str; 8] = [
-    "no such host",
-    "dial tcp",
-    "connection refused",
-    "i/o timeout",
-    "network is unreachable",
-    "Temporary failure in name resolution",
-    "server misbehaving",
-    "request canceled while waiting for connection",
-];
 
 fn info(reference: &str, details: ImageInspect) -> ImageInfo {
     let config = details.config.unwrap_or_default();
@@ -51,35 +35,6 @@ pub(super) async fn find(docker: &Docker, reference: &str) -> Result<Option<Imag
             RuntimeError::NotFound(_) => Ok(None),
             other => Err(other),
         },
-    }
-}
-
-/// Fetches the image from its registry.
-pub(super) async fn pull(docker: &Docker, reference: &str, login: Option<&Login>) -> Result<ImageInfo, PullError> {
-    let credentials = login.map(|login| DockerCredentials {
-        username: Some(login.username.clone()),
-        password: Some(login.password.clone()),
-        identitytoken: login.identity_token.clone(),
-        ..DockerCredentials::default()
-    });
-    let options = CreateImageOptions { from_image: Some(reference.to_owned()), ..CreateImageOptions::default() };
-    let pulled =
-        docker.create_image(Some(options), None, credentials).try_for_each(|_| std::future::ready(Ok(()))).await;
-    if let Err(error) = pulled {
-        let error = failure(reference, error);
-        let text = match &error {
-            RuntimeError::NotFound(_) => format!(
-                "Error response from daemon: pull access denied for {reference}, repository does not exist or may require 'docker login'"
-            ),
-            other => other.to_string(),
-        };
-        let unreachable = UNREACHABLE.iter().any(|sign| text.contains(sign));
-        return Err(if unreachable { PullError::RegistryUnreachable(text) } else { PullError::Refused(text) });
-    }
-    match find(docker, reference).await {
-        Ok(Some(image)) => Ok(image),
-        Ok(None) => Err(PullError::Refused(format!("the engine has no image {reference} after its pull"))),
-        Err(error) => Err(PullError::Refused(error.to_string())),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Makes, starts, signals and removes containers, with as few requests as it takes.
 
 use super::super::{
-    ContainerSpec, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec, StartError,
-    label,
+    ContainerSpec, Devices, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec,
+    StartError, label,
 };
-use super::{DockerRuntime, body, failure, listing, memory, network, part};
+use super::{DockerRuntime, body, failure, groups, listing, memory, network, node_sandbox, part};
 use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, ContainerUpdateBody};
@@ -47,7 +47,9 @@ async fn make(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Result
 pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -> Result<SandboxInfo, RuntimeError> {
     let docker = &runtime.docker;
     let name = body::name(&spec.owner, SANDBOX, spec.attempt);
-    let wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
+    let mut wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
+    runtime.complete_sandbox(spec, &mut wanted);
+    node_sandbox::write_resolver(runtime, spec).await?;
     let id = match make(docker, &name, &wanted).await {
         Ok(Made::New(id)) => id,
         Ok(Made::Old(old)) => match old.state {
@@ -84,7 +86,11 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
 }
 
 /// Makes and starts a container.
-pub(super) async fn start_container(runtime: &DockerRuntime, spec: &ContainerSpec) -> Result<Observed, StartError> {
+pub(super) async fn start_container(
+    runtime: &DockerRuntime,
+    spec: &ContainerSpec,
+    devices: &Devices,
+) -> Result<Observed, StartError> {
     let docker = &runtime.docker;
     let name = body::name(&spec.owner, &spec.name, spec.attempt);
     // What was opened is held until the container has started.
@@ -94,7 +100,8 @@ pub(super) async fn start_container(runtime: &DockerRuntime, spec: &ContainerSpe
         true => listing::handler(docker, &spec.sandbox_id).await.map_err(StartError::Create)?,
         false => String::new(),
     };
-    let wanted = body::container(spec, &runtime.cluster, &runtime.node, runtime.oom_floor, parts, &handler);
+    let mut wanted = body::container(spec, &runtime.cluster, &runtime.node, runtime.oom_floor, parts, &handler);
+    runtime.complete_container(spec, devices, &mut wanted);
     let id = match make(docker, &name, &wanted).await.map_err(StartError::Create)? {
         Made::New(id) => id,
         Made::Old(old) => return Ok(*old),
@@ -111,6 +118,9 @@ pub(super) async fn start_container(runtime: &DockerRuntime, spec: &ContainerSpe
         };
         return Err(StartError::Start { id, name: spec.name.clone(), error, exit_code });
     }
+    if let Some(files) = groups::find(runtime, &spec.owner.uid, &id) {
+        files.kill_together();
+    }
     // It tells the start's exact time, and whether the container ended already.
     listing::inspect(docker, &id).await.map_err(StartError::Create)
 }
@@ -126,7 +136,18 @@ pub(super) async fn signal(docker: &Docker, id: &str, signal: &str) -> Result<()
 }
 
 /// Changes the limits of a container that runs.
-pub(super) async fn resize(docker: &Docker, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
+pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
+    let docker = &runtime.docker;
+    // On cgroup v2 the kernel would accept the limit and kill the container.
+    let uid = listing::inspect(docker, id).await?.owner.uid;
+    let used =
+        groups::find(runtime, &uid, id).and_then(|files| files.reading()).map_or(0, |reading| reading.memory_bytes);
+    if limits.memory_bytes > 0 && used > limits.memory_bytes.unsigned_abs() {
+        return Err(RuntimeError::Refused(format!(
+            "the memory limit of {} bytes is below the current usage",
+            limits.memory_bytes
+        )));
+    }
     let body = ContainerUpdateBody {
         cpu_shares: Some(limits.cpu_shares),
         cpu_period: Some(limits.cpu_period_us),
@@ -162,5 +183,8 @@ pub(super) async fn remove_pod(runtime: &DockerRuntime, uid: &str) -> Result<(),
         results.into_iter().collect::<Result<Vec<()>, _>>()?;
     }
     part::forget(uid);
+    if let Some(group) = runtime.pod_cgroup(uid) {
+        group.remove().await;
+    }
     memory::remove(&runtime.docker, vec![format!("{}={uid}", label::POD_UID)]).await
 }

@@ -20,7 +20,8 @@ const OOM_POLL: Duration = Duration::from_millis(50);
 pub(super) fn filters(runtime: &DockerRuntime, uid: Option<&str>) -> HashMap<String, Vec<String>> {
     let mut labels =
         vec![format!("{}={}", label::CLUSTER, runtime.cluster), format!("{}={}", label::NODE, runtime.node)];
-    labels.extend(uid.map(|uid| format!("{}={uid}", label::POD_UID)));
+    // The container that holds a node's address belongs to no pod.
+    labels.push(uid.map_or(label::POD_UID.to_owned(), |uid| format!("{}={uid}", label::POD_UID)));
     HashMap::from([("label".to_owned(), labels)])
 }
 

@@ -1,9 +1,9 @@
 //! Containers through Docker's Engine API.
 
 use super::{
-    Connection, ContainerSpec, Counters, DialError, ExecSpec, HostCounters, HostFacts, ImageInfo, Layer, Limits,
-    Listed, LogQuery, NamedImage, NetworkSpec, Observed, Output, PodNetwork, PullError, Runtime, RuntimeError,
-    RuntimeEvent, SandboxInfo, SandboxSpec, Session, SessionId, StartError,
+    Connection, ContainerSpec, Counters, Devices, DialError, ExecSpec, HostCounters, HostFacts, ImageInfo, Layer,
+    Limits, Listed, LogQuery, NamedImage, NetworkSpec, Observed, Output, PodNetwork, PullError, Runtime, RuntimeError,
+    RuntimeEvent, SandboxInfo, SandboxSpec, Session, SessionId, StartError, Statistics,
 };
 use crate::image::login::Login;
 use bollard::Docker;
@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 mod body;
+mod cgroups;
 mod dial;
 mod engine_events;
 mod groups;
@@ -25,17 +26,25 @@ mod host;
 mod images;
 mod lifecycle;
 mod listing;
+mod logs;
 mod memory;
 mod network;
+mod node_sandbox;
 pub mod oom;
 mod part;
 pub mod pause;
 mod process;
+mod pull;
 mod purge;
 mod session;
+mod settings;
+mod statistics;
+mod unpack;
 mod usage;
 
+pub(crate) use cgroups::purge as purge_cgroups;
 pub use purge::{halt, purge};
+use settings::Settings;
 
 /// How long one request to the engine may take until its answer begins, in seconds.
 const REQUEST_TIMEOUT_S: u64 = 120;
@@ -51,6 +60,7 @@ pub struct DockerRuntime {
     oom_floor: i64,
     /// Where the engine listens, if that is a socket of this host.
     socket: Option<PathBuf>,
+    settings: Settings,
 }
 
 /// Turns what bollard says into what the agent understands; `id` is what was asked about.
@@ -86,6 +96,7 @@ impl DockerRuntime {
             data_dir: data_dir.to_owned(),
             oom_floor: i64::MIN,
             socket: kubus_client::host::docker_socket(),
+            settings: Settings::default(),
         }
     }
 
@@ -144,7 +155,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>> {
-        images::pull(&self.docker, reference, login).boxed()
+        pull::pull(self, reference, login).boxed()
     }
 
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
@@ -176,11 +187,35 @@ impl Runtime for DockerRuntime {
     }
 
     fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>> {
-        lifecycle::start_container(self, spec).boxed()
+        async move { lifecycle::start_container(self, spec, &Devices::default()).await }.boxed()
+    }
+
+    fn start_container_with<'a>(
+        &'a self,
+        spec: &'a ContainerSpec,
+        devices: &'a Devices,
+    ) -> BoxFuture<'a, Result<Observed, StartError>> {
+        lifecycle::start_container(self, spec, devices).boxed()
+    }
+
+    fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        async move {
+            let group = self.pod_cgroup(uid).ok_or_else(|| "the node agent is not root on the Docker host".to_owned());
+            group.map_err(RuntimeError::Refused)?.limit(limits).await
+        }
+        .boxed()
+    }
+
+    fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
+        statistics::all(self).boxed()
+    }
+
+    fn unpack_image<'a>(&'a self, id: &'a str, directory: &'a Path) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        unpack::image(self, id, directory).boxed()
     }
 
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
-        lifecycle::resize(&self.docker, id, limits).boxed()
+        lifecycle::resize(self, id, limits).boxed()
     }
 
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
@@ -196,7 +231,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn logs(&self, id: &str, query: &LogQuery) -> BoxStream<'static, Result<Output, RuntimeError>> {
-        session::logs(self, id, query)
+        logs::read(self, id, query)
     }
 
     fn exec<'a>(&'a self, id: &'a str, spec: &'a ExecSpec) -> BoxFuture<'a, Result<Session, RuntimeError>> {

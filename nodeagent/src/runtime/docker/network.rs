@@ -104,7 +104,7 @@ pub(super) async fn write_name_servers(docker: &Docker, id: &str, spec: &Sandbox
 }
 
 /// What stands in `/etc/resolv.conf`.
-fn name_servers(spec: &SandboxSpec) -> String {
+pub(super) fn name_servers(spec: &SandboxSpec) -> String {
     let mut text = String::new();
     if !spec.dns_search.is_empty() {
         text.push_str(&format!("search {}\n", spec.dns_search.join(" ")));

@@ -25,8 +25,8 @@ fn output(id: &str, item: Result<LogOutput, bollard::errors::Error>) -> Result<O
     }
 }
 
-/// Log lines of a container.
-pub(super) fn logs(
+/// The log entries of a container. The daemon splits long lines, and `tail_lines` counts the pieces.
+pub(super) fn log_entries(
     runtime: &DockerRuntime,
     id: &str,
     query: &LogQuery,

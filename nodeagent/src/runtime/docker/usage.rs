@@ -17,12 +17,16 @@ const TICK_NS: u64 = 10_000_000;
 
 /// Every running container of a Kubus node on this engine, be it this node or another one.
 pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, RuntimeError> {
-    let filters = HashMap::from([("label".to_owned(), vec![label::CLUSTER.to_owned()])]);
+    let filters = HashMap::from([("label".to_owned(), vec![label::CLUSTER.to_owned(), label::POD_UID.to_owned()])]);
     let options = ListContainersOptions { filters: Some(filters), ..ListContainersOptions::default() };
     let all = runtime.docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
     let rows = all.into_iter().filter_map(|container| Some((container.id?, container.labels.unwrap_or_default())));
     let readings = rows.map(|(id, labels)| async move {
-        let reading = match groups::read(Path::new(groups::ROOT), &id) {
+        let text = |key| listing::text(&labels, key);
+        let node = runtime.settings.cgroups.as_ref().map(|all| all.node(&text(label::CLUSTER), &text(label::NODE)));
+        let pod = node.map(|node| node.pod(&text(label::POD_UID)).path());
+        let files = groups::Files::of_container(Path::new(groups::ROOT), pod.as_deref(), &id);
+        let reading = match files.and_then(|files| files.reading()) {
             Some(reading) => reading,
             None => ask(&runtime.docker, &id).await?,
         };
@@ -41,7 +45,7 @@ pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, R
 }
 
 /// What the engine says, for an agent that does not see the engine's control groups.
-async fn ask(docker: &Docker, id: &str) -> Option<groups::Reading> {
+pub(super) async fn ask(docker: &Docker, id: &str) -> Option<groups::Reading> {
     let options = StatsOptions { stream: false, one_shot: true };
     let stats = Box::pin(docker.stats(id, Some(options))).next().await?.ok()?;
     let memory = stats.memory_stats.unwrap_or_default();

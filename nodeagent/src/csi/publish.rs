@@ -1,0 +1,241 @@
+//! Stages and publishes a volume for a pod, and undoes both.
+
+use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
+use super::records::{self, Mounted, Record};
+use super::{Csi, plan};
+use crate::grpc::OPERATION_TIMEOUT;
+use crate::mounts::Kind;
+use crate::pod::perform::blocking;
+use crate::pod::tokens::TokenNeed;
+use crate::pod::volumes::{self, Claimed};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{CSIPersistentVolumeSource, Pod, SecretReference, Volume};
+use k8s_openapi::api::storage::v1::CSIDriverSpec;
+use kubus_proto::storage::{attachment_name, unique_volume_name};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long one attempt waits for the driver's attacher.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+const ATTACH_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
+const DEFAULT_TOKEN_SECONDS: i64 = 3_600;
+
+/// A CSI volume of a pod: inline, or behind a claim.
+pub struct Request<'a> {
+    pub pod: &'a Pod,
+    pub volume: &'a Volume,
+    pub claimed: Option<&'a Claimed>,
+    pub is_read_only: bool,
+}
+
+pub(super) fn text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
+}
+
+/// Removes an unmounted mount point. One that still has files is an error, never a reason to delete them.
+fn remove_mount_point(path: &Path) -> Result<(), String> {
+    match std::fs::remove_dir(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(format!("the driver left {} in use: {error}", path.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Csi {
+    /// Makes the volume available, and returns its path. It may be repeated.
+    pub async fn set_up(
+        &self,
+        Request { pod, volume: in_pod, claimed, is_read_only }: Request<'_>,
+    ) -> Result<PathBuf, String> {
+        let inline = in_pod.csi.as_ref().map(|source| plan::inline(pod, &in_pod.name, source));
+        let volume = inline.as_ref().or(claimed.and_then(|claimed| claimed.volume.as_ref()?.spec.as_ref()));
+        let (volume, source) =
+            volume.and_then(|volume| Some((volume, volume.csi.as_ref()?))).ok_or("not a CSI volume")?;
+        let (uid, is_inline) = (pod.metadata.uid.clone().unwrap_or_default(), inline.is_some());
+        let directory = self.directory.volume(&uid, Kind::Csi, &in_pod.name);
+        let driver = self.driver(&source.driver).await?;
+        let policy = self
+            .storage_object("csidrivers", &source.driver)
+            .await
+            .map_err(|error| format!("cannot read the CSIDriver: {error}"))?;
+        let policy: CSIDriverSpec = serde_json::from_value(policy["spec"].clone()).unwrap_or_default();
+        plan::check_mode(&policy, is_inline)?;
+
+        let lock = self.operations.get(&unique_volume_name(&source.driver, &source.volume_handle), Default::default);
+        let _operation = lock.lock().await;
+        let staging = self.directory.root().join("plugins/kubernetes.io/csi").join(&source.driver);
+        let staging = staging.join(format!("{:x}/globalmount", Sha256::digest(&source.volume_handle)));
+        let record = Record {
+            driver_name: source.driver.clone(),
+            volume_handle: source.volume_handle.clone(),
+            staging_path: (!is_inline && driver.can(capability::STAGE)).then_some(staging),
+            claim: claimed
+                .and_then(|claimed| claimed.claim.metadata.namespace.clone().zip(claimed.claim.metadata.name.clone())),
+            published_in_boot: records::read(&directory)?.and_then(|record| record.published_in_boot),
+        };
+        let mut mounted = Mounted { uid, directory, record };
+        mounted.save()?;
+        let needs_attachment = !is_inline && policy.attach_required != Some(false);
+        let publish_context = if needs_attachment { self.wait_for_attachment(source).await? } else { Strings::new() };
+
+        let ownership = volumes::ownership(pod);
+        let volume_capability =
+            Some(plan::volume_capability(volume, &driver, ownership.map(|ownership| ownership.group)));
+        let mut request = PublishRequest {
+            volume_id: source.volume_handle.clone(),
+            publish_context,
+            staging_target_path: mounted.record.staging_path.as_deref().map(text).unwrap_or_default(),
+            target_path: text(&mounted.target()),
+            volume_capability,
+            readonly: is_read_only || source.read_only == Some(true),
+            secrets: self.secrets(source.node_publish_secret_ref.as_ref()).await?,
+            volume_context: source.volume_attributes.clone().unwrap_or_default(),
+        };
+        if let Some(path) = &mounted.record.staging_path {
+            std::fs::create_dir_all(path).or_else(|error| {
+                if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error.to_string()) }
+            })?;
+            let PublishRequest {
+                volume_id,
+                publish_context,
+                staging_target_path,
+                volume_capability,
+                volume_context,
+                ..
+            } = request.clone();
+            let secrets = self.secrets(source.node_stage_secret_ref.as_ref()).await?;
+            let stage = StageRequest {
+                volume_id,
+                publish_context,
+                staging_target_path,
+                volume_capability,
+                secrets,
+                volume_context,
+            };
+            driver.socket.call::<()>("/csi.v1.Node/NodeStageVolume", stage, OPERATION_TIMEOUT).await?;
+        }
+        if policy.pod_info_on_mount == Some(true) {
+            request.volume_context.extend(plan::pod_info(pod, is_inline));
+        }
+        let tokens = self.tokens(pod, &policy).await?.map(|tokens| (TOKENS.to_owned(), tokens));
+        if policy.service_account_token_in_secrets == Some(true) {
+            &mut request.secrets
+        } else {
+            &mut request.volume_context
+        }
+        .extend(tokens);
+        let is_writable = !request.readonly;
+        driver.socket.call::<()>("/csi.v1.Node/NodePublishVolume", request, OPERATION_TIMEOUT).await?;
+
+        // After a restart of the agent, the pod is using its files.
+        if mounted.record.published_in_boot != Some(boot_id()) {
+            let applies = is_writable && !driver.can(capability::MOUNT_GROUP) && plan::applies_group(&policy, volume);
+            if let Some(ownership) = ownership.filter(|_| applies) {
+                let target = mounted.target();
+                blocking(move || {
+                    volumes::apply_ownership(&target, ownership)
+                        .map_err(|error| format!("applyFSGroup failed: {error}"))
+                })
+                .await?;
+            }
+            mounted.record.published_in_boot = Some(boot_id());
+            mounted.save()?;
+        }
+        Ok(mounted.target())
+    }
+
+    /// Returns what the attacher passes on to the node.
+    async fn wait_for_attachment(&self, source: &CSIPersistentVolumeSource) -> Result<Strings, String> {
+        // First, so that the controller does not detach the volume after the check.
+        self.report_volumes_in_use().await.map_err(|error| format!("cannot report the volume as in use: {error}"))?;
+        let (name, deadline) =
+            (attachment_name(&source.driver, &source.volume_handle, &self.node), Instant::now() + ATTACH_TIMEOUT);
+        loop {
+            // The node may not read an attachment that does not exist yet.
+            let attachment = self.storage_object("volumeattachments", &name).await.unwrap_or_default();
+            let status = &attachment["status"];
+            if status["attached"] == true && attachment["metadata"]["deletionTimestamp"].is_null() {
+                return Ok(serde_json::from_value(status["attachmentMetadata"].clone()).unwrap_or_default());
+            }
+            if Instant::now() >= deadline {
+                let cause = status["attachError"]["message"]
+                    .as_str()
+                    .unwrap_or("check the driver's attacher, and whether another node uses the volume");
+                return Err(format!("the VolumeAttachment {name} is not attached: {cause}"));
+            }
+            tokio::time::sleep(ATTACH_POLL_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn secrets(&self, reference: Option<&SecretReference>) -> Result<Strings, String> {
+        let Some(SecretReference { name: Some(name), namespace }) = reference else { return Ok(Strings::new()) };
+        let namespace = namespace.as_deref().unwrap_or_default();
+        let secret =
+            self.api.secret(namespace, name).await.and_then(|secret| secret.ok_or(crate::api::ApiFailure::Gone));
+        let data = secret
+            .map_err(|error| format!("cannot read the secret {namespace}/{name}: {error}"))?
+            .data
+            .unwrap_or_default();
+        Ok(data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
+    }
+
+    /// The pod's tokens by audience, as JSON, for a driver that asks for any.
+    async fn tokens(&self, pod: &Pod, policy: &CSIDriverSpec) -> Result<Option<String>, String> {
+        let mut tokens = serde_json::Map::new();
+        for request in policy.token_requests.iter().flatten() {
+            let need = TokenNeed {
+                audience: request.audience.clone(),
+                seconds: request.expiration_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS),
+            };
+            let expiry = Timestamp::now() + SignedDuration::from_secs(need.seconds.min(i32::MAX.into()));
+            let token = self
+                .api
+                .service_account_token(pod, &need)
+                .await
+                .map_err(|error| format!("cannot get a token for the driver: {error}"))?;
+            tokens.insert(need.audience, json!({"token": token, "expirationTimestamp": format!("{expiry:.0}")}));
+        }
+        Ok((!tokens.is_empty()).then(|| json!(tokens).to_string()))
+    }
+
+    /// Unpublishes a pod's volumes, and unstages those that no other pod uses.
+    pub async fn tear_down(&self, uid: &str) -> Result<(), String> {
+        let mut result = Ok(());
+        for mounted in records::of_pod(&self.directory, uid)? {
+            result = result.and(self.unmount(&mounted).await);
+        }
+        result
+    }
+
+    async fn unmount(&self, mounted: &Mounted) -> Result<(), String> {
+        let driver = self.driver(&mounted.record.driver_name).await?;
+        let lock = self.operations.get(&mounted.record.unique_name(), Default::default);
+        let _operation = lock.lock().await;
+        let request =
+            |path: &Path| UnmountRequest { volume_id: mounted.record.volume_handle.clone(), path: text(path) };
+        driver
+            .socket
+            .call::<()>("/csi.v1.Node/NodeUnpublishVolume", request(&mounted.target()), OPERATION_TIMEOUT)
+            .await?;
+        remove_mount_point(&mounted.target())?;
+        if let Some(path) = mounted.unshared_staging_path(&self.directory) {
+            driver.socket.call::<()>("/csi.v1.Node/NodeUnstageVolume", request(path), OPERATION_TIMEOUT).await?;
+            remove_mount_point(path)?;
+            let _ = path.parent().map(std::fs::remove_dir);
+        }
+        mounted.remove();
+        if let Err(error) = self.report_volumes_in_use().await {
+            tracing::warn!(%error, "cannot report an unmounted volume; will retry");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,39 @@
+//! The node-wide state that pods share beyond their [`Context`](crate::pod::context::Context).
+
+use crate::csi::Csi;
+use crate::devices::Devices;
+use crate::mounts::KubeletDir;
+use crate::pod::admission::Policy;
+use crate::pod::allocation::Allocations;
+use crate::pod_logs::PodLogs;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The default admits pods by their resources alone and has no access to the host.
+#[derive(Default)]
+pub struct Managers {
+    /// What the node requires of new pods.
+    pub policy: Policy,
+    /// What its pods occupy.
+    pub allocations: Mutex<Allocations>,
+    /// `None` for simulated nodes and for an agent that may not mount.
+    pub host: Option<HostManagers>,
+}
+
+/// What needs root on the host of the Docker daemon.
+pub struct HostManagers {
+    /// Mounted volumes.
+    pub kubelet_dir: KubeletDir,
+    /// CSI drivers.
+    pub csi: Arc<Csi>,
+    /// Device plugins.
+    pub devices: Arc<Devices>,
+    /// Log files for collectors.
+    pub logs: PodLogs,
+}
+
+impl Managers {
+    /// Locks the allocations.
+    pub fn allocations(&self) -> MutexGuard<'_, Allocations> {
+        self.allocations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

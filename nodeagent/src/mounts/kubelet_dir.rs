@@ -1,0 +1,141 @@
+//! The pods' directories below the kubelet directory, which all nodes of a machine share.
+
+use super::file_systems::unmount;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The file in a pod's directory that names its cluster and node.
+const OWNER: &str = "kubus-owner";
+
+/// What is mounted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Memory,
+    Nfs,
+    Local,
+    Csi,
+}
+
+impl Kind {
+    fn directory(self) -> &'static str {
+        match self {
+            Self::Memory => "kubernetes.io~projected",
+            Self::Nfs => "kubernetes.io~nfs",
+            Self::Local => "kubernetes.io~local-volume",
+            Self::Csi => "kubernetes.io~csi",
+        }
+    }
+}
+
+/// One node's view of the kubelet directory.
+#[derive(Clone, Debug)]
+pub struct KubeletDir {
+    root: PathBuf,
+    owner: String,
+}
+
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+}
+
+fn unless_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+impl KubeletDir {
+    /// Creates the directories that plugins mount as hostPath volumes.
+    pub fn open(root: &Path, cluster: &str, node: &str) -> io::Result<Self> {
+        for name in ["pods", "plugins", "plugins_registry", "device-plugins"] {
+            fs::DirBuilder::new().recursive(true).mode(0o750).create(root.join(name))?;
+        }
+        Ok(Self { root: root.canonicalize()?, owner: format!("{cluster}/{node}") })
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub fn pod(&self, uid: &str) -> PathBuf {
+        self.root.join("pods").join(uid)
+    }
+
+    /// Creates a pod's directory.
+    pub fn create_pod(&self, uid: &str) -> io::Result<PathBuf> {
+        fs::create_dir_all(self.pod(uid))?;
+        if !self.owns(uid) {
+            fs::write(self.pod(uid).join(OWNER), &self.owner)?;
+        }
+        Ok(self.pod(uid))
+    }
+
+    fn owner_of(&self, uid: &str) -> String {
+        fs::read_to_string(self.pod(uid).join(OWNER)).unwrap_or_default()
+    }
+
+    /// Whether the pod is this node's.
+    pub fn owns(&self, uid: &str) -> bool {
+        self.owner_of(uid) == self.owner
+    }
+
+    /// The uids of the pods of every node on the machine.
+    pub fn uids(&self) -> Vec<String> {
+        entries(&self.root.join("pods")).filter_map(|pod| Some(pod.file_name()?.to_str()?.to_owned())).collect()
+    }
+
+    /// The directory of a volume.
+    pub fn volume(&self, uid: &str, kind: Kind, name: &str) -> PathBuf {
+        self.pod(uid).join("volumes").join(kind.directory()).join(name)
+    }
+
+    /// The directories of a pod's volumes of one kind.
+    pub fn volumes(&self, uid: &str, kind: Kind) -> Vec<PathBuf> {
+        entries(&self.volume(uid, kind, "")).collect()
+    }
+
+    /// Unmounts a pod's volumes, except those of CSI drivers. Blocks.
+    pub fn unmount(&self, uid: &str) -> io::Result<()> {
+        for kind in [Kind::Memory, Kind::Nfs, Kind::Local] {
+            for volume in self.volumes(uid, kind) {
+                unmount(&volume)?;
+                // Storage is never removed recursively. A token may have been renewed since the unmount.
+                unless_missing(if kind == Kind::Memory {
+                    fs::remove_dir_all(&volume)
+                } else {
+                    fs::remove_dir(&volume)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the directory of a pod whose volumes are gone.
+    pub fn forget(&self, uid: &str) {
+        let volumes = self.pod(uid).join("volumes");
+        entries(&volumes).for_each(|kind| drop(fs::remove_dir(kind)));
+        match unless_missing(fs::remove_dir(&volumes)) {
+            Ok(()) => drop(fs::remove_dir_all(self.pod(uid))),
+            Err(error) => tracing::warn!(directory = %volumes.display(), %error, "cannot remove the pod's directory"),
+        }
+    }
+}
+
+/// Unmounts the volumes of a cluster's pods, or of one node's, without their drivers; the pods' uids. Blocks.
+pub fn purge(root: &Path, cluster: &str, node: Option<&str>) -> io::Result<Vec<String>> {
+    let directory = KubeletDir { root: root.to_owned(), owner: String::new() };
+    let mut uids = directory.uids();
+    uids.retain(|uid| {
+        directory.owner_of(uid).split_once('/').is_some_and(|(c, n)| c == cluster && node.is_none_or(|node| node == n))
+    });
+    for uid in &uids {
+        directory.unmount(uid)?;
+        for mount_point in crate::csi::abandon(&directory, uid) {
+            unmount(&mount_point)?;
+            unless_missing(fs::remove_dir(&mount_point))?;
+            let _ = mount_point.parent().map(fs::remove_dir);
+        }
+        directory.forget(uid);
+    }
+    Ok(uids)
+}

@@ -1,0 +1,76 @@
+//! The rules for a node whose address belongs to a container on Docker's bridge. The host forwards its node ports and its pods'
+//! host ports, since bridged packets pass through the host's tables. Pure.
+
+use super::content::Content;
+use super::seen::Joined;
+use crate::api::Change;
+use crate::pod::state::spec;
+use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::host_port::HostPort;
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+const CHAIN: &str = "host-ports";
+
+/// The node's address and the host ports of its pods.
+pub struct OwnAddress {
+    /// The address.
+    pub address: Ipv4Addr,
+    /// Protocol, host port and container port, by pod uid.
+    ports: BTreeMap<String, Vec<(String, i32, i32)>>,
+}
+
+impl OwnAddress {
+    pub fn new(address: Ipv4Addr) -> Self {
+        Self { address, ports: BTreeMap::new() }
+    }
+
+    /// Takes in a change of a pod; whether the rules may have changed.
+    pub fn follow(&mut self, change: &Change<Pod>) -> bool {
+        let before = self.ports.clone();
+        match change {
+            Change::All(pods) => {
+                self.ports.clear();
+                pods.iter().for_each(|pod| self.add(pod));
+            }
+            Change::Applied(pod) => self.add(pod),
+            Change::Deleted(pod) => drop(self.ports.remove(pod.metadata.uid.as_deref().unwrap_or_default())),
+        }
+        self.ports != before
+    }
+
+    fn add(&mut self, pod: &Pod) {
+        if HostPort::of(spec(pod)).is_empty() {
+            return;
+        }
+        let declared = crate::pod::container::sandbox(pod, 0).ports.into_iter();
+        let own = declared.filter(|port| ["", "0.0.0.0", &self.address.to_string()].contains(&port.host_ip.as_str()));
+        let ports = own.map(|port| (port.protocol, port.host_port.into(), port.container_port.into())).collect();
+        self.ports.insert(pod.metadata.uid.clone().unwrap_or_default(), ports);
+    }
+
+    /// What is added to a new table.
+    pub fn frame(&self, table: &str) -> String {
+        let (rule, own) = (format!("add rule ip {table}"), format!("ip daddr {}", self.address));
+        let mut script = format!(
+            "add chain ip {table} {CHAIN}\n{rule} enter ct state new {own} meta l4proto . th dport vmap @guarded_ports\n"
+        );
+        for chain in ["prerouting", "output"] {
+            script += &format!(
+                "{rule} {chain} {own} meta l4proto . th dport vmap @node_ports\n{rule} {chain} {own} jump {CHAIN}\n"
+            );
+        }
+        script
+    }
+
+    /// Adds the forwarding of host ports to `pods`.
+    pub fn forward(&self, pods: &BTreeMap<Ipv4Addr, Joined>, content: &mut Content) {
+        let rules = pods.iter().flat_map(|(address, pod)| {
+            let ports = self.ports.get(&pod.uid).into_iter().flatten();
+            ports.map(move |(protocol, host, container)| {
+                format!("{protocol} dport {host} dnat ip to {address}:{container}")
+            })
+        });
+        content.chains.insert(CHAIN.to_owned(), rules.collect());
+    }
+}

@@ -1,0 +1,81 @@
+//! `/stats/summary`, the kubelet's Summary API. Pure.
+
+use super::Snapshot;
+use crate::runtime::{SANDBOX, Statistics};
+use jiff::Timestamp;
+use kubus_proto::usage::DiskUsage;
+use serde_json::{Value, json};
+
+/// The kubelet leaves out what it does not know.
+fn without_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(without_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(without_nulls),
+        _ => {}
+    }
+}
+
+fn usage(row: &Statistics, nano_cores: Option<u64>, time: &str) -> Value {
+    let available = row.limit_bytes.filter(|limit| *limit > 0).map(|limit| limit.saturating_sub(row.working_set_bytes));
+    json!({
+        "startTime": row.created_s.and_then(|seconds| Timestamp::from_second(seconds.try_into().ok()?).ok()),
+        "cpu": {"time": time, "usageNanoCores": nano_cores, "usageCoreNanoSeconds": row.cpu_ns},
+        "memory": {"time": time, "availableBytes": available, "usageBytes": row.usage_bytes, "workingSetBytes": row.working_set_bytes, "rssBytes": row.rss_bytes},
+    })
+}
+
+fn network(sandbox: &Statistics, time: &str) -> Option<Value> {
+    let all: Vec<Value> = sandbox.interfaces.iter().map(|one| json!({"name": one.name, "rxBytes": one.received[0], "rxErrors": one.received[2], "txBytes": one.transmitted[0], "txErrors": one.transmitted[2]})).collect();
+    let mut default = all.iter().find(|interface| interface["name"] == "eth0").or(all.first())?.clone();
+    (default["time"], default["interfaces"]) = (time.into(), all.into());
+    Some(default)
+}
+
+fn file_system(disk: DiskUsage, time: &str) -> Value {
+    json!({
+        "time": time, "availableBytes": disk.available_bytes, "capacityBytes": disk.capacity_bytes,
+        "usedBytes": disk.capacity_bytes.saturating_sub(disk.available_bytes),
+        "inodes": disk.inodes, "inodesFree": disk.inodes_free, "inodesUsed": disk.inodes.saturating_sub(disk.inodes_free),
+    })
+}
+
+pub(super) fn render(snapshot: &Snapshot) -> String {
+    let (time, host) = (format!("{:.0}", snapshot.at), snapshot.host);
+    let pod = |(total, rows): (Statistics, Vec<&Statistics>)| {
+        let rates = snapshot
+            .rates
+            .iter()
+            .flat_map(|rates| &rates.pods)
+            .find(|pod| pod.uid == total.owner.uid)
+            .map(|pod| &pod.containers);
+        let container = |row: &&Statistics| {
+            let rate = rates.and_then(|all| all.iter().find(|one| one.name == row.name));
+            let mut container = usage(row, rate.map(|rate| rate.usage.cpu_nano), &time);
+            container["name"] = row.name.as_str().into();
+            container
+        };
+        let mut pod = usage(&total, rates.map(|all| all.iter().map(|one| one.usage.cpu_nano).sum()), &time);
+        pod["podRef"] = json!({"name": total.owner.pod, "namespace": total.owner.namespace, "uid": total.owner.uid});
+        pod["containers"] = rows.iter().filter(|row| row.name != SANDBOX).map(container).collect();
+        pod["network"] = rows.iter().find_map(|row| network(row, &time)).into();
+        pod
+    };
+    let machine = Statistics {
+        cpu_ns: host.cpu_ns,
+        working_set_bytes: snapshot.working_set_bytes(),
+        limit_bytes: Some(host.memory_bytes),
+        ..Statistics::default()
+    };
+    let mut node = usage(&machine, snapshot.rates.as_ref().map(|rates| rates.total.cpu_nano), &time);
+    node["nodeName"] = snapshot.node.as_str().into();
+    node["fs"] = file_system(host.disk, &time);
+    node["runtime"] = json!({"imageFs": file_system(host.image_disk, &time)});
+    node["rlimit"] =
+        json!({"time": time, "maxpid": host.pids, "curproc": host.pids.saturating_sub(host.pids_available)});
+    let mut summary = json!({"node": node, "pods": snapshot.pods().into_iter().map(pod).collect::<Vec<_>>()});
+    without_nulls(&mut summary);
+    summary.to_string()
+}
