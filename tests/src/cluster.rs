@@ -166,7 +166,7 @@ impl Cluster {
         Bus::connect(&credentials).await.expect("the bus is there")
     }
 
-    /// Ids of this cluster's containers that run (with `all`, of those that ended too), as Docker knows them; `labels`
+    /// Ids of the containers of this cluster's pods that run (with `all`, of those that ended too), as Docker knows them; `labels`
     /// (`io.kubernetes.pod.name=web`) narrow them.
     pub fn containers(&self, all: bool, labels: &[&str]) -> Vec<String> {
         let spec = self.spec();
@@ -176,7 +176,7 @@ impl Cluster {
             docker.arg("--all");
         }
         let own = format!("kubus.cluster={}", spec["id"].as_str().expect("an id"));
-        for label in labels.iter().copied().chain([own.as_str()]) {
+        for label in labels.iter().copied().chain([own.as_str(), "io.kubernetes.pod.uid"]) {
             docker.args(["--filter", &format!("label={label}")]);
         }
         let mut ids: Vec<String> =

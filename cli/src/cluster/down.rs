@@ -98,8 +98,11 @@ fn named(home: &Home, prefixes: &[&str]) -> Vec<String> {
 /// Lets the node agent's program do something to all containers of the cluster or of one node; this program itself
 /// does not know Docker.
 pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Result<()> {
-    node_agent(&[&[action, "--cluster", &spec.id], more].concat())
-        .context("containers of the cluster could not be handled")
+    let paths: Vec<String> = spec.settings.host_path_arguments().collect();
+    node_agent(
+        &[&[action, "--cluster", &spec.id], more, &paths.iter().map(String::as_str).collect::<Vec<_>>()].concat(),
+    )
+    .context("containers of the cluster could not be handled")
 }
 
 fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {

@@ -69,7 +69,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         awaits_vote: is_control_plane,
         // The cluster's response brings the id and the other control planes.
         control_planes: is_control_plane.then(|| ControlPlane::on_host(0, address)).into_iter().collect(),
-        nodes: node.iter().map(|name| NodeSpec { name: name.clone(), stopped: false }).collect(),
+        nodes: node.iter().map(|name| NodeSpec::new(name)).collect(),
         ..ClusterSpec::new(token.cluster.0)
     };
     preflight::run(&spec, home, args.supervise)?;

@@ -12,8 +12,22 @@ pub const NODE_ARGUMENTS: &str = "KUBUS_NODE_ARGUMENTS";
 pub const SCHEDULER_CONFIG: &str = "KUBUS_SCHEDULER_CONFIG";
 pub const LOAD_BALANCER_POOL: &str = "KUBUS_LOAD_BALANCER_POOL";
 pub const EVICTION_HARD: &str = "KUBUS_EVICTION_HARD";
+/// Variables for the places that node agents use on the host, and their flags.
+const HOST_PATHS: [(&str, &str); 3] = [
+    ("KUBUS_KUBELET_DIR", "--kubelet-dir"),
+    ("KUBUS_POD_LOGS_DIR", "--pod-logs-dir"),
+    ("KUBUS_CGROUP_ROOT", "--cgroup-root"),
+];
 /// Environment variables that are saved, and reach the components as arguments.
-pub const VARIABLES: [&str; 4] = [NODE_ARGUMENTS, SCHEDULER_CONFIG, LOAD_BALANCER_POOL, EVICTION_HARD];
+pub const VARIABLES: [&str; 7] = [
+    NODE_ARGUMENTS,
+    SCHEDULER_CONFIG,
+    LOAD_BALANCER_POOL,
+    EVICTION_HARD,
+    HOST_PATHS[0].0,
+    HOST_PATHS[1].0,
+    HOST_PATHS[2].0,
+];
 /// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
 const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 
@@ -105,6 +119,11 @@ impl Settings {
     /// A saved variable as the argument `flag=value`.
     pub fn argument(&self, flag: &str, variable: &str) -> Option<String> {
         self.variables.get(variable).map(|value| format!("{flag}={value}"))
+    }
+
+    /// The arguments that tell a node agent its places on the host.
+    pub fn host_path_arguments(&self) -> impl Iterator<Item = String> {
+        HOST_PATHS.iter().filter_map(|(variable, flag)| self.argument(flag, variable))
     }
 
     pub fn lifetime(&self) -> Duration {

@@ -36,6 +36,16 @@ pub struct NodeSpec {
     /// Powered off by `node stop`: `up` leaves it off.
     #[serde(default)]
     pub stopped: bool,
+    /// It has an address and a host network of its own, not the machine's.
+    #[serde(default)]
+    pub own_address: bool,
+}
+
+impl NodeSpec {
+    /// A node that is on and has the machine's address.
+    pub fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), stopped: false, own_address: false }
+    }
 }
 
 /// One apiserver with its bus server.
@@ -188,7 +198,7 @@ impl ClusterSpec {
         self.settings.change(&args.settings, self.is_control_plane())?;
         self.change_gateways(args, &mut free_port)?;
         if let Some(name) = args.node_name.as_ref().filter(|_| !exists) {
-            self.nodes.push(NodeSpec { name: name.clone(), stopped: false });
+            self.nodes.push(NodeSpec::new(name));
             self.name.clone_from(name);
         }
         let nodes = args.nodes.unwrap_or(if exists { u16::try_from(self.nodes.len())? } else { 1 });
@@ -335,7 +345,9 @@ impl ClusterSpec {
             .chain((2u32..).map(|i| format!("{}-m{i:02}", self.name)))
             .find(free)
             .expect("names never run out");
-        self.nodes.push(NodeSpec { name: name.clone(), stopped: false });
+        // Such an address is on Docker's default bridge, which pods with a CIDR of their own cannot reach.
+        let own_address = !self.nodes.is_empty() && self.network.pods(self.address).is_none();
+        self.nodes.push(NodeSpec { own_address, ..NodeSpec::new(&name) });
         Ok(name)
     }
 

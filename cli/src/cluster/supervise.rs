@@ -324,7 +324,7 @@ mod tests {
     fn what_runs_follows_the_clusters_file() {
         let folder = tempfile::tempdir().expect("folder");
         let home = Home::at(folder.path().to_owned());
-        let node = |name: &str| NodeSpec { name: name.to_owned(), stopped: false };
+        let node = NodeSpec::new;
         // A host without a control plane needs no bus server to be installed.
         let mut spec = ClusterSpec {
             address: "10.0.0.2".parse().expect("an address"),

@@ -294,11 +294,12 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .into_iter()
     // A machine that is somebody's own may well have a disk that is nearly full. Its pods stay all the same.
     .chain(spec.is_on_one_machine().then(|| ("--eviction-hard", "memory.available<100Mi".to_owned())))
-    // On one machine all nodes have the machine's address.
     .chain((!spec.is_on_one_machine()).then(|| ("--node-ip", spec.address.to_string())))
     .chain(spec.gateway_addresses().into_iter().map(|address| ("--gateway", address.to_string())))
     .flat_map(|(flag, value)| [flag.to_owned(), value])
     .chain(spec.network.node_arguments(spec.address))
+    .chain(spec.nodes.iter().any(|one| one.name == node && one.own_address).then(|| "--own-address".to_owned()))
+    .chain(spec.settings.host_path_arguments())
     .chain(saved_node_arguments(spec))
     .collect();
     Process { name, program: program("kubus-nodeagent"), arguments }

@@ -109,8 +109,8 @@ fn privileges(spec: &ClusterSpec, facts: &Facts) -> Check {
     } else if spec.network.pod_cidr.is_some() {
         Level::Error.of("privileges", "--pod-cidr needs root").fix("run this command with sudo")
     } else {
-        let finding =
-            "not root: Services, cluster DNS and NetworkPolicy are off; pods run unless a policy selects them";
+        let finding = "not root: Services, cluster DNS and NetworkPolicy are off; pods run unless a policy selects them; \
+             Secrets are written to disk, and NFS, CSI and device plugins are off";
         Level::Warning.of("privileges", finding).fix(&facts.root_command)
     }
 }
