@@ -189,6 +189,32 @@ const STRICT_PYTHON: Tool = Tool {
     install: || conda("python=3.13", &["python3.13"]),
 };
 
+const NODE_EXPORTER: Tool = Tool {
+    name: "prometheus-node-exporter",
+    why: "the DaemonSet of the first tutorial",
+    present: || in_path("prometheus-node-exporter").is_some(),
+    install: || apt_binary("prometheus-node-exporter", "usr/bin/prometheus-node-exporter"),
+};
+const MONGODB: Tool = Tool {
+    name: "MongoDB 4.2",
+    why: "the StatefulSet of the fifth tutorial",
+    present: || folder().join("mongod").exists(),
+    // The last version that has the tutorial's `mongo` shell.
+    install: || conda("mongodb=4.2", &["mongod", "mongo"]),
+};
+const SSHFS: Tool = Tool {
+    name: "sshfs and sftp-server",
+    why: "the shared storage behind a CSI driver",
+    present: || in_path("sshfs").is_some() && folder().join("sftp-server").exists(),
+    install: || apt("sshfs").and_then(|()| apt_binary("openssh-sftp-server", "usr/lib/openssh/sftp-server")),
+};
+const PYTHON_GRPC: Tool = Tool {
+    name: "gRPC for Python, and ruff",
+    why: "run and lint the CSI driver and the device plugin of the tests",
+    present: || folder().join("python3.12").exists(),
+    install: || conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"]),
+};
+
 /// What the full test suite needs beyond the quick one.
 pub const FULL_SUITE: &[&Tool] = &[
     &DOCKER,
@@ -210,6 +236,10 @@ pub const FULL_SUITE: &[&Tool] = &[
     &STRICT_PYTHON,
     &KUBERNETES,
     &KUBERNETES_ETCD,
+    &NODE_EXPORTER,
+    &MONGODB,
+    &SSHFS,
+    &PYTHON_GRPC,
 ];
 
 impl Tool {
@@ -294,21 +324,26 @@ pub fn is_root() -> bool {
 
 /// Installs a package of the system.
 pub fn apt(package: &str) -> anyhow::Result<()> {
-    let apt = |arguments: &[&str]| {
-        let mut command = if is_root() {
-            Command::new("apt-get")
-        } else {
-            let mut command = Command::new("sudo");
-            command.arg("apt-get");
-            command
-        };
-        super::build::run(command.args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
-    };
-    apt(&["update", "--quiet"])?;
-    apt(&["install", "--yes", "--quiet", package])
+    apt_get(&["update", "--quiet"])?;
+    apt_get(&["install", "--yes", "--quiet", package])
 }
 
-/// Installs a conda-forge package and links its `binaries` into the tools directory.
+fn apt_get(arguments: &[&str]) -> anyhow::Result<()> {
+    let mut command = Command::new(if is_root() { "apt-get" } else { "sudo" });
+    command.args((!is_root()).then_some("apt-get"));
+    super::build::run(command.args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
+}
+
+/// Copies one binary of a package into the tools directory. Installing the package would start a network service.
+fn apt_binary(package: &str, path: &str) -> anyhow::Result<()> {
+    apt_get(&["update", "--quiet"])?;
+    std::fs::create_dir_all(folder())?;
+    let script = r#"set -e; work=$(mktemp -d); trap 'rm -rf "$work"' EXIT; cd "$work"
+        apt-get download "$1"; dpkg -x ./*.deb .; mv "$2" "$3""#;
+    super::build::run(Command::new("sh").args(["-c", script, "sh", package, path]).arg(folder()))
+}
+
+/// Installs conda-forge packages, separated by spaces, and links their `binaries` into the tools directory.
 fn conda(package: &str, binaries: &[&str]) -> anyhow::Result<()> {
     let Some(micromamba) = in_path("micromamba") else {
         bail!("install micromamba, or put {} into {}", binaries.join(" and "), folder().display());
@@ -316,7 +351,7 @@ fn conda(package: &str, binaries: &[&str]) -> anyhow::Result<()> {
     let environment = folder().join(format!("{}-environment", binaries[0]));
     let mut command = Command::new(micromamba);
     command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    super::build::run(command.arg(&environment).arg(package))?;
+    super::build::run(command.arg(&environment).args(package.split(' ')))?;
     binaries.iter().try_for_each(|binary| {
         let link = folder().join(binary);
         std::os::unix::fs::symlink(environment.join("bin").join(binary), &link)

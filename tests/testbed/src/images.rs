@@ -77,16 +77,31 @@ pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
 
 /// Imports an image into the sandbox's daemon that holds `binary` as `/bin/<name>`, with its shared libraries.
 pub fn of_binary(tag: &str, name: &str, binary: &std::path::Path) {
+    of_binaries(tag, &[(name, binary)]);
+}
+
+/// The same with several binaries. They find their libraries in `/lib`, wherever the host has them.
+pub fn of_binaries(tag: &str, binaries: &[(&str, &std::path::Path)]) {
     crate::require::docker();
     let mut archive = tar::Builder::new(Vec::new());
-    archive.append_path_with_name(binary, format!("bin/{name}")).expect("the binary is installed");
     // A Go binary may need the loader although ldd calls it static, so add what `sh` needs.
-    let ldd = |binary| output(Command::new("ldd").arg(binary)).unwrap_or_default();
-    let libraries = [binary, "/bin/sh".as_ref()].map(ldd).join("\n");
-    for library in libraries.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
-        archive.append_path_with_name(format!("/{library}"), library).expect("a shared library");
+    let ldd = |binary: &std::path::Path| {
+        output(Command::new("ldd").arg(binary.canonicalize().expect("the binary is installed"))).unwrap_or_default()
+    };
+    let mut libraries = ldd("/bin/sh".as_ref());
+    for (name, binary) in binaries {
+        archive.append_path_with_name(binary, format!("bin/{name}")).expect("the binary is installed");
+        libraries += &format!("\n{}", ldd(binary));
     }
-    import(Command::new("docker"), tag, &archive.into_inner().expect("an archive"), name);
+    let by_name = libraries.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, "=>", path, _] if !name.starts_with('/') => Some((format!("lib/{name}"), path)),
+        [path, ..] => Some((path.strip_prefix('/')?.to_owned(), path)),
+        [] => None,
+    });
+    for (name, path) in by_name.collect::<std::collections::BTreeMap<_, _>>() {
+        archive.append_path_with_name(path, name).expect("a shared library");
+    }
+    import(Command::new("docker"), tag, &archive.into_inner().expect("an archive"), binaries[0].0);
 }
 
 fn import(mut docker: Command, tag: &str, root: &[u8], command: &str) {
