@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes the image `kubus` of the programs in a folder (target/release) and a bus server.
 #
-#   build.sh FOLDER [NATS-SERVER]     BASE names the image it is built on; it needs glibc and a shell
+#   build.sh FOLDER [NATS-SERVER]     BASE names the image it is built on; PACKAGES what apt adds to it
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 folder=${1:?"the folder with Kubus' programs; build them with: cargo build --release --workspace --bins"}
@@ -15,5 +15,6 @@ for program in kubus kubus-apiserver kubus-controllers kubus-gateway kubus-ingre
     strip -o "$context/programs/$program" "$folder/$program"
 done
 cp "$nats" "$context/programs/nats-server"
-cp "$here/Dockerfile" "$here/entrypoint.sh" "$context"
-docker build --tag "${IMAGE:-kubus}" --build-arg BASE="${BASE:-debian:stable-slim}" "$context"
+cp "$here/Dockerfile" "$here/entrypoint.sh" "$here/docker.sh" "$context"
+docker build --tag "${IMAGE:-kubus}" --build-arg BASE="${BASE:-debian:stable-slim}" \
+    ${PACKAGES+--build-arg "PACKAGES=$PACKAGES"} "$context"

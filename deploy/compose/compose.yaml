@@ -4,16 +4,20 @@
 #   docker compose -f deploy/compose/compose.yaml exec control-1 kubus get nodes
 #
 #   docker compose -f deploy/compose/compose.yaml down -v
-#   docker rm -f $(docker ps -aq --filter label=kubus.cluster)     # the pods, which run beside them
 #
-# Pods are containers of the engine that runs these. The engine mounts files of agents into them, so each agent's home has the
-# same path here and there.
+# Each container runs its pods in a Docker daemon of its own, and so is privileged.
 #
 # Hosts know each other by their addresses, which must be the same whenever the containers are made anew. Where
 # 10.203.86.0/24 is taken, begin with another network: KUBUS_SUBNET=10.1.2 stands for 10.1.2.0/24.
 x-host: &host
   image: ${KUBUS_IMAGE:-kubus}
   restart: unless-stopped
+  # Where Docker cannot start privileged containers, set this to false. The rest then suffices for unprivileged pods.
+  privileged: ${KUBUS_PRIVILEGED:-true}
+  cap_add: [NET_ADMIN, SYS_ADMIN, SYS_PTRACE]
+  security_opt: ["apparmor=unconfined", "seccomp=unconfined"]
+  init: true
+  tmpfs: /run:exec
 
 services:
   control-1:
@@ -21,28 +25,25 @@ services:
     hostname: control-1
     networks: { default: { ipv4_address: "${KUBUS_SUBNET:-10.203.86}.11" } }
     environment: { KUBUS_PART: first, KUBUS_RUNTIME: "${KUBUS_RUNTIME:-docker}", KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/control-1" }
-    volumes: &volumes
-      - join:/join
-      - /var/run/docker.sock:/var/run/docker.sock
-      - ${KUBUS_DATA:-/var/lib/kubus-compose}:${KUBUS_DATA:-/var/lib/kubus-compose}
+    volumes: ["join:/join", "control-1:/var/lib/docker", "${KUBUS_DATA:-/var/lib/kubus-compose}/control-1:${KUBUS_DATA:-/var/lib/kubus-compose}/control-1"]
   control-2:
     <<: *host
     hostname: control-2
     networks: { default: { ipv4_address: "${KUBUS_SUBNET:-10.203.86}.12" } }
-    environment: { KUBUS_PART: control-plane, KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/control-2" }
-    volumes: *volumes
+    environment: { KUBUS_PART: control-plane, KUBUS_RUNTIME: "${KUBUS_RUNTIME:-docker}", KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/control-2" }
+    volumes: ["join:/join", "control-2:/var/lib/docker", "${KUBUS_DATA:-/var/lib/kubus-compose}/control-2:${KUBUS_DATA:-/var/lib/kubus-compose}/control-2"]
   control-3:
     <<: *host
     hostname: control-3
     networks: { default: { ipv4_address: "${KUBUS_SUBNET:-10.203.86}.13" } }
-    environment: { KUBUS_PART: control-plane, KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/control-3" }
-    volumes: *volumes
+    environment: { KUBUS_PART: control-plane, KUBUS_RUNTIME: "${KUBUS_RUNTIME:-docker}", KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/control-3" }
+    volumes: ["join:/join", "control-3:/var/lib/docker", "${KUBUS_DATA:-/var/lib/kubus-compose}/control-3:${KUBUS_DATA:-/var/lib/kubus-compose}/control-3"]
   node-1:
     <<: *host
     hostname: node-1
     networks: { default: { ipv4_address: "${KUBUS_SUBNET:-10.203.86}.14" } }
-    environment: { KUBUS_PART: node, KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/node-1" }
-    volumes: *volumes
+    environment: { KUBUS_PART: node, KUBUS_RUNTIME: "${KUBUS_RUNTIME:-docker}", KUBUS_HOME: "${KUBUS_DATA:-/var/lib/kubus-compose}/node-1" }
+    volumes: ["join:/join", "node-1:/var/lib/docker", "${KUBUS_DATA:-/var/lib/kubus-compose}/node-1:${KUBUS_DATA:-/var/lib/kubus-compose}/node-1"]
 
 networks:
   default:
@@ -52,3 +53,7 @@ networks:
 
 volumes:
   join:
+  control-1:
+  control-2:
+  control-3:
+  node-1:

@@ -23,6 +23,8 @@ keep_tokens() {
     done
 }
 
+# A container that was given the machine's socket runs its pods there, without Services.
+[ -S /var/run/docker.sock ] || [ "${KUBUS_RUNTIME:-docker}" != docker ] || sh /usr/local/bin/docker.sh
 if [ "$KUBUS_PART" = first ]; then keep_tokens & fi
 [ ! -f "$KUBUS_HOME/cluster.json" ] || exec kubus up --supervise
 
