@@ -33,7 +33,29 @@ fn prometheus_behind_traefik(flags: &[&str]) -> Cluster {
 
 #[test]
 fn on_a_default_cluster() {
-    prometheus_behind_traefik(&[]);
+    let cluster = prometheus_behind_traefik(&[]);
+    for query in [
+        r#"rate(container_cpu_usage_seconds_total{job="cadvisor",pod="prometheus",container="prometheus",image!=""}[1m])>0"#,
+        r#"container_memory_working_set_bytes{job="cadvisor",namespace="default",pod="prometheus",container!=""}>1e7"#,
+        r#"container_network_receive_bytes_total{pod="traefik",interface="eth0"}>0"#,
+        r#"pod_memory_working_set_bytes{job="resource",pod="prometheus"}>1e7"#,
+    ] {
+        cluster.wait(query, Duration::from_secs(60), || {
+            let response =
+                run(&format!("curl -sfm 3 http://127.0.0.1:30080/api/v1/query --data-urlencode query={query}"));
+            (serde_json::from_str::<Value>(&response.ok()?).ok()?["data"]["result"].as_array()?.len() == 1)
+                .then_some(())
+        });
+    }
+    let node = cluster.run("kubus get nodes -o jsonpath={.items[0].metadata.name}");
+    let summary = cluster.run(&format!("kubus get --raw /api/v1/nodes/{node}/proxy/stats/summary"));
+    let summary: Value = serde_json::from_str(&summary).expect("JSON");
+    assert_eq!(summary["node"]["nodeName"], node);
+    let pod = summary["pods"].as_array().into_iter().flatten().find(|pod| pod["podRef"]["name"] == "prometheus");
+    assert!(
+        pod.and_then(|pod| pod["containers"][0]["memory"]["workingSetBytes"].as_u64()) > Some(10_000_000),
+        "{summary}"
+    );
 }
 
 #[test]

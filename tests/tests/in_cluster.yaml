@@ -40,6 +40,22 @@ data:
       relabel_configs:
       - {target_label: __address__, replacement: "kubernetes.default.svc:443"}
       - {source_labels: [__meta_kubernetes_node_name], target_label: __metrics_path__, replacement: "/api/v1/nodes/$1/proxy/metrics"}
+    - job_name: cadvisor
+      scheme: https
+      tls_config: {ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
+      relabel_configs:
+      - {target_label: __address__, replacement: "kubernetes.default.svc:443"}
+      - {source_labels: [__meta_kubernetes_node_name], target_label: __metrics_path__, replacement: "/api/v1/nodes/$1/proxy/metrics/cadvisor"}
+    - job_name: resource
+      scheme: https
+      tls_config: {ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
+      relabel_configs:
+      - {target_label: __address__, replacement: "kubernetes.default.svc:443"}
+      - {source_labels: [__meta_kubernetes_node_name], target_label: __metrics_path__, replacement: "/api/v1/nodes/$1/proxy/metrics/resource"}
     - job_name: pods
       kubernetes_sd_configs: [{role: pod}]
       relabel_configs: [{source_labels: [__meta_kubernetes_pod_name], action: keep, regex: prometheus}]

@@ -24,6 +24,7 @@ mod leftovers;
 mod network;
 mod network_policies;
 mod node_agent;
+mod nodes;
 mod on_disk;
 mod operator;
 mod overload;

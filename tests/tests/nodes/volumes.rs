@@ -1,0 +1,67 @@
+//! Volumes on the node's own disks and in its memory.
+
+use super::*;
+
+fn mounts_below_kubelet_dir() -> usize {
+    std::fs::read_to_string("/proc/self/mounts")
+        .unwrap()
+        .matches(sandbox_path("KUBUS_KUBELET_DIR").to_str().unwrap())
+        .count()
+}
+
+#[test]
+fn secrets_and_tokens_are_in_memory_and_go_with_their_pod() {
+    let cluster = cluster(&[]);
+    cluster.run("kubus create secret generic s --from-literal=key=one");
+    for name in ["deleted", "purged"] {
+        create(&cluster, &pod_with_volume(name, IDLE, json!({"secret": {"secretName": "s"}}), json!({})));
+        reaches(&cluster, name, "Running");
+    }
+    let mounts = cluster.run("kubus exec deleted -- cat /proc/mounts");
+    assert!(mounts.contains(" /v tmpfs ro") && mounts.contains("/serviceaccount tmpfs ro"), "{mounts}");
+    cluster.run(r#"kubus patch secret s -p '{"stringData":{"key":"two"}}'"#);
+    cluster.wait_for("kubus exec deleted -- cat /v/key", LIMIT, |value| value == "two");
+    cluster.run("kubus delete pod deleted");
+    assert_eq!(mounts_below_kubelet_dir(), 2);
+    drop(cluster);
+    assert_eq!(mounts_below_kubelet_dir(), 0);
+    for directory in [sandbox_path("KUBUS_KUBELET_DIR"), sandbox_path("KUBUS_POD_LOGS_DIR")] {
+        assert_eq!(std::fs::read_dir(directory.join("pods")).unwrap().count(), 0);
+    }
+}
+
+#[test]
+fn an_image_volume_has_the_files_of_its_image_and_is_read_only() {
+    let cluster = cluster(&[]);
+    let script = "cat /v/www/index.html; touch /v/new 2>/dev/null || echo read-only";
+    let pod = pod_with_volume("p", script, json!({"image": {"reference": "nginx:1.16.1"}}), json!({}));
+    assert_eq!(output_of(&cluster, &pod), "nginx 1.16.1\nread-only\n");
+}
+
+#[test]
+fn claims_are_cloned_expanded_and_mounted_with_their_options() {
+    let cluster = cluster(&["--nodes=2"]);
+    let run = |name: &str, script: &str, claim: &str| {
+        output_of(&cluster, &pod_with_volume(name, script, claimed(claim), json!({})))
+    };
+    create(&cluster, &claim("source", json!({})));
+    run("writer", "echo data >/v/file", "source");
+    create(&cluster, &claim("clone", json!({"dataSource": {"kind": "PersistentVolumeClaim", "name": "source"}})));
+    assert_eq!(run("cloned", "echo more >>/v/file; cat /v/file", "clone"), "data\nmore\n");
+    assert_eq!(run("reader", "cat /v/file", "source"), "data\n");
+
+    cluster.run(r#"kubus patch pvc source -p '{"spec":{"resources":{"requests":{"storage":"2Mi"}}}}'"#);
+    shows(&cluster, "pvc/source", ".status.capacity.storage", "2Mi");
+
+    for (name, option) in [("known", "noexec"), ("unknown", "discard")] {
+        let class = merged(
+            cluster.json("kubus get storageclass standard"),
+            json!({"metadata": {"name": name}, "mountOptions": [option]}),
+        );
+        create(&cluster, &class);
+        create(&cluster, &claim(name, json!({"storageClassName": name})));
+    }
+    assert!(run("options", "busybox grep ' /v ' /proc/mounts", "known").contains("noexec"));
+    create(&cluster, &pod_with_volume("refused", IDLE, claimed("unknown"), json!({})));
+    shows(&cluster, "events", ".items[*].message", "\"discard\" does not apply to a directory");
+}
