@@ -1,11 +1,12 @@
 //! Every page of `docs/tutorials/`, typed line by line by a reader who wants to see what it shows.
 
 use kubus_tests::tutorial::{Page, Part, follow};
-use kubus_tests::{Cluster, images};
+use kubus_tests::{Cluster, images, tools};
 use std::path::Path;
 
 fn page(name: &str) {
     images::ensure();
+    images::of_binary("prom/node-exporter:latest", "node_exporter", &tools::require("prometheus-node-exporter"));
     let page = Page::read(&folder().join(name));
     follow(&page, &Cluster::up(&["--node-name", "minikube"]));
 }
