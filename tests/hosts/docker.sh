@@ -1,5 +1,5 @@
 #!/bin/sh
-# docker.sh ROOT ARCHIVE: runs the network tests with the binaries of ARCHIVE and the Docker daemon of the file system ROOT.
+# docker.sh ROOT ARCHIVE: runs the network and node tests with the binaries of ARCHIVE and the Docker daemon of the file system ROOT.
 set -eu
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -11,6 +11,6 @@ done
 "$work/docker/dockerd" --version
 
 export KUBUS_BINARIES="$work/kubus"
-PATH="$work/docker:$PATH" cargo xtask test --test in_cluster --test ingress --test network --test network_policies \
+PATH="$work/docker:$PATH" cargo xtask test --test in_cluster --test ingress --test network --test network_policies --test nodes \
     --test pod_network --test service_changes --test stock_hosts --test unprivileged
 KUBUS_NEWER_DOCKER="$work/docker" cargo xtask test --test stock_hosts --run-ignored only

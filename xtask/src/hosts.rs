@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 /// What the Debian unstable root file system has beside the essential packages.
-const PACKAGES: &str = "docker.io,docker-cli,systemd-sysv,dbus,udev,kmod,apparmor,linux-image-cloud-amd64,nftables,iproute2,ufw,busybox-static";
+const PACKAGES: &str = "docker.io,docker-cli,systemd-sysv,dbus,udev,kmod,apparmor,linux-image-cloud-amd64,nftables,iproute2,ufw,busybox-static,nfs-kernel-server";
 
 /// Where to test.
 #[derive(Clone, Copy, clap::ValueEnum)]
