@@ -5,7 +5,7 @@ use anyhow::bail;
 use std::path::{Path, PathBuf};
 
 /// Documents whose paths must exist.
-const DOCUMENTS: [&str; 10] = [
+const DOCUMENTS: [&str; 11] = [
     "README.md",
     "docs/API.md",
     "docs/ARCHITECTURE.md",
@@ -14,6 +14,7 @@ const DOCUMENTS: [&str; 10] = [
     "docs/FEATURES.md",
     "docs/GUARANTEES.md",
     "docs/HOSTS.md",
+    "docs/NODES.md",
     "docs/OPERATIONS.md",
     "docs/RECOVERY.md",
 ];
