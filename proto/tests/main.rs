@@ -1,3 +1,4 @@
 //! The crate's integration tests, linked as one binary.
 
 mod columns;
+mod fields;
