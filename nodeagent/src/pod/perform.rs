@@ -1,5 +1,10 @@
 //! Carries out a pod's commands; each gives the events that came of it.
 
+mod removal;
+
+pub use removal::{remove_pod, remove_sandbox};
+pub(super) use removal::{remove_pod_with, remove_sandbox_with};
+
 use super::container::{self, Start};
 use super::context::Context;
 use super::env::{self, Needs, Sources};
@@ -172,30 +177,6 @@ pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, parted
         tracing::warn!(%id, %signal, %error, "cannot signal container");
     }
     Event::Tick
-}
-
-/// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
-pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
-    remove_sandbox_with(context, &Managers::default(), pod, id, is_last).await
-}
-
-pub(super) async fn remove_sandbox_with(
-    context: &Context,
-    managers: &Managers,
-    pod: &Pod,
-    id: &str,
-    is_last: bool,
-) -> Event {
-    context.network.leave(uid(pod)).await;
-    let mut emptied = Ok(());
-    if is_last {
-        for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
-            emptied = emptied.and(remove_directory(context, pod, &directory).await);
-        }
-        emptied = emptied.and(release(context, managers, pod).await);
-    }
-    let removed = context.runtime.remove(id).await.map_err(|error| error.to_string());
-    Event::SandboxRemoved(removed.and(emptied))
 }
 
 /// Finds or pulls the image of a container.
@@ -433,47 +414,4 @@ pub(super) async fn try_resize(context: &Context, pod: &Pod, index: usize, id: &
     let field_path = field_path(pod, index, &container.name);
     context.record(pod, Record { warning, reason, message, field_path });
     result
-}
-
-/// Removes everything the runtime and the disk have of the pod.
-pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
-    remove_pod_with(context, &Managers::default(), pod).await
-}
-
-pub(super) async fn remove_pod_with(context: &Context, managers: &Managers, pod: &Pod) -> Event {
-    let uid = pod.metadata.uid.clone().unwrap_or_default();
-    if let Err(error) = context.runtime.remove_pod(&uid).await {
-        tracing::warn!(%uid, %error, "cannot remove the pod's containers");
-        return Event::Removed(Err(error.to_string()));
-    }
-    context.network.leave(&uid).await;
-    // The pod's directory goes last: a restarted agent finds unfinished removals by it.
-    if let Err(error) = release(context, managers, pod).await {
-        return Event::Removed(Err(error));
-    }
-    if let Some(host) = &managers.host {
-        host.logs.remove(&uid);
-        host.kubelet_dir.forget(&uid);
-    }
-    Event::Removed(remove_directory(context, pod, &pod_directory(context, pod)).await)
-}
-
-/// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
-async fn release(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
-    let Some(host) = &managers.host else { return Ok(()) };
-    host.devices.release(uid(pod)).await;
-    volumes::setup::tear_down(host, uid(pod)).await.inspect_err(|error| report_unmount(context, pod, error))
-}
-
-async fn remove_directory(context: &Context, pod: &Pod, directory: &Path) -> Result<(), String> {
-    volumes::helper::remove(context.runtime.as_ref(), directory)
-        .await
-        .inspect_err(|error| report_unmount(context, pod, error))
-}
-
-/// A failure to remove a volume holds up the pod's deletion, so it is reported.
-fn report_unmount(context: &Context, pod: &Pod, error: &str) {
-    tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
-    let (reason, message) = ("FailedUnmount", error.to_owned());
-    context.record(pod, Record { warning: true, reason, message, field_path: String::new() });
 }

@@ -1,5 +1,7 @@
 //! The task of one pod: hears events, asks the machine, has its commands carried out, writes its status.
 
+mod resizes;
+
 use super::context::Context;
 use super::files;
 use super::handler::{self, Target};
@@ -9,7 +11,6 @@ use super::perform::{self, ContainerStart};
 use super::placement;
 use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};
-use super::status::{RESIZE_IN_PROGRESS, condition, status};
 use super::status_writer::StatusWriter;
 use super::view::View;
 use super::{container, volumes};
@@ -22,7 +23,6 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use kubus_proto::pod_resources::RESIZE_PENDING;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc, watch};
@@ -276,39 +276,6 @@ impl Task {
             self.write_if_needed();
         }
         over
-    }
-
-    /// Starts the resizes that are due.
-    fn resize(&mut self, now: Timestamp) {
-        for attempt in self.resizes.due(&self.state, now) {
-            let (context, pod) = (self.context.clone(), self.state.pod.clone());
-            let resized = async move {
-                let result = perform::try_resize(&context, &pod, attempt.index, &attempt.id).await;
-                (attempt, result)
-            };
-            self.resizing.push(resized.boxed());
-        }
-        let retry = self.resizes.retry_at().map(|at| instant(at, now));
-        self.wake = self.wake.into_iter().chain(retry).min();
-    }
-
-    /// The status of the state, with what only this task knows.
-    fn next_status(&self, now: Timestamp) -> PodStatus {
-        let mut next = status(&self.state, &self.status, &self.context.node.host_ip, now);
-        self.resizes.amend(&mut next);
-        let pending = self.managers.allocations().pending(self.state.uid());
-        let pending = pending.map(|pending| (RESIZE_PENDING, (true, Some(pending.reason), Some(pending.message))));
-        let in_progress = self.resizes.in_progress();
-        let in_progress = in_progress.map(|error| (RESIZE_IN_PROGRESS, (true, error.as_ref().map(|_| "Error"), error)));
-        let conditions = next.conditions.get_or_insert_default();
-        for (kind, verdict) in pending.into_iter().chain(in_progress) {
-            conditions.push(condition(kind, verdict, &self.status, &self.state, now));
-        }
-        let blocked = conditions.iter_mut().find(|c| c.type_ == "PodReadyToStartContainers" && c.status == "False");
-        if let Some((blocked, refusal)) = blocked.zip(self.refusal.clone()) {
-            (blocked.reason, blocked.message) = (Some("UnsupportedField".to_owned()), Some(refusal));
-        }
-        next
     }
 
     fn tell_files(&self) {

@@ -1,0 +1,77 @@
+//! Removes a pod's sandbox, containers, mounts and files.
+
+use super::{pod_directory, uid};
+use crate::managers::Managers;
+use crate::pod::context::Context;
+use crate::pod::message::{Event, Record};
+use crate::pod::volumes;
+use k8s_openapi::api::core::v1::Pod;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Removes a sandbox; its address may be another pod's from then on. With the last one of a pod its emptyDir volumes go.
+pub async fn remove_sandbox(context: &Context, pod: &Arc<Pod>, id: &str, is_last: bool) -> Event {
+    remove_sandbox_with(context, &Managers::default(), pod, id, is_last).await
+}
+
+pub(in crate::pod) async fn remove_sandbox_with(
+    context: &Context,
+    managers: &Managers,
+    pod: &Pod,
+    id: &str,
+    is_last: bool,
+) -> Event {
+    context.network.leave(uid(pod)).await;
+    let mut emptied = Ok(());
+    if is_last {
+        for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
+            emptied = emptied.and(remove_directory(context, pod, &directory).await);
+        }
+        emptied = emptied.and(release(context, managers, pod).await);
+    }
+    let removed = context.runtime.remove(id).await.map_err(|error| error.to_string());
+    Event::SandboxRemoved(removed.and(emptied))
+}
+
+/// Removes everything the runtime and the disk have of the pod.
+pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
+    remove_pod_with(context, &Managers::default(), pod).await
+}
+
+pub(in crate::pod) async fn remove_pod_with(context: &Context, managers: &Managers, pod: &Pod) -> Event {
+    let uid = pod.metadata.uid.clone().unwrap_or_default();
+    if let Err(error) = context.runtime.remove_pod(&uid).await {
+        tracing::warn!(%uid, %error, "cannot remove the pod's containers");
+        return Event::Removed(Err(error.to_string()));
+    }
+    context.network.leave(&uid).await;
+    // The pod's directory goes last: a restarted agent finds unfinished removals by it.
+    if let Err(error) = release(context, managers, pod).await {
+        return Event::Removed(Err(error));
+    }
+    if let Some(host) = &managers.host {
+        host.logs.remove(&uid);
+        host.kubelet_dir.forget(&uid);
+    }
+    Event::Removed(remove_directory(context, pod, &pod_directory(context, pod)).await)
+}
+
+/// Frees the devices of a pod whose containers have exited for good, and unmounts its volumes.
+async fn release(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
+    let Some(host) = &managers.host else { return Ok(()) };
+    host.devices.release(uid(pod)).await;
+    volumes::setup::tear_down(host, uid(pod)).await.inspect_err(|error| report_unmount(context, pod, error))
+}
+
+async fn remove_directory(context: &Context, pod: &Pod, directory: &Path) -> Result<(), String> {
+    volumes::helper::remove(context.runtime.as_ref(), directory)
+        .await
+        .inspect_err(|error| report_unmount(context, pod, error))
+}
+
+/// A failure to remove a volume holds up the pod's deletion, so it is reported.
+fn report_unmount(context: &Context, pod: &Pod, error: &str) {
+    tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
+    let (reason, message) = ("FailedUnmount", error.to_owned());
+    context.record(pod, Record { warning: true, reason, message, field_path: String::new() });
+}
