@@ -208,17 +208,20 @@ async fn start(
     };
     let host = match arguments.runtime {
         RuntimeKind::Docker if mounts::are_permitted() => {
-            host_managers(arguments, options, &node, data_dir, api.clone())
-                .await
-                .inspect_err(|error| {
-                    tracing::warn!("Secrets are written to disk, and NFS, CSI and device plugins are off: {error:#}")
-                })
-                .ok()
+            Some(host_managers(arguments, options, &node, data_dir, api.clone()).await)
         }
         RuntimeKind::Docker | RuntimeKind::Sim => None,
     };
+    let problem = host.as_ref().and_then(|host| host.as_ref().err());
+    let problem =
+        problem.map(|error| format!("Secrets are written to disk, and NFS, CSI and device plugins are off: {error:#}"));
+    let host = host.and_then(Result::ok);
     let managers = Managers { policy, host, ..Managers::default() };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
+    if let Some(problem) = problem {
+        tracing::warn!("{problem}");
+        agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
+    }
     tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
     Ok(agent)
 }

@@ -130,6 +130,10 @@ impl Setup<'_> {
                 })
                 .await?
             }
+            // The tmpfs of an agent that could mount is gone.
+            Some(Backing::Files(_)) if link.is_symlink() && !link.exists() => {
+                return std::fs::remove_file(link).map_err(|error| error.to_string());
+            }
             Some(_) => return Ok(()),
             None => self.mount_shared().await?,
         };
