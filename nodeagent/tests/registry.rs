@@ -62,6 +62,8 @@ async fn a_private_image_is_pulled_with_a_secret_and_refused_without() {
             Command::new("docker").arg("--config").arg(registry.files.path()).args(arguments).output().unwrap();
         assert!(output.status.success(), "{output:?}");
     };
+    // With an entry in the file, `docker login` does not look for the desktop's credential store.
+    std::fs::write(registry.files.path().join("config.json"), r#"{"auths": {"other.example": {}}}"#).unwrap();
     docker(&["login", "--username", "user", "--password", PASSWORD, &format!("localhost:{}", registry.port)]);
     docker(&["push", &image]);
     let force = RemoveImageOptions { force: true, ..RemoveImageOptions::default() };

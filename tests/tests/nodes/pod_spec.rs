@@ -9,7 +9,11 @@ fn containers_share_the_pod_level_memory_limit() {
     let hold = |name| container(name, "exec busybox dd if=/dev/zero of=/dev/null bs=40M", json!({}));
     create(
         &cluster,
-        &pod("two", &[hold("a"), hold("b")], json!({"resources": {"limits": {"memory": "64Mi", "cpu": "300m"}}})),
+        &pod(
+            "two",
+            &[hold("a"), hold("b"), container("idle", IDLE, json!({}))],
+            json!({"resources": {"limits": {"memory": "64Mi", "cpu": "300m"}}}),
+        ),
     );
     shows(&cluster, "pod/two", ".status.containerStatuses[*].state.terminated.exitCode", "137");
     let id = cluster.containers(false, &["io.kubernetes.container.name=POD"]).remove(0);
@@ -23,7 +27,7 @@ fn containers_share_the_pod_level_memory_limit() {
     };
     assert!(parent.contains("/kubepods/") && exists(), "{parent}");
     cluster.run("kubus delete pod two");
-    assert!(!exists(), "{parent} is left");
+    cluster.wait("the removal of the pod's cgroup", LIMIT, || (!exists()).then_some(()));
 }
 
 #[test]
