@@ -55,6 +55,9 @@ impl Session {
             .gid(user)
             .current_dir(&self.0);
         shell.env_clear().env("HOME", &self.0).env("PATH", format!("{}:/usr/bin:/bin", self.0.display()));
+        // An agent that becomes root must stay inside the sandbox's directories.
+        let places = ["KUBUS_KUBELET_DIR", "KUBUS_POD_LOGS_DIR", "KUBUS_CGROUP_ROOT"];
+        shell.envs(std::env::vars().filter(|(name, _)| places.contains(&name.as_str())));
         let output = shell.output().expect("a shell");
         assert!(output.status.success(), "{script}\n{}", text(&output.stdout));
         text(&output.stdout)
@@ -107,5 +110,8 @@ fn up_says_what_is_off_and_its_command_fixes_it() {
     user.run_as(0, printed.lines().find_map(|line| line.trim().strip_prefix("fix: sudo ")).expect("a remedy"));
     user.run("kubus wait node/kubus --for=condition=NetworkDegraded=False; kubus wait pod/late --for=condition=Ready --timeout=60s");
     user.wait("kubus exec late -- busybox nslookup kubernetes.default.svc.cluster.local", "10.96.0.1$");
+    let logs = r#"ls "$KUBUS_POD_LOGS_DIR/pods""#;
+    assert!(user.run_as(0, logs).contains("default_early_"));
     user.run_as(0, "kubus down --purge");
+    assert_eq!(user.run_as(0, logs), "", "the logs of the adopted pod go too");
 }

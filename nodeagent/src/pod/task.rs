@@ -90,6 +90,12 @@ pub(crate) fn spawn_with(
     reception: Reception,
     done: mpsc::UnboundedSender<String>,
 ) -> PodHandle {
+    // An adopted pod may never set up volumes here, and a purge finds its log files by this directory.
+    if let Some(host) = managers.host.as_ref().filter(|_| !observed.is_empty())
+        && let Err(error) = host.kubelet_dir.create_pod(pod.metadata.uid.as_deref().unwrap_or_default())
+    {
+        tracing::warn!(%error, "cannot create an adopted pod's directory");
+    }
     let (notices, inbox) = mpsc::channel(INBOX_LIMIT);
     let state = PodState::new(pod.clone(), Timestamp::now());
     let (view_sender, view) = watch::channel(View::of(&state));
