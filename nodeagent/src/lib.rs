@@ -7,6 +7,7 @@ pub mod config;
 pub mod configs;
 mod csi;
 mod devices;
+mod directories;
 pub mod event;
 pub mod eviction;
 mod grpc;

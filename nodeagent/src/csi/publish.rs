@@ -3,6 +3,7 @@
 use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
 use super::records::{self, Mounted, Record};
 use super::{Csi, plan};
+use crate::directories::unless_missing;
 use crate::grpc::OPERATION_TIMEOUT;
 use crate::mounts::Kind;
 use crate::pod::perform::blocking;
@@ -42,12 +43,8 @@ fn boot_id() -> String {
 
 /// Removes an unmounted mount point. One that still has files is an error, never a reason to delete them.
 fn remove_mount_point(path: &Path) -> Result<(), String> {
-    match std::fs::remove_dir(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(format!("the driver left {} in use: {error}", path.display()))
-        }
-        _ => Ok(()),
-    }
+    unless_missing(std::fs::remove_dir(path))
+        .map_err(|error| format!("the driver left {} in use: {error}", path.display()))
 }
 
 impl Csi {

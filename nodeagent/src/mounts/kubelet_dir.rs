@@ -1,8 +1,9 @@
 //! The pods' directories below the kubelet directory, which all nodes of a machine share.
 
 use super::file_systems::unmount;
+use crate::directories::{entries, unless_missing};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -34,14 +35,6 @@ impl Kind {
 pub struct KubeletDir {
     root: PathBuf,
     owner: String,
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
-}
-
-fn unless_missing(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 impl KubeletDir {

@@ -3,7 +3,7 @@
 
 use super::admission::rejected;
 use super::context::NodeContext;
-use super::state::{Verdict, containers, spec};
+use super::state::{Verdict, containers, spec, uid};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use kubus_proto::host_port::{HostPort, collide};
 use kubus_proto::pod_resources::{INFEASIBLE, PodResources};
@@ -37,10 +37,6 @@ struct Shortage {
     reason: &'static str,
     is_permanent: bool,
     message: String,
-}
-
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 fn requests(pod: &Pod) -> [i64; 2] {

@@ -9,7 +9,7 @@ use super::container::{self, Start};
 use super::context::Context;
 use super::env::{self, Needs, Sources};
 use super::message::{Event, Found, Record, StartFailure};
-use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec};
+use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::volumes::{self, Claimed};
 use super::{etc_hosts, resources, runtime_class, seccomp, service_links, termination, user};
 use crate::api::ApiFailure;
@@ -79,10 +79,6 @@ async fn services(context: &Context, pod: &Pod) -> Result<Vec<Service>, ApiFailu
         });
     }
     Ok(services)
-}
-
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 pub(crate) fn pod_directory(context: &Context, pod: &Pod) -> PathBuf {

@@ -455,3 +455,8 @@ impl PodState {
         format!("{}_{}({})", self.name(), self.namespace(), self.uid())
     }
 }
+
+/// The pod's uid; empty if it has none.
+pub(crate) fn uid(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
+}

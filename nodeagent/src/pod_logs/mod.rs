@@ -4,6 +4,7 @@
 mod file;
 mod format;
 
+use crate::directories::entries;
 use crate::pod::state::{PodState, Run, container};
 use crate::runtime::{LogQuery, Runtime, RuntimeError};
 use file::LogFile;
@@ -25,10 +26,6 @@ const RETRY: Duration = Duration::from_secs(5);
 pub struct PodLogs {
     directory: PathBuf,
     max_size: u64,
-}
-
-fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 impl PodLogs {

@@ -2,6 +2,7 @@
 
 use super::mirror;
 use crate::api::Change;
+use crate::pod::state::uid;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,10 +41,6 @@ pub struct Roster {
 
 fn name(pod: &Pod) -> Name {
     (pod.metadata.namespace.clone().unwrap_or_default(), pod.metadata.name.clone().unwrap_or_default())
-}
-
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 impl Roster {

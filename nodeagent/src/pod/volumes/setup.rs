@@ -8,7 +8,7 @@ use crate::pod::context::Context;
 use crate::pod::env::Sources;
 use crate::pod::message::Record;
 use crate::pod::perform::{self, blocking, pod_directory};
-use crate::pod::state::spec;
+use crate::pod::state::{spec, uid};
 use crate::runtime::SandboxInfo;
 use k8s_openapi::api::core::v1::{ImageVolumeSource, NFSVolumeSource, PersistentVolumeSpec, Pod, Volume};
 use kubus_proto::unsupported::{self, Effect};
@@ -59,10 +59,6 @@ pub async fn tear_down(host: &HostManagers, uid: &str) -> Result<(), String> {
     let (directory, pod) = (host.kubelet_dir.clone(), uid.to_owned());
     let unmounted = blocking(move || directory.unmount(&pod).map_err(|error| error.to_string())).await;
     host.csi.tear_down(uid).await.and(unmounted)
-}
-
-fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
 fn claimed<'a>(pod: &Pod, volume: &Volume, sources: &'a Sources) -> Option<&'a Claimed> {
