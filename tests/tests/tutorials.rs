@@ -1,21 +1,28 @@
-//! Every page of `docs/tutorials/`, typed line by line by a reader who wants to see what it shows.
+//! Runs every page of `docs/tutorials/` on a cluster and compares each command's output with the page.
 
 use kubus_tests::tutorial::{Page, Part, follow};
 use kubus_tests::{Cluster, images, tools};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// Where each command and manifest of the source tutorials runs.
+const COVERAGE: &str = include_str!("tutorial_coverage.md");
 
 fn page(name: &str) {
     images::ensure();
     images::of_binary("prom/node-exporter:latest", "node_exporter", &tools::require("prometheus-node-exporter"));
-    let page = Page::read(&folder().join(name));
+    let page = Page::read(&directory().join(name));
     follow(&page, &Cluster::up(&["--node-name", "minikube"]));
 }
 
-fn folder() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the project's folder").join("docs/tutorials")
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the repository's root")
 }
 
-/// One test a page, so that they run beside each other, and a list of them.
+fn directory() -> PathBuf {
+    root().join("docs/tutorials")
+}
+
+/// Defines one test per page, so that pages run in parallel, and a test that no page is left out.
 macro_rules! pages {
     ($($test:ident $file:literal)*) => {
         $(
@@ -27,7 +34,7 @@ macro_rules! pages {
 
         #[test]
         fn every_page_is_followed() {
-            let pages: Vec<String> = Page::all(&folder()).into_iter().map(|page| page.name).collect();
+            let pages: Vec<String> = Page::all(&directory()).into_iter().map(|page| page.name).collect();
             assert_eq!(pages, [$($file),*]);
         }
     };
@@ -39,16 +46,16 @@ pages! {
     replication "3-replication.md"
     daemons_and_jobs "4-daemons-and-jobs.md"
     pods_in_depth "5-pods-in-depth.md"
-    nodes_by_themselves "6-nodes-by-themselves.md"
-    ways_in_by_name "7-ingress.md"
+    static_pods_and_eviction "6-nodes-by-themselves.md"
+    ingress "7-ingress.md"
 }
 
-/// Words in backquotes.
+/// The code spans of a Markdown text.
 fn quoted(text: &str) -> Vec<&str> {
     text.split('`').skip(1).step_by(2).collect()
 }
 
-/// Whether a page has a manifest (`Kind/name`) or types a command, alone or with others in its line.
+/// Whether a page has a manifest (`Kind/name`) or runs a command, alone or as part of a longer line.
 fn has(page: &Page, wanted: &str) -> bool {
     page.parts.iter().any(|part| match part {
         Part::File { content, .. } => wanted.split_once('/').is_some_and(|(kind, name)| {
@@ -63,8 +70,8 @@ fn has(page: &Page, wanted: &str) -> bool {
     })
 }
 
-/// What is wrong in the rows of `docs/DOCUMENTS.md`. Each names a file, or says why nothing is run. A page that it names has the
-/// words behind "as"; where there are none, those of the first column.
+/// Checks the rows of the coverage table. Each must name a file or give a reason for not running. A page that it names
+/// must contain the commands after "as" or, without those, the ones in the first column.
 fn wrong_rows(table: &str, pages: &[Page]) -> Vec<String> {
     let mut wrong = Vec::new();
     let rows = table.lines().filter_map(|row| row.strip_prefix("| ")?.split_once(" | "));
@@ -84,9 +91,17 @@ fn wrong_rows(table: &str, pages: &[Page]) -> Vec<String> {
 }
 
 #[test]
-fn pages_have_what_the_table_of_documents_says() {
-    let table = std::fs::read_to_string(folder().with_file_name("DOCUMENTS.md")).expect("the table");
-    assert_eq!(wrong_rows(&table, &Page::all(&folder())), Vec::<String>::new());
+fn pages_match_the_coverage_table() {
+    assert_eq!(wrong_rows(COVERAGE, &Page::all(&directory())), Vec::<String>::new());
+}
+
+#[test]
+fn files_in_the_coverage_table_exist() {
+    // Other code spans with a slash are images and resources, such as `prom/node-exporter`.
+    let is_file = |span: &&str| span.contains('/') && [".rs", ".md", ".story"].iter().any(|end| span.ends_with(end));
+    for file in quoted(COVERAGE).into_iter().filter(is_file) {
+        assert!(root().join(file).exists(), "tutorial_coverage.md names {file}, which does not exist");
+    }
 }
 
 #[test]
