@@ -1,0 +1,7 @@
+//! The API server's replicated store: the state machine, its sled layout, encryption at rest, Raft and event publishing.
+
+pub mod encryption;
+pub mod publish;
+pub mod raft;
+pub mod state;
+pub mod store;
