@@ -1,5 +1,6 @@
 //! The API server's replicated store: the state machine, its sled layout, encryption at rest, Raft and event publishing.
 
+mod compat;
 pub mod encryption;
 pub mod publish;
 pub mod raft;

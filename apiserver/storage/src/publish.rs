@@ -1,7 +1,9 @@
-//! Events: the leader publishes one message a change, and bookmarks that let watchers notice what they missed.
-//! Applying never waits for it; what is dropped, or lost with an old leader, the next bookmark reveals.
+//! Publishes watch events. The leader sends one message per change, and bookmarks that let watchers detect gaps.
+//!
+//! The state machine never waits for the publisher. The next bookmark reveals events that were dropped or lost with an
+//! old leader.
 
-use crate::raft::{Carrier, Shown};
+use crate::raft::{SharedState, Transport};
 use crate::state::{Entry, State};
 use kubus_proto::codec;
 use kubus_proto::event::{Bookmark, ScopeBookmark};
@@ -13,24 +15,24 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Most applied batches that wait to be published; what comes beyond them is dropped.
+/// Maximum number of applied batches waiting to be published. Further batches are dropped.
 const QUEUE_COUNT: usize = 1_024;
-/// How often all resources' bookmarks are published.
+/// Interval between bookmarks that cover all resources.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(1);
-/// Bookmarks of a scope follow its last change after 1, 2, 4 … seconds, this many times.
+/// Number of bookmarks sent for a scope after its last change, at 1, 2, 4 … seconds.
 const SCOPE_BOOKMARKS: u32 = 6;
-/// How often it is looked whether a scope's bookmark is due.
+/// Interval between checks for due scope bookmarks.
 const SCOPE_INTERVAL: Duration = Duration::from_millis(250);
-/// Changes of a new leader's past whose scopes get bookmarks again, in milliseconds: the old leader may have died before
-/// it published them.
+/// A new leader sends bookmarks for scopes that changed within this many milliseconds, because the old leader may have
+/// died before publishing those changes.
 const RECENT_MS: i64 = 64_000;
-/// What a message takes beside its payload, in bytes.
+/// Size of a message without its payload, in bytes.
 const MESSAGE_BYTES: usize = 1_024;
 
-/// Kinds whose changes nodes bring to their pods without following them, see [`kubus_client::touch`].
+/// Resources that node agents mount into pods without watching them; see [`kubus_client::touch`].
 const TOUCHED: [&str; 2] = ["/configmaps", "/secrets"];
 
-/// Where applied changes are put. It takes them only while this replica leads.
+/// The sending end of the publisher's queue. It accepts changes only while this replica is the leader.
 #[derive(Clone)]
 pub struct Outbox {
     queue: mpsc::Sender<Vec<Arc<Entry>>>,
@@ -38,13 +40,13 @@ pub struct Outbox {
     dropped: Arc<AtomicBool>,
 }
 
-/// The other end of an [`Outbox`].
+/// The receiving end of an [`Outbox`].
 pub struct Inbox {
     queue: mpsc::Receiver<Vec<Arc<Entry>>>,
     dropped: Arc<AtomicBool>,
 }
 
-/// An outbox and its other end; `leading` says whether this replica leads.
+/// Creates the publisher's queue. `leading` says whether this replica is the leader.
 pub fn outbox(leading: Arc<AtomicBool>) -> (Outbox, Inbox) {
     let (sender, queue) = mpsc::channel(QUEUE_COUNT);
     let dropped = Arc::new(AtomicBool::new(false));
@@ -52,7 +54,7 @@ pub fn outbox(leading: Arc<AtomicBool>) -> (Outbox, Inbox) {
 }
 
 impl Outbox {
-    /// Takes changes to be published; never waits.
+    /// Queues changes for publishing without blocking.
     pub fn push(&self, entries: &[Arc<Entry>]) {
         if entries.is_empty() || !self.leading.load(Ordering::Relaxed) {
             return;
@@ -63,19 +65,19 @@ impl Outbox {
     }
 }
 
-/// The changes of the last while, the newest first.
+/// The changes of the last [`RECENT_MS`], newest first.
 fn recent(state: &State, now_ms: i64) -> impl Iterator<Item = &Arc<Entry>> {
     let newest_first = (1..=state.revision()).rev().map_while(|revision| state.entry(revision));
     newest_first.take_while(move |entry| entry.at_ms >= now_ms - RECENT_MS)
 }
 
-/// A scope whose last change was not long ago.
+/// A scope that changed recently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Recent {
     /// Revision of its last change.
     last: u64,
     at: Instant,
-    /// How many bookmarks followed it.
+    /// Number of bookmarks sent since that change.
     sent: u32,
 }
 
@@ -85,19 +87,19 @@ impl Recent {
     }
 }
 
-/// Scopes with bookmarks yet to be sent, by resource and scope.
+/// Scopes that still need bookmarks, by resource and scope.
 #[derive(Debug, Default)]
 struct Scopes {
     recent: BTreeMap<(Arc<str>, String), Recent>,
-    /// Every change up to this revision is among them. Readers see changes a moment before they come here, and a watcher that
-    /// is told of a revision whose change it does not know takes that for an old one when it comes.
+    /// Every change up to this revision is recorded in `recent`. Readers see a change slightly before the publisher
+    /// does. If a bookmark ran ahead of a change, the watcher would discard that change as stale when it arrived.
     complete: u64,
 }
 
 impl Scopes {
     fn changed(&mut self, entry: &Entry, at: Instant) {
-        // What was dropped, or applied while this replica did not lead, never comes here: nothing beyond it is complete
-        // until the log is looked through.
+        // Changes that were dropped, or applied while this replica was a follower, never arrive here. `complete` stays
+        // before such a gap until the change log is scanned.
         if entry.revision == self.complete + 1 {
             self.complete = entry.revision;
         }
@@ -105,14 +107,14 @@ impl Scopes {
         if !scope.is_empty() {
             let now = Recent { last: entry.revision, at, sent: 0 };
             let known = self.recent.entry((entry.resource.clone(), scope.to_owned())).or_insert(now);
-            // What waited to be published may be older than what the log has told.
+            // A queued change may be older than what a scan of the change log found.
             if known.last < now.last {
                 *known = now;
             }
         }
     }
 
-    /// Every scope that changed recently, as a new leader knows from the log.
+    /// Rebuilds the recently changed scopes from the change log.
     fn changed_recently(&mut self, state: &State, now_ms: i64, at: Instant) {
         let mut known = Scopes::default();
         for entry in recent(state, now_ms) {
@@ -125,7 +127,7 @@ impl Scopes {
         self.complete = state.revision();
     }
 
-    /// Resource, scope and last revision of those whose bookmark is due.
+    /// Returns the resource, scope and last revision of each scope whose bookmark is due.
     fn due(&mut self, now: Instant) -> Vec<(Arc<str>, String, u64)> {
         let mut due = Vec::new();
         self.recent.retain(|(resource, scope), recent| {
@@ -139,29 +141,29 @@ impl Scopes {
     }
 }
 
-/// Publishes what one replica applies while it leads.
+/// Publishes the changes that a replica applies while it is the leader.
 pub struct Publisher {
-    /// The bus.
-    pub carrier: Arc<dyn Carrier>,
-    /// What readers see; bookmarks are about it.
-    pub shown: Arc<Shown>,
-    /// Whether this replica leads.
+    /// The transport to publish on.
+    pub carrier: Arc<dyn Transport>,
+    /// The state that readers see, which bookmarks describe.
+    pub shown: Arc<SharedState>,
+    /// Whether this replica is the leader.
     pub leadership: watch::Receiver<bool>,
-    /// Its term.
+    /// The current Raft term.
     pub term: Arc<AtomicU64>,
-    /// The leader's clock in milliseconds since 1970.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub clock: fn() -> i64,
 }
 
 impl Publisher {
-    /// Publishes until the replica ends.
+    /// Publishes until the replica stops.
     pub async fn run(mut self, mut inbox: Inbox) {
         let mut scopes = Scopes::default();
         let mut bookmarks = tokio::time::interval(BOOKMARK_INTERVAL);
         let mut scope_bookmarks = tokio::time::interval(SCOPE_INTERVAL);
         loop {
             tokio::select! {
-                // What comes seldom goes first.
+                // Rare events come first, so that a stream of changes cannot starve them.
                 biased;
                 changed = self.leadership.changed() => {
                     if changed.is_err() {
@@ -172,7 +174,7 @@ impl Publisher {
                         let (state, now_ms) = (self.shown.state.load_full(), (self.clock)());
                         scopes.changed_recently(&state, now_ms, Instant::now());
                         bookmarks.reset_immediately();
-                        // Whoever bookmarks do not reach is told again.
+                        // Bookmarks do not cover touch notifications, so repeat the recent ones.
                         for entry in recent(&state, now_ms) {
                             self.touch(entry).await;
                         }
@@ -218,31 +220,31 @@ impl Publisher {
             scopes.changed(entry, now);
             let (group, plural) = entry.resource.split_once('/').unwrap_or(("", &entry.resource));
             if !self.send(subject::event(group, plural, entry.scope()), &entry.to_change()).await {
-                // Too large for one message: watchers read it from the log, as soon as they know that there is something.
+                // The event is too large for one message. A bookmark makes watchers fetch it from the change log.
                 self.bookmark_of(&self.shown.state.load()).await;
             }
             self.touch(entry).await;
         }
     }
 
-    /// Says that an object has changed to those who know its uid. Of a new one nobody does.
+    /// Notifies subscribers to the object's uid that it changed. A new object has no subscribers yet.
     async fn touch(&self, entry: &Entry) {
         let Some(before) = entry.before.as_ref().filter(|_| TOUCHED.contains(&&*entry.resource)) else { return };
         if let Err(error) = self.carrier.publish(subject::touch(&before.uid), bytes::Bytes::new()).await {
-            tracing::debug!(%error, "cannot say that an object has changed");
+            tracing::debug!(%error, "cannot publish a touch notification");
         }
     }
 
-    /// Publishes everything that was applied before this call, so that no bookmark is ahead of events that are on their
-    /// way. Gives the state they lead to.
+    /// Publishes everything applied before this call, so that no bookmark overtakes queued events. Returns the state as
+    /// of the call.
     async fn drain(&self, inbox: &mut Inbox, scopes: &mut Scopes) -> Arc<State> {
         let state = self.shown.state.load_full();
         while let Ok(entries) = inbox.queue.try_recv() {
             self.publish(&entries, scopes).await;
         }
         if inbox.dropped.swap(false, Ordering::Relaxed) {
-            tracing::warn!("events were dropped; watchers will ask for them");
-            // Only what readers see by now has surely all that was dropped.
+            tracing::warn!("the event queue overflowed; watchers will fetch the dropped events from the change log");
+            // Reload the state: only the current one is certain to include every dropped change.
             scopes.changed_recently(&self.shown.state.load(), (self.clock)(), Instant::now());
         }
         state
@@ -288,11 +290,11 @@ mod tests {
     use std::sync::Mutex;
     use uuid::Uuid;
 
-    /// What was published.
+    /// Records published messages.
     #[derive(Default)]
-    struct Heard(Mutex<Vec<(String, Bytes)>>);
+    struct Recorder(Mutex<Vec<(String, Bytes)>>);
 
-    impl Carrier for Heard {
+    impl Transport for Recorder {
         fn ask(&self, id: u64, _: &str, _: Bytes, _: Duration) -> BoxFuture<'static, Result<Bytes, CallError>> {
             async move { Err(CallError::Absent(id)) }.boxed()
         }
@@ -315,31 +317,32 @@ mod tests {
         state.apply(Command { transactions: vec![Transaction { id, ops }], now_ms: 0 }).entries
     }
 
-    /// Whoever follows a scope would otherwise take the change for one that it has seen, and never hear of it.
+    /// Otherwise a watcher of the scope would discard the change as already seen.
     #[tokio::test(start_paused = true)]
     async fn no_bookmark_of_a_scope_is_ahead_of_its_changes() {
         let mut state = State::default();
         let (first, second) = (put(&mut state, "first"), put(&mut state, "second"));
         let (_leads, leadership) = watch::channel(true);
-        let shown = Shown { state: ArcSwap::from_pointee(state), position: watch::Sender::new(Position::default()) };
-        let heard = Arc::new(Heard::default());
+        let shown =
+            SharedState { state: ArcSwap::from_pointee(state), position: watch::Sender::new(Position::default()) };
+        let recorder = Arc::new(Recorder::default());
         let (term, clock) = (Arc::default(), (|| 0) as fn() -> i64);
-        let publisher = Publisher { carrier: heard.clone(), shown: Arc::new(shown), leadership, term, clock };
+        let publisher = Publisher { carrier: recorder.clone(), shown: Arc::new(shown), leadership, term, clock };
         let (outbox, mut inbox) = outbox(Arc::new(AtomicBool::new(true)));
         let mut scopes = Scopes::default();
-        // Readers see both changes, and the second is on its way here.
+        // Readers see both changes, but the second has not reached the publisher yet.
         outbox.push(&first);
         publisher.scope_bookmarks(&mut inbox, &mut scopes).await;
         tokio::time::advance(Duration::from_secs(1)).await;
         publisher.scope_bookmarks(&mut inbox, &mut scopes).await;
         outbox.push(&second);
         publisher.scope_bookmarks(&mut inbox, &mut scopes).await;
-        let heard = heard.0.lock().expect("messages");
+        let recorder = recorder.0.lock().expect("messages");
         let subject = subject::scope_bookmark("", "pods", "n1");
-        let told = heard.iter().filter(|(to, _)| *to == subject);
-        let told: Vec<ScopeBookmark> = told.map(|(_, message)| codec::decode(message).expect("a bookmark")).collect();
-        let told: Vec<(u64, u64)> = told.iter().map(|bookmark| (bookmark.revision, bookmark.last)).collect();
-        assert_eq!(told, [(1, 1)]);
+        let sent = recorder.iter().filter(|(to, _)| *to == subject);
+        let sent: Vec<ScopeBookmark> = sent.map(|(_, message)| codec::decode(message).expect("a bookmark")).collect();
+        let sent: Vec<(u64, u64)> = sent.iter().map(|bookmark| (bookmark.revision, bookmark.last)).collect();
+        assert_eq!(sent, [(1, 1)]);
     }
 
     #[test]
@@ -354,7 +357,7 @@ mod tests {
         assert_eq!((scopes.complete, last), (2, vec![2]));
     }
 
-    /// Leadership may be lost and back while something is published, and what was applied between never comes here.
+    /// Leadership may be lost and regained during a publish. Changes applied in between never reach the publisher.
     #[test]
     fn nothing_beyond_a_hole_is_complete() {
         let (mut state, mut scopes, now) = (State::default(), Scopes::default(), Instant::now());

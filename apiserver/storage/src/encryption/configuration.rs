@@ -11,38 +11,38 @@ use std::path::{Path, PathBuf};
 
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KIND: &str = "EncryptionConfiguration";
-/// Lengths that secrets may have, in bytes.
+/// Allowed lengths of a secret, in bytes.
 const SECRET_BYTES: [usize; 3] = [16, 24, 32];
-/// Permissions of others than a file's owner.
-const OTHERS: u32 = 0o077;
+/// Mode bits that give access to users other than the owner.
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
-/// The file cannot be used.
+/// The configuration file is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigurationError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the encryption keys in {file}: {source}")]
     Read {
-        /// Which file.
+        /// The file.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// It is not an EncryptionConfiguration.
-    #[error("{file} is no EncryptionConfiguration: {reason}")]
+    /// The file is not an EncryptionConfiguration.
+    #[error("{file} is not an EncryptionConfiguration: {reason}")]
     Syntax {
-        /// Which file.
+        /// The file.
         file: PathBuf,
-        /// What was found.
+        /// The parser's error.
         reason: String,
     },
-    /// A field says what cannot be.
+    /// A field has an invalid value.
     #[error("{file}: {field}: {reason}")]
     Field {
-        /// Which file.
+        /// The file.
         file: PathBuf,
-        /// Where in it.
+        /// The field's path.
         field: String,
-        /// What would be right.
+        /// What the value must be.
         reason: String,
     },
 }
@@ -68,12 +68,12 @@ struct Provider {
     #[serde(default)]
     aesgcm: Option<Keys>,
     #[serde(default)]
-    identity: Option<Nothing>,
+    identity: Option<Identity>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Nothing {}
+struct Identity {}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,31 +88,31 @@ struct Secret {
     secret: String,
 }
 
-/// Resources, and with which key they are sealed.
+/// A set of resources and the key that encrypts them.
 #[derive(Debug)]
 pub(super) struct Rule {
     /// Group and plural, `*` for any.
     patterns: Vec<(String, String)>,
-    /// Position of the key; none for `identity`.
+    /// Index of the write key; `None` for `identity`.
     pub writer: Option<usize>,
-    /// Whether `identity` is listed at all: plain objects are still about.
+    /// Whether `identity` is listed at all, which means that unencrypted objects may still exist.
     expects_plain: bool,
 }
 
 impl Rule {
-    /// Whether it is about `<group>/<plural>`.
-    pub fn names(&self, resource: &str) -> bool {
+    /// Whether the rule applies to `<group>/<plural>`.
+    pub fn matches(&self, resource: &str) -> bool {
         let (group, plural) = resource.split_once('/').unwrap_or(("", resource));
         let fits = |wanted: &str, actual: &str| wanted == "*" || wanted == actual;
         self.patterns.iter().any(|(wanted, wanted_plural)| fits(wanted, group) && fits(wanted_plural, plural))
     }
 }
 
-/// `secrets`, `deployments.apps`, `*.apps`, `*.` (the core group) or `*.*` as group and plural.
+/// Parses `secrets`, `deployments.apps`, `*.apps`, `*.` (the core group) or `*.*` into group and plural.
 fn pattern(text: &str) -> Result<(String, String), String> {
     match text.split_once('.') {
         _ if text.is_empty() || text.contains('/') || text == "*" => {
-            Err(format!("{text:?} names no resource; write secrets, deployments.apps, *.apps, *. or *.*"))
+            Err(format!("{text:?} is not a valid resource; use secrets, deployments.apps, *.apps, *. or *.*"))
         }
         None => Ok((String::new(), text.to_owned())),
         Some((plural, group)) => Ok((group.to_owned(), plural.to_owned())),
@@ -120,22 +120,22 @@ fn pattern(text: &str) -> Result<(String, String), String> {
 }
 
 impl Keyring {
-    /// Reads the file that holds the keys.
+    /// Reads an EncryptionConfiguration file.
     pub fn load(file: &Path) -> Result<Self, ConfigurationError> {
         let read = |source| ConfigurationError::Read { file: file.to_owned(), source };
         let text = std::fs::read_to_string(file).map_err(read)?;
         let mode = std::fs::metadata(file).map_err(read)?.permissions().mode();
-        if mode & OTHERS != 0 {
-            tracing::warn!(file = %file.display(), "the encryption keys can be read by others than their owner");
+        if mode & GROUP_AND_OTHER_BITS != 0 {
+            tracing::warn!(file = %file.display(), "the encryption key file is accessible to other users; set its mode to 0600");
         }
         let keyring = Self::parse(file, &text)?;
         for key in &keyring.keys {
-            tracing::info!(name = key.name, fingerprint = %key.id, "encryption key");
+            tracing::info!(name = key.name, fingerprint = %key.id, "loaded an encryption key");
         }
         Ok(keyring)
     }
 
-    /// Reads the text of such a file.
+    /// Parses an EncryptionConfiguration. `file` is used in errors.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigurationError> {
         let syntax = |reason: String| ConfigurationError::Syntax { file: file.to_owned(), reason };
         let wrong = |field: String, reason: String| ConfigurationError::Field { file: file.to_owned(), field, reason };
@@ -151,7 +151,7 @@ impl Keyring {
             for (j, provider) in providers.into_iter().enumerate() {
                 let field = format!("resources[{i}].providers[{j}]");
                 match provider {
-                    Provider { aesgcm: None, identity: Some(Nothing {}) } => writers.push(None),
+                    Provider { aesgcm: None, identity: Some(Identity {}) } => writers.push(None),
                     Provider { aesgcm: Some(keys), identity: None } if !keys.keys.is_empty() => {
                         writers.push(Some(keyring.keys.len()));
                         for (k, secret) in keys.keys.into_iter().enumerate() {
@@ -172,7 +172,8 @@ impl Keyring {
         Ok(keyring)
     }
 
-    /// What is sealed, and with which keys, as a text that changes where something must be sealed anew.
+    /// Describes which resources are encrypted with which keys. The store saves this string, and is re-encrypted when
+    /// it changes.
     pub fn plan(&self) -> String {
         let key = |rule: &Rule| rule.writer.and_then(|writer| self.keys.get(writer)).map(|key| key.id.to_string());
         let rules: Vec<_> = self.rules.iter().map(|rule| (&rule.patterns, key(rule), rule.expects_plain)).collect();

@@ -1,5 +1,5 @@
-//! One key. Each piece is sealed with a key of its own that is derived from it and from a fresh random salt, so that a key
-//! does not wear out however much is written: random nonces alone would be good for four thousand million pieces.
+//! One encryption key. Each record is encrypted with its own data key, derived from this key and a random salt, so the
+//! number of writes is unlimited. With random nonces alone, a key would be safe for only four billion records.
 
 use super::SEALED;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -7,17 +7,17 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Length of the random part of what a piece is sealed with, in bytes.
+/// Length of a record's random salt, in bytes.
 const SALT_BYTES: usize = 24;
-/// Length of the key of a piece, in bytes.
-const PIECE_KEY_BYTES: usize = 32;
-/// What stands before the sealed bytes: a mark, the key's fingerprint, the salt.
-const HEAD_BYTES: usize = 1 + ID_BYTES + SALT_BYTES;
+/// Length of a data key, in bytes.
+const DATA_KEY_BYTES: usize = 32;
+/// Length of the header before the ciphertext: marker byte, key fingerprint and salt.
+const HEADER_BYTES: usize = 1 + ID_BYTES + SALT_BYTES;
 const ID_BYTES: usize = 8;
-/// Names what the keys are for, so that the same secret used elsewhere gives others.
+/// The HKDF salt. It separates these keys from others derived from the same secret.
 const PURPOSE: &[u8] = b"kubus encryption at rest v1";
 
-/// A key's fingerprint, which tells nothing about the key.
+/// A key's fingerprint, which reveals nothing about the key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyId(pub(super) [u8; ID_BYTES]);
 
@@ -33,9 +33,9 @@ impl fmt::Debug for KeyId {
     }
 }
 
-/// A key as the configuration names it.
+/// A key from the configuration.
 pub struct Key {
-    /// Its name there.
+    /// Its name in the configuration.
     pub name: String,
     /// Its fingerprint.
     pub id: KeyId,
@@ -57,7 +57,7 @@ impl KeyType for Length {
 }
 
 impl Key {
-    /// The key that a secret makes.
+    /// Derives a key from a secret.
     pub fn new(name: &str, secret: &[u8]) -> Self {
         let root = Salt::new(HKDF_SHA256, PURPOSE).extract(secret);
         let mut id = [0; ID_BYTES];
@@ -65,43 +65,43 @@ impl Key {
         Self { name: name.to_owned(), id: KeyId(id), root }
     }
 
-    /// The key and the nonce of one piece.
-    fn piece(&self, salt: &[u8]) -> (LessSafeKey, Nonce) {
-        let mut material = [0; PIECE_KEY_BYTES + NONCE_LEN];
+    /// Derives the data key and nonce of one record.
+    fn data_key(&self, salt: &[u8]) -> (LessSafeKey, Nonce) {
+        let mut material = [0; DATA_KEY_BYTES + NONCE_LEN];
         derive(&self.root, &[b"piece", salt], &mut material);
-        let (key, nonce) = material.split_at(PIECE_KEY_BYTES);
+        let (key, nonce) = material.split_at(DATA_KEY_BYTES);
         let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has the length of the algorithm");
         let nonce = Nonce::try_assume_unique_for_key(nonce).expect("the nonce has its length");
         (LessSafeKey::new(key), nonce)
     }
 
-    /// Seals `plain` for one `place`.
-    pub fn seal(&self, place: &[u8], plain: &[u8]) -> Vec<u8> {
-        // The thread's generator is a cryptographic one.
+    /// Encrypts `plain` with the associated data `aad`.
+    pub fn seal(&self, aad: &[u8], plain: &[u8]) -> Vec<u8> {
+        // The thread-local generator is cryptographically secure.
         let salt: [u8; SALT_BYTES] = rand::random();
-        let (key, nonce) = self.piece(&salt);
-        let mut out = Vec::with_capacity(HEAD_BYTES + plain.len() + AES_256_GCM.tag_len());
+        let (key, nonce) = self.data_key(&salt);
+        let mut out = Vec::with_capacity(HEADER_BYTES + plain.len() + AES_256_GCM.tag_len());
         out.push(SEALED);
         out.extend_from_slice(&self.id.0);
         out.extend_from_slice(&salt);
         out.extend_from_slice(plain);
-        let tag = key.seal_in_place_separate_tag(nonce, Aad::from(place), &mut out[HEAD_BYTES..]);
-        out.extend_from_slice(tag.expect("no piece has 64 GiB").as_ref());
+        let tag = key.seal_in_place_separate_tag(nonce, Aad::from(aad), &mut out[HEADER_BYTES..]);
+        out.extend_from_slice(tag.expect("no record has 64 GiB").as_ref());
         out
     }
 
-    /// What was sealed for `place` with this key; nothing where it was not.
-    pub fn open(&self, place: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
-        let (head, body) = sealed.split_at_checked(HEAD_BYTES)?;
-        let (key, nonce) = self.piece(&head[1 + ID_BYTES..]);
+    /// Decrypts `sealed`. Returns `None` unless this key encrypted it with the same `aad`.
+    pub fn open(&self, aad: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let (header, body) = sealed.split_at_checked(HEADER_BYTES)?;
+        let (key, nonce) = self.data_key(&header[1 + ID_BYTES..]);
         let mut body = body.to_vec();
-        let length = key.open_in_place(nonce, Aad::from(place), &mut body).ok()?.len();
+        let length = key.open_in_place(nonce, Aad::from(aad), &mut body).ok()?.len();
         body.truncate(length);
         Some(body)
     }
 }
 
-fn derive(root: &Prk, about: &[&[u8]], out: &mut [u8]) {
+fn derive(root: &Prk, info: &[&[u8]], out: &mut [u8]) {
     let length = Length(out.len());
-    root.expand(about, length).and_then(|material| material.fill(out)).expect("so few bytes can always be derived");
+    root.expand(info, length).and_then(|material| material.fill(out)).expect("so few bytes can always be derived");
 }

@@ -1,4 +1,4 @@
-//! What is sealed, what opens it, and what is said of files that cannot be used.
+//! Encryption, decryption, key rotation and configuration errors.
 
 use super::*;
 use std::path::Path;
@@ -11,7 +11,7 @@ fn parse(resources: &str) -> Result<Keyring, String> {
     Keyring::parse(Path::new("keys.yaml"), &text).map_err(|error| error.to_string())
 }
 
-/// Seals Secrets with the first of these keys.
+/// Encrypts Secrets with the first of these keys.
 fn keyring(secrets: &[&str]) -> Keyring {
     let keys: Vec<String> = secrets.iter().map(|s| format!("{{name: k{}, secret: {s}}}", &s[..2])).collect();
     let keys = keys.join(", ");
@@ -24,7 +24,7 @@ fn what_is_sealed_opens_in_its_place_alone() {
     let plain = b"\x81\xa1kmarker".to_vec();
     let sealed = keyring.seal("/secrets", b"here", plain.clone());
     assert!(!sealed.windows(6).any(|part| part == b"marker"));
-    assert_ne!(sealed, keyring.seal("/secrets", b"here", plain.clone()), "every piece has its own salt");
+    assert_ne!(sealed, keyring.seal("/secrets", b"here", plain.clone()), "every record has its own salt");
     assert_eq!(keyring.open(b"here", &sealed).expect("opens"), plain);
     assert_eq!(keyring.open(b"there", &sealed), Err(UnsealError::Damaged));
     for position in 0..sealed.len() {
@@ -59,7 +59,7 @@ fn the_first_key_seals_and_all_open() {
         format!("it is encrypted with a key (fingerprint {old}) that is not in keys.yaml, which has kAQ ({new})")
     );
     let error = Keyring::default().require(&[old]).expect_err("no key at all").to_string();
-    assert!(error.ends_with("the file of --encryption-provider-config, which was not given"), "{error}");
+    assert!(error.ends_with("any key file: --encryption-provider-config is not set"), "{error}");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn resources_are_named_as_in_kubernetes() {
         assert!(covered.iter().all(|resource| keyring.covers(resource)), "{names}");
         assert!(!plain.iter().any(|resource| keyring.covers(resource)), "{names}");
     }
-    // The first that names a resource counts, and `identity` in front leaves it plain.
+    // The first matching rule applies, and `identity` as the first provider disables encryption.
     let exempt = format!("[{{resources: [pods], providers: [{{identity: {{}}}}]}}, {{resources: ['*.*'], {keys}}}]");
     let keyring = parse(&exempt).expect("parses");
     assert_eq!((keyring.covers("/pods"), keyring.covers("/secrets")), (false, true));
@@ -91,7 +91,7 @@ fn errors_name_the_place() {
         ),
         (
             "[{resources: ['*'], providers: [{identity: {}}]}]",
-            "keys.yaml: resources[0].resources: \"*\" names no resource; write secrets, deployments.apps, *.apps, *. or *.*",
+            "keys.yaml: resources[0].resources: \"*\" is not a valid resource; use secrets, deployments.apps, *.apps, *. or *.*",
         ),
         (
             "[{resources: [secrets], providers: [{aesgcm: {keys: []}}]}]",
@@ -102,7 +102,7 @@ fn errors_name_the_place() {
     }
     let unknown = parse("[{resources: [secrets], providers: [{secretbox: {keys: []}}]}]").expect_err("not supported");
     assert!(
-        unknown.starts_with("keys.yaml is no EncryptionConfiguration: ") && unknown.contains("secretbox"),
+        unknown.starts_with("keys.yaml is not an EncryptionConfiguration: ") && unknown.contains("secretbox"),
         "{unknown}"
     );
 }

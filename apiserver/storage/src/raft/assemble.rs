@@ -1,18 +1,18 @@
-//! Joins the parts of a replica, whatever disk and bus they stand on, and forms a new group.
+//! Assembles a replica from its components, on any disk and transport, and bootstraps a new cluster.
 
 use super::barrier::Barrier;
 use super::campaign;
-use super::carrier::Carrier;
 use super::compact;
 use super::config::LEASE_MS;
-use super::handover;
 use super::health::Reporter;
 use super::leadership::Leadership;
+use super::leadership_transfer;
 use super::log::Log;
-use super::machine::Machine;
 use super::network::Peers;
 use super::propose::Proposer;
 use super::server::Server;
+use super::state_machine::StateMachine;
+use super::transport::Transport;
 use super::types::TypeConfig;
 use super::{Replica, types};
 use crate::encryption::Keyring;
@@ -26,51 +26,55 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What a replica is made of.
-pub(super) struct Parts {
+/// The components of a replica.
+pub(super) struct Components {
     pub id: u64,
     pub config: openraft::Config,
     pub disk: Arc<dyn Disk>,
     pub keyring: Arc<Keyring>,
     pub log: Log,
-    pub machine: Machine,
-    /// Where the machine puts what it applied.
+    pub state_machine: StateMachine,
+    /// Receives the changes that the state machine applies.
     pub inbox: Inbox,
-    /// Tells the machine whether this replica leads.
+    /// Tells the state machine whether this replica is the leader.
     pub leading: Arc<AtomicBool>,
-    pub carrier: Arc<dyn Carrier>,
-    /// Milliseconds since 1970.
+    pub transport: Arc<dyn Transport>,
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub clock: fn() -> i64,
-    pub random: fn() -> u64,
 }
 
-impl Parts {
-    /// A replica that runs, and the server that must be given what the others ask of it.
-    pub async fn join(self) -> Result<(Replica, Arc<Server>), String> {
-        let Self { id, config, disk, keyring, log, machine, inbox, leading, carrier, clock, random } = self;
-        let shown = machine.shown();
-        let peers = Peers::new(carrier.clone(), keyring.clone());
-        let raft = types::Raft::build(id, Arc::new(config), peers.clone(), log.clone(), machine);
+impl Components {
+    /// Starts the replica's tasks. The caller must deliver incoming RPCs to the returned server.
+    pub async fn assemble(self) -> Result<(Replica, Arc<Server>), String> {
+        let Self { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock } = self;
+        let shared = state_machine.shared();
+        let peers = Peers::new(transport.clone(), keyring.clone());
+        let raft = types::Raft::build(id, Arc::new(config), peers.clone(), log.clone(), state_machine);
         let raft = raft.await.map_err(|error| error.to_string())?;
         raft.run();
 
         let (sender, leadership) = watch::channel(false);
         let term = Arc::new(AtomicU64::new(0));
-        let publisher =
-            Publisher { carrier, shown: shown.clone(), leadership: leadership.clone(), term: term.clone(), clock };
-        let position = shown.position.subscribe();
-        let (heard, last_heard) = watch::channel(Instant::now());
-        let is_new = shown.state.load().revision() == 0;
-        let silence = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
+        let publisher = Publisher {
+            carrier: transport,
+            shown: shared.clone(),
+            leadership: leadership.clone(),
+            term: term.clone(),
+            clock,
+        };
+        let position = shared.position.subscribe();
+        let (leader_contact, last_leader_contact) = watch::channel(Instant::now());
+        let is_new = shared.state.load().revision() == 0;
+        let vote_delay = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
         let reporter =
-            Reporter { raft: raft.clone(), shown: shown.clone(), disk: disk.clone(), leadership: leadership.clone() };
-        let server = Arc::new(Server::new(reporter, keyring.clone(), heard, silence));
+            Reporter { raft: raft.clone(), shared: shared.clone(), disk: disk.clone(), leadership: leadership.clone() };
+        let server = Arc::new(Server::new(reporter, keyring.clone(), leader_contact, vote_delay));
         let tasks = vec![
-            tokio::spawn(campaign::run(raft.clone(), last_heard, log.clone(), peers.clone(), random)).abort_handle(),
+            tokio::spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())).abort_handle(),
             tokio::spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())).abort_handle(),
             tokio::spawn(publisher.run(inbox)).abort_handle(),
             tokio::spawn(compact::run(raft.clone(), log, position.clone())).abort_handle(),
-            tokio::spawn(handover::run(id, raft.clone(), disk.clone(), peers.clone(), leadership.clone()))
+            tokio::spawn(leadership_transfer::run(id, raft.clone(), disk.clone(), peers.clone(), leadership.clone()))
                 .abort_handle(),
         ];
         let replica = Replica {
@@ -80,7 +84,7 @@ impl Parts {
             barrier: Barrier::start(raft.clone(), peers.clone(), position),
             peers,
             raft,
-            shown,
+            shared,
             leadership,
             disk,
             tasks,
@@ -92,9 +96,9 @@ impl Parts {
 }
 
 impl Replica {
-    /// The member with the lowest id, if it is new, writes the first membership; the others hear of it. Done before, it
-    /// does nothing.
-    pub(super) async fn form_group(&self, members: &[u64]) -> Result<(), String> {
+    /// Writes the initial membership if this replica is new and has the lowest id. The other members receive it through
+    /// replication. Idempotent.
+    pub(super) async fn bootstrap(&self, members: &[u64]) -> Result<(), String> {
         let is_initialized = self.raft.is_initialized().await.map_err(|error| error.to_string())?;
         if is_initialized || members.iter().min() != Some(&self.id) {
             return Ok(());

@@ -1,8 +1,9 @@
-//! Linearizable reads: asks the leader how far the log was when the read came, and waits until that is applied here.
-//! Readers that come while one question is under way share the next one.
+//! Linearizable reads with ReadIndex: get the leader's read index, then wait until this replica has applied it.
+//!
+//! Readers that arrive while a request is in flight share the next request.
 
-use super::machine::Position;
 use super::network::{CallError, Peers};
+use super::state_machine::Position;
 use super::types::{Raft, TypeConfig};
 use super::wire::rpc;
 use crate::store::StoreError;
@@ -11,15 +12,15 @@ use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How old a quorum's last word may be for the leader to answer without asking again. Well below the lease during which
-/// no other leader can be elected, so that clocks may run quite unevenly.
+/// Maximum age of the last quorum acknowledgement for a lease read, which needs no heartbeat round. It is well below
+/// the leader lease, which leaves a wide margin for clock drift.
 const LEASE_AGE: Duration = Duration::from_millis(400);
 /// How long a read may wait.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_200);
-/// Most readers that wait for the next question.
+/// Maximum number of readers waiting for the next request.
 const QUEUE_COUNT: usize = 65_536;
 
-/// Index of the log entry a read that comes now must see applied; only the leader knows it.
+/// Returns the log index that a read must wait for. Only the leader knows it.
 pub(super) async fn read_index(raft: &Raft) -> Result<u64, RaftError<TypeConfig, LinearizableReadError<TypeConfig>>> {
     let option = LinearizerOption::new(Some(LEASE_AGE), true).with_wait_timeout(BARRIER_TIMEOUT);
     Ok(raft.get_read_linearizer(option).await?.read_log_id().index())
@@ -27,49 +28,49 @@ pub(super) async fn read_index(raft: &Raft) -> Result<u64, RaftError<TypeConfig,
 
 type Waiting = oneshot::Sender<Result<(), StoreError>>;
 
-/// Where readers wait. Cheap to clone.
+/// The read barrier. Cheap to clone.
 #[derive(Clone)]
 pub struct Barrier {
     queue: mpsc::Sender<Waiting>,
 }
 
 impl Barrier {
-    /// Starts the task that asks.
+    /// Starts the task that sends ReadIndex requests.
     pub fn start(raft: Raft, peers: Peers, position: watch::Receiver<Position>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
-        tokio::spawn(Asker { raft, peers, position }.run(waiting));
+        tokio::spawn(ReadIndexTask { raft, peers, position }.run(waiting));
         Self { queue }
     }
 
     /// Returns once everything acknowledged before the call is applied here.
     pub async fn wait(&self) -> Result<(), StoreError> {
-        let closed = || StoreError::Unavailable("this apiserver is stopping".to_owned());
-        let (sender, answer) = oneshot::channel();
+        let closed = || StoreError::Unavailable("this apiserver is shutting down".to_owned());
+        let (sender, response) = oneshot::channel();
         self.queue.send(sender).await.map_err(|_| closed())?;
-        answer.await.map_err(|_| closed())?
+        response.await.map_err(|_| closed())?
     }
 }
 
-struct Asker {
+struct ReadIndexTask {
     raft: Raft,
     peers: Peers,
     position: watch::Receiver<Position>,
 }
 
-impl Asker {
+impl ReadIndexTask {
     async fn run(mut self, mut queue: mpsc::Receiver<Waiting>) {
         let mut waiting = Vec::new();
         while queue.recv_many(&mut waiting, QUEUE_COUNT).await > 0 {
-            let answer = match tokio::time::timeout(BARRIER_TIMEOUT, self.ask()).await {
-                Ok(answer) => answer,
+            let response = match tokio::time::timeout(BARRIER_TIMEOUT, self.read_barrier()).await {
+                Ok(response) => response,
                 Err(_) => Err(StoreError::Timeout),
             };
-            // A reader that gave up does not hear it.
-            waiting.drain(..).for_each(|reader| _ = reader.send(answer.clone()));
+            // The reader may have been cancelled.
+            waiting.drain(..).for_each(|reader| _ = reader.send(response.clone()));
         }
     }
 
-    async fn ask(&mut self) -> Result<(), StoreError> {
+    async fn read_barrier(&mut self) -> Result<(), StoreError> {
         let index = match read_index(&self.raft).await {
             Ok(index) => index,
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader {
@@ -83,6 +84,6 @@ impl Asker {
             Err(RaftError::Fatal(error)) => return Err(StoreError::Unavailable(error.to_string())),
         };
         let applied = self.position.wait_for(|position| position.index >= index).await;
-        applied.map(|_| ()).map_err(|_| StoreError::Unavailable("this apiserver is stopping".to_owned()))
+        applied.map(|_| ()).map_err(|_| StoreError::Unavailable("this apiserver is shutting down".to_owned()))
     }
 }

@@ -1,14 +1,18 @@
-//! Asks for votes as soon as the lease of a silent leader is over, and leaves those time to win whose disks are slow. openraft's own
-//! timer is off: it waits another full timeout after the lease, and begins the next term while votes of the last one are still
-//! being written. With disks that take 0.4 s for that nobody was elected for most of a minute.
+//! The election timer. It starts an election as soon as a silent leader's lease expires, and gives candidates with slow
+//! disks time to win.
+//!
+//! openraft's own timer is disabled. It waits another full timeout after the lease, and starts the next term while
+//! votes for the previous one are still being written. With disks that take 0.4 s per write, that leaves the cluster
+//! without a leader for most of a minute.
 
 use super::config::LEASE_MS;
-use super::handover;
-use super::log::{Ballot, Log};
+use super::leadership_transfer;
+use super::log::{Log, VoteWrite};
 use super::network::Peers;
 use super::types::{Raft, TypeConfig, Vote};
 use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
+use kubus_proto::chance::random;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{RaftMetrics, ServerState};
@@ -16,23 +20,24 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Most that one member waits longer than another, so that they seldom ask at once; in milliseconds.
+/// Maximum random delay before an election, in milliseconds. It makes split votes rare.
 const JITTER_MS: u64 = 120;
-/// How soon it asks again, in milliseconds; each time that was in vain doubles it. Without a majority no term begins.
-const AGAIN_MS: u64 = 200;
-/// How often it is doubled at most: whoever comes back may be able to vote only for this member.
-const DOUBLINGS: u32 = 2;
-/// How long an election is left alone in which this member has voted.
-const ELECTION: Duration = Duration::from_millis(250);
-/// So many times as long as it took to write that vote it is left alone beside: the others write theirs, and whoever wins writes
-/// that down and its first entry.
-const WRITES: u32 = 4;
-/// The slowest commit that elections allow for.
+/// Initial retry delay in milliseconds, doubled after each failure. With pre-vote, a retry without a majority starts no
+/// new term.
+const RETRY_MS: u64 = 200;
+/// Limit on the backoff. A member that restarts may be able to vote only for this one, so retries must stay frequent.
+const MAX_DOUBLINGS: u32 = 2;
+/// How long this member waits for the result of an election in which it voted.
+const ELECTION_GRACE: Duration = Duration::from_millis(250);
+/// It also waits this multiple of the time its own vote took to write: the other members write their votes, and the
+/// winner writes its committed vote and its first entry.
+const ELECTION_WRITES: u32 = 4;
+/// The slowest disk commit that elections tolerate.
 const SLOWEST_COMMIT: Duration = Duration::from_secs(4);
 
-/// Watches how long the leader was silent, until the replica ends. `heard` is when it last spoke.
-pub async fn run(raft: Raft, mut heard: watch::Receiver<Instant>, log: Log, peers: Peers, random: fn() -> u64) {
-    let mut ballot = log.ballot();
+/// Starts elections until the replica stops. `leader_contact` is the time of the last message from a leader.
+pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: Log, peers: Peers) {
+    let mut vote_write = log.vote_write();
     let lease = Duration::from_millis(LEASE_MS);
     let is_alone = raft.wait(Some(lease)).metrics(is_alone, "the only member").await.is_ok();
     if is_alone && raft.trigger().elect(true).await.is_err() {
@@ -42,50 +47,55 @@ pub async fn run(raft: Raft, mut heard: watch::Receiver<Instant>, log: Log, peer
     let mut refusals = 0;
     loop {
         let jitter = Duration::from_millis(random() % JITTER_MS);
-        let due = *heard.borrow_and_update() + lease + jitter;
+        let due = *leader_contact.borrow_and_update() + lease + jitter;
         tokio::time::sleep_until(due).await;
         tokio::select! {
             biased;
-            changed = heard.changed() => if changed.is_ok() { continue } else { return },
-            () = no_election(&mut ballot, random) => {}
+            changed = leader_contact.changed() => if changed.is_ok() { continue } else { return },
+            () = wait_out_election(&mut vote_write) => {}
         }
-        // A leader does not hear itself.
-        let asks = may_lead(&metrics.borrow_watched());
-        if asks {
-            tracing::info!(refusals, "the leader is silent, asking for votes");
-            // The last term ended without a leader, perhaps because its votes came too late.
+        // The timer also expires on the leader, which receives no heartbeats.
+        let campaigns = may_lead(&metrics.borrow_watched());
+        if campaigns {
+            tracing::info!(refusals, "no heartbeat from a leader; starting an election");
+            // The last term ended without a leader, possibly because its votes were too slow.
             let has_failed = !metrics.borrow_watched().vote.committed;
             let has_votes = has_failed && collect_votes(&raft, &log, &peers).await;
-            if has_failed && (ballot.has_changed().unwrap_or(true) || heard.has_changed().unwrap_or(true)) {
+            if has_failed && (vote_write.has_changed().unwrap_or(true) || leader_contact.has_changed().unwrap_or(true))
+            {
                 continue;
             }
             if raft.trigger().elect(!has_votes).await.is_err() {
                 return;
             }
         }
-        // Whoever leads next says so. Who refused may agree soon: one that has just started must wait before it votes.
-        let again = Duration::from_millis((AGAIN_MS << refusals) + random() % JITTER_MS);
-        refusals = match timeout(again, heard.changed()).await {
+        // The next leader's heartbeat ends the backoff. A member that refused may agree soon: after a restart it waits
+        // before it votes.
+        let retry = Duration::from_millis((RETRY_MS << refusals) + random() % JITTER_MS);
+        refusals = match timeout(retry, leader_contact.changed()).await {
             Ok(Ok(())) => 0,
             Ok(Err(_)) => return,
-            Err(_) if asks => DOUBLINGS.min(refusals + 1),
+            Err(_) if campaigns => MAX_DOUBLINGS.min(refusals + 1),
             Err(_) => 0,
         };
     }
 }
 
-/// Has a majority write their votes for the next term before it starts. openraft waits less than a lease for a vote, which a
-/// slow disk cannot meet, but a repeated request needs no write. Only the responses to openraft's own requests count.
+/// Makes a majority persist their votes for the next term before that term starts. openraft's vote timeout is shorter
+/// than the lease, which a slow disk cannot meet, but a repeated request needs no write. Only the responses to
+/// openraft's own requests decide the election.
 async fn collect_votes(raft: &Raft, log: &Log, peers: &Peers) -> bool {
     let (id, term) = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         (metrics.id, metrics.current_term)
     };
-    let (others, request) =
-        (handover::others(raft, id), VoteRequest::<TypeConfig>::new(Vote::new(term + 1, id), log.last()));
+    let (others, request) = (
+        leadership_transfer::other_voters(raft, id),
+        VoteRequest::<TypeConfig>::new(Vote::new(term + 1, id), log.last()),
+    );
     let needed = others.len().div_ceil(2);
-    for (rpc, limit) in [(rpc::PRE_VOTE, ELECTION), (rpc::VOTE, SLOWEST_COMMIT)] {
+    for (rpc, limit) in [(rpc::PRE_VOTE, ELECTION_GRACE), (rpc::VOTE, SLOWEST_COMMIT)] {
         let mut calls = FuturesUnordered::new();
         for other in &others {
             calls.push(peers.call::<_, VoteResponse<TypeConfig>>(*other, rpc, &request, limit));
@@ -102,18 +112,19 @@ async fn collect_votes(raft: &Raft, log: &Log, peers: &Peers) -> bool {
     true
 }
 
-/// Returns once whoever got this member's last vote has had the time to win with it: another call would take the votes away.
-async fn no_election(ballot: &mut watch::Receiver<Ballot>, random: fn() -> u64) {
+/// Returns once the candidate that got this member's last vote has had time to win. A new election would take its votes
+/// away.
+async fn wait_out_election(vote_write: &mut watch::Receiver<VoteWrite>) {
     loop {
-        let now = *ballot.borrow_and_update();
+        let now = *vote_write.borrow_and_update();
         let is_over = match now {
-            Ballot::Open => ballot.changed().await.is_err(),
-            Ballot::Cast { at, took } => {
-                // Nobody wins with votes that take longer, and the next ones may not.
-                let writes = took.min(SLOWEST_COMMIT) * WRITES;
-                // Two that ask at once hear of each other only when their own votes are written.
+            VoteWrite::InProgress => vote_write.changed().await.is_err(),
+            VoteWrite::Finished { at, took } => {
+                // No election succeeds with slower writes, and the next writes may be faster.
+                let writes = took.min(SLOWEST_COMMIT) * ELECTION_WRITES;
+                // Two simultaneous candidates learn of each other only after their own votes are written.
                 let jitter = writes.mul_f64((random() % 1_000) as f64 / 1_000.0);
-                !matches!(timeout_at(at + ELECTION + writes + jitter, ballot.changed()).await, Ok(Ok(())))
+                !matches!(timeout_at(at + ELECTION_GRACE + writes + jitter, vote_write.changed()).await, Ok(Ok(())))
             }
         };
         if is_over {
@@ -122,7 +133,8 @@ async fn no_election(ballot: &mut watch::Receiver<Ballot>, random: fn() -> u64) 
     }
 }
 
-/// Whether this member could win. One whose removal is not yet certain must: perhaps only it has the log's end.
+/// Whether this member may campaign. A member whose removal is uncommitted must, because it may be the only one with
+/// the newest entries.
 fn may_lead(metrics: &RaftMetrics<TypeConfig>) -> bool {
     is_voter(metrics) && metrics.state != ServerState::Leader
 }
@@ -132,7 +144,7 @@ pub(super) fn is_voter(metrics: &RaftMetrics<TypeConfig>) -> bool {
     memberships.iter().any(|one| one.membership().voter_ids().any(|id| id == metrics.id))
 }
 
-/// Whether nobody else has a vote: then there is nobody to wait for.
+/// Whether this member is the only voter and so need not wait for a lease to expire.
 fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config.membership().voter_ids().eq([metrics.id])
 }

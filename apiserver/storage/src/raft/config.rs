@@ -1,19 +1,19 @@
-//! Raft's times and bounds.
+//! Raft timeouts and limits.
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// How often a leader says that it is there, in milliseconds.
+/// Heartbeat interval, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 120;
-/// The lease: so long after a leader's last word nobody votes for another, which is what keeps a busy machine from changing
-/// leaders for nothing, and what bounds how soon writes go on after a leader died. In milliseconds.
+/// The leader lease in milliseconds: no member votes for another candidate this soon after hearing from the leader. It
+/// prevents needless elections on a busy machine, and is the lower bound on failover time.
 pub const LEASE_MS: u64 = 800;
-/// How long a vote may take, which is on a disk before it is given; in milliseconds. openraft wants less than the lease.
+/// Timeout of a vote request, including the write to disk, in milliseconds. openraft requires less than the lease.
 const VOTE_MS: u64 = LEASE_MS - 1;
-/// Log entries after which the log is cut.
+/// Log entries between two snapshots.
 const SNAPSHOT_ENTRIES: u64 = 5_000;
-/// Log entries kept for followers that are a little behind.
+/// Log entries kept for followers that lag slightly.
 const KEPT_ENTRIES: u64 = 2_000;
-/// Most entries in one message to a follower; their bytes are bounded where they are read.
+/// Maximum entries per AppendEntries request. The log reader limits their size.
 const MESSAGE_ENTRIES: u64 = 256;
 
 /// The configuration of every member.
@@ -23,9 +23,9 @@ pub fn config() -> Result<Config, ConfigError> {
         heartbeat_interval: HEARTBEAT_MS,
         election_timeout_min: VOTE_MS,
         election_timeout_max: LEASE_MS,
-        // `campaign.rs` asks for votes.
+        // `campaign.rs` starts elections instead.
         enable_elect: false,
-        // The last committed log id is not on the disk: a leader that came back must hear from a quorum what it missed.
+        // The committed log id is not persisted, so a restarted leader must learn it from a quorum.
         enable_leader_restore: Some(false),
         broadcast_submitted_on_append: Some(true),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_ENTRIES),

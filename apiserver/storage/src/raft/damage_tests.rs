@@ -1,6 +1,6 @@
-//! Damaged stores either open whole or are refused.
+//! A damaged store either opens with all its data or is refused.
 
-use super::tests::{Group, connect, put, put_sized};
+use super::tests::{Cluster, connect, put, put_sized};
 use super::*;
 use crate::state::Require;
 use crate::store::disk::Batch;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// `KUBUS_SEEDS` asks for more.
+/// Number of corruptions tried, unless `KUBUS_SEEDS` is set.
 const CORRUPTIONS: u64 = 24;
 const SEGMENT_BYTES: usize = 2 << 20;
 
@@ -39,31 +39,31 @@ fn corrupt(file: &Path, random: &mut StdRng) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_corruption_loses_a_write_silently() {
-    let mut group = Group::start(1).await;
-    let root = group.folder.path().to_owned();
+    let mut cluster = Cluster::start(1).await;
+    let root = cluster.directory.path().to_owned();
     let mut originals = Vec::new();
     // After a restart sled reads from its snapshot file, which is another code path.
     for life in 0..2 {
         for i in life * 150..(life + 1) * 150 {
             let mut write = put_sized(i, &format!("n{}", i % 110), i as usize * 37 % 6_000);
             write.ops[0].require = Require::default();
-            group.write(write).await;
+            cluster.write(write).await;
         }
-        let image = group.leader().await.state().image();
+        let snapshot = cluster.leader().await.state().snapshot();
         // The files of a running replica are what kill -9 leaves.
         let [killed, stopped] = ["killed", "stopped"].map(|name| root.join(format!("{name}-{life}")));
         copy(&root.join("1"), &killed);
-        group.stop_one(1).await;
+        cluster.stop_one(1).await;
         copy(&root.join("1"), &stopped);
-        originals.extend([(killed, image.clone()), (stopped, image)]);
-        group.start_one(1, 1).await;
+        originals.extend([(killed, snapshot.clone()), (stopped, snapshot)]);
+        cluster.start_one(1, 1).await;
     }
-    group.stop_one(1).await;
+    cluster.stop_one(1).await;
 
     let seeds = std::env::var("KUBUS_SEEDS").map_or(CORRUPTIONS, |count| count.parse().expect("a number"));
     let intact = originals.iter().map(|original| (None, original));
     let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
-    for (seed, (original, image)) in intact.chain((0..seeds).map(Some).zip(originals.iter().cycle())) {
+    for (seed, (original, snapshot)) in intact.chain((0..seeds).map(Some).zip(originals.iter().cycle())) {
         let directory = tempfile::tempdir().expect("a directory");
         copy(original, directory.path());
         if let Some(seed) = seed {
@@ -74,15 +74,15 @@ async fn no_corruption_loses_a_write_silently() {
             files.resize(20, directory.path().join("store/db"));
             corrupt(&files[random.random_range(0..files.len())], &mut random);
         }
-        let options = RaftOptions::new(1, vec![1], directory.path(), connect(&group.nats).await);
-        let outcome = match Replica::start(RaftOptions { keyring: group.keyring.clone(), ..options }).await {
+        let options = RaftOptions::new(1, vec![1], directory.path(), connect(&cluster.nats).await);
+        let outcome = match Replica::start(RaftOptions { keyring: cluster.keyring.clone(), ..options }).await {
             Ok(replica) => {
                 let leads =
                     tokio::time::timeout(Duration::from_secs(20), replica.leadership().wait_for(|leads| *leads))
                         .await
                         .is_ok();
                 assert!(
-                    leads && replica.state().image() == *image,
+                    leads && replica.state().snapshot() == *snapshot,
                     "seed {seed:?}: the store opened with other content"
                 );
                 replica.stop().await;
@@ -104,12 +104,12 @@ async fn no_corruption_loses_a_write_silently() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_rows_are_named() {
-    let mut group = Group::start(1).await;
+    let mut cluster = Cluster::start(1).await;
     for i in 0..3 {
-        group.write(put(i, &format!("n{i}"))).await;
+        cluster.write(put(i, &format!("n{i}"))).await;
     }
-    group.stop_one(1).await;
-    let [data, original] = ["1", "original"].map(|name| group.folder.path().join(name));
+    cluster.stop_one(1).await;
+    let [data, original] = ["1", "original"].map(|name| cluster.directory.path().join(name));
     copy(&data, &original);
     for (key, value, expected) in [
         (layout::log_key(2), None, "log entries before 3 are missing"),
@@ -124,7 +124,7 @@ async fn wrong_rows_are_named() {
             .and_then(|()| disk.sync())
             .expect("writes");
         drop(disk);
-        let error = group.try_start(1, 1).await.err().expect(expected).to_string();
+        let error = cluster.try_start(1, 1).await.err().expect(expected).to_string();
         assert!(error.contains(expected), "{error}");
     }
     assert!(data.join("store/db").exists(), "a newer store stays in place");
@@ -132,56 +132,56 @@ async fn wrong_rows_are_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_members_cannot_undo_a_restore() {
-    let mut group = Group::start(3).await;
-    group.write(put(0, "old")).await;
-    let file = group.folder.path().join("backup");
-    std::fs::write(&file, group.leader().await.backup().await.expect("a backup")).expect("writes");
-    group.stop_one(1).await;
-    let options = RaftOptions::new(1, vec![1], group.folder.path().join("new"), connect(&group.nats).await);
-    let options = RaftOptions { keyring: group.keyring.clone(), restore: Some(file), ..options };
+    let mut cluster = Cluster::start(3).await;
+    cluster.write(put(0, "old")).await;
+    let file = cluster.directory.path().join("backup");
+    std::fs::write(&file, cluster.leader().await.backup().await.expect("a backup")).expect("writes");
+    cluster.stop_one(1).await;
+    let options = RaftOptions::new(1, vec![1], cluster.directory.path().join("new"), connect(&cluster.nats).await);
+    let options = RaftOptions { keyring: cluster.keyring.clone(), restore: Some(file), ..options };
     let restored = start(options, Safeguards { epoch: 1, ..Safeguards::default() }).await.expect("starts");
-    group.write(put(1, "late")).await;
-    let call = group.replicas[&2].peers.call::<(), ()>(1, wire::rpc::ROOM, &(), Duration::from_secs(20)).await;
+    cluster.write(put(1, "late")).await;
+    let call = cluster.replicas[&2].peers.call::<(), ()>(1, wire::rpc::FREE_SPACE, &(), Duration::from_secs(20)).await;
     assert!(call.expect_err("another epoch").to_string().contains("kubus leave --force"));
     assert_eq!((restored.status().members, restored.state().len()), (vec![1], 1));
     restored.stop().await;
-    group.stop().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_notice_a_rollback_that_includes_the_watermark() {
-    let mut group = Group::start(3).await;
-    let id = group.leader().await.id % 3 + 1;
-    let [data, old] = [id.to_string(), "old".to_owned()].map(|name| group.folder.path().join(name));
-    group.stop_one(id).await;
+    let mut cluster = Cluster::start(3).await;
+    let id = cluster.leader().await.id % 3 + 1;
+    let [data, old] = [id.to_string(), "old".to_owned()].map(|name| cluster.directory.path().join(name));
+    cluster.stop_one(id).await;
     copy(&data, &old);
-    group.start_one(id, 3).await;
+    cluster.start_one(id, 3).await;
     for i in 0..3 {
-        group.write(put(i, &format!("n{i}"))).await;
-        group.all_equal().await;
+        cluster.write(put(i, &format!("n{i}"))).await;
+        cluster.all_equal().await;
     }
-    group.stop_one(id).await;
+    cluster.stop_one(id).await;
     copy(&old, &data);
-    let error = group.try_start(id, 3).await.err().expect("rolled back").to_string();
+    let error = cluster.try_start(id, 3).await.err().expect("rolled back").to_string();
     assert!(error.contains("acknowledged to the leader"), "{error}");
-    group.stop().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_with_other_objects_is_reported() {
     use kubus_proto::server_status::Health::{Diverged, Healthy};
-    let group = Group::start(3).await;
-    group.write(put(0, "a")).await;
-    let earlier = group.leader().await.state();
-    group.write(put(1, "b")).await;
-    group.all_equal().await;
-    let health = async || group.replicas[&1].members().await.iter().map(|member| member.health).collect::<Vec<_>>();
+    let cluster = Cluster::start(3).await;
+    cluster.write(put(0, "a")).await;
+    let earlier = cluster.leader().await.state();
+    cluster.write(put(1, "b")).await;
+    cluster.all_equal().await;
+    let health = async || cluster.replicas[&1].members().await.iter().map(|member| member.health).collect::<Vec<_>>();
     assert_eq!(health().await, [Healthy; 3]);
-    let state = group.replicas[&2].state();
+    let state = cluster.replicas[&2].state();
     assert_eq!(state.digest_at(earlier.revision()), Some(earlier.digest()));
-    let mut image = state.image();
-    image.objects.pop();
-    group.replicas[&2].shown.state.store(State::restore(image, Default::default()).expect("a state").into());
+    let mut snapshot = state.snapshot();
+    snapshot.objects.pop();
+    cluster.replicas[&2].shared.state.store(State::restore(snapshot, Default::default()).expect("a state").into());
     assert_eq!(health().await, [Healthy, Diverged, Healthy]);
-    group.stop().await;
+    cluster.stop().await;
 }

@@ -1,7 +1,7 @@
 //! Epochs. A restore starts a new Raft history that may reuse member ids, so every RPC names its epoch (`append@7`) and members
 //! refuse other epochs. Epoch 0 has no suffix, as in releases without epochs.
 
-use super::{CallError, Carrier};
+use super::{CallError, Transport};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) struct InEpoch {
     pub epoch: u64,
 }
 
-impl Carrier for InEpoch {
+impl Transport for InEpoch {
     fn ask(
         &self,
         target: u64,
@@ -32,7 +32,7 @@ impl Carrier for InEpoch {
     }
 
     fn publish(&self, subject: String, message: Bytes) -> BoxFuture<'_, Result<(), String>> {
-        Carrier::publish(&self.nats, subject, message)
+        Transport::publish(&self.nats, subject, message)
     }
 
     fn max_payload(&self) -> usize {

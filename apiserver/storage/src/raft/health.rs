@@ -1,7 +1,7 @@
 //! Members report their progress and state digests to each other. This needs no quorum.
 
-use super::machine::Shown;
 use super::network::{CallError, Peers};
+use super::state_machine::SharedState;
 use super::types::{LogId, Raft};
 use super::wire::rpc;
 use crate::store::disk::Disk;
@@ -16,10 +16,10 @@ use tokio::sync::watch;
 
 /// How long a member may take to report.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long it waits to reach the revision whose digest is wanted.
+/// How long a member waits to reach the revision whose digest is requested.
 const CATCH_UP: Duration = Duration::from_millis(300);
 
-/// What one member says about itself.
+/// A member's report about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
     revision: u64,
@@ -34,7 +34,7 @@ pub(super) struct Report {
 #[derive(Clone)]
 pub(super) struct Reporter {
     pub raft: Raft,
-    pub shown: Arc<Shown>,
+    pub shared: Arc<SharedState>,
     pub disk: Arc<dyn Disk>,
     pub leadership: watch::Receiver<bool>,
 }
@@ -42,10 +42,10 @@ pub(super) struct Reporter {
 impl Reporter {
     /// The report, with the digest at the revision `digest_at`.
     pub async fn report(&self, digest_at: Option<u64>) -> Report {
-        let mut position = self.shown.position.subscribe();
-        let caught_up = position.wait_for(|_| Some(self.shown.state.load().revision()) >= digest_at);
+        let mut position = self.shared.position.subscribe();
+        let caught_up = position.wait_for(|_| Some(self.shared.state.load().revision()) >= digest_at);
         _ = tokio::time::timeout(CATCH_UP, caught_up).await;
-        let state = self.shown.state.load_full();
+        let state = self.shared.state.load_full();
         let revision = state.revision();
         let digest = tokio::task::spawn_blocking(move || state.digest_at(digest_at?)).await.ok().flatten();
         let acknowledged = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
@@ -63,20 +63,20 @@ impl Reporter {
 pub(super) async fn members(raft: &Raft, peers: &Peers, revision: u64) -> Vec<Member> {
     let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-    judge(&ask(peers, &ids, Some(revision)).await, &membership.voter_ids().collect::<Vec<_>>())
+    evaluate(&fetch_reports(peers, &ids, Some(revision)).await, &membership.voter_ids().collect::<Vec<_>>())
 }
 
-async fn ask(peers: &Peers, ids: &[u64], digest_at: Option<u64>) -> Vec<(u64, Result<Report, CallError>)> {
+async fn fetch_reports(peers: &Peers, ids: &[u64], digest_at: Option<u64>) -> Vec<(u64, Result<Report, CallError>)> {
     join_all(ids.iter().map(|id| async move { (*id, peers.call(*id, rpc::HEALTH, &digest_at, TIMEOUT).await) })).await
 }
 
 /// The last entry that member `id` acknowledged, if one of `others` is the leader and knows.
 pub(super) async fn acknowledged_by(id: u64, peers: &Peers, others: &[u64]) -> Option<LogId> {
-    let reports = ask(peers, others, None).await.into_iter().filter_map(|(_, report)| report.ok());
+    let reports = fetch_reports(peers, others, None).await.into_iter().filter_map(|(_, report)| report.ok());
     reports.filter(|report| report.is_leader).find_map(|report| *report.acknowledged.get(&id)?)
 }
 
-fn judge(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec<Member> {
+fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64]) -> Vec<Member> {
     let received = || reports.iter().filter_map(|(_, report)| report.as_ref().ok());
     let newest = received().map(|report| report.revision).max().unwrap_or(0);
     let digests: Vec<u64> = received().filter_map(|report| report.digest).collect();

@@ -1,8 +1,8 @@
-//! Says when this replica leads: not when it was elected, but when it has applied everything committed before and its
-//! quorum still answers.
+//! Tracks leadership. An elected replica counts as the leader only once it has applied all earlier commits, and only
+//! while a quorum acknowledges its heartbeats.
 
 use super::config::LEASE_MS;
-use super::machine::Position;
+use super::state_machine::Position;
 use super::types::{Raft, TypeConfig};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant, RaftMetrics, ServerState};
@@ -11,16 +11,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked whether the quorum still answers.
+/// Interval between quorum checks.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Where leadership is told.
+/// The outputs of the leadership task.
 pub struct Leadership {
-    /// For everybody.
+    /// For tasks that wait for a change.
     pub sender: watch::Sender<bool>,
-    /// For the machine, without a lock.
+    /// For the state machine, which reads it without a lock.
     pub leading: Arc<AtomicBool>,
-    /// The term this replica knows.
+    /// The current term.
     pub term: Arc<AtomicU64>,
 }
 
@@ -35,7 +35,7 @@ fn leads(metrics: &RaftMetrics<TypeConfig>, position: Position) -> bool {
 }
 
 impl Leadership {
-    /// Tells until the replica ends.
+    /// Updates the outputs until the replica stops.
     pub async fn run(self, raft: Raft, mut position: watch::Receiver<Position>) {
         let mut servers = raft.server_metrics();
         let metrics = raft.metrics();
@@ -57,7 +57,7 @@ impl Leadership {
                 biased;
                 changed = servers.changed() => if changed.is_err() { return },
                 _ = interval.tick() => {}
-                // Only a leader that has yet to apply its first entry looks at every step.
+                // Only a leader that has yet to apply its first entry needs to wake for every applied entry.
                 changed = position.changed(), if applying => if changed.is_err() { return },
             }
         }

@@ -1,4 +1,4 @@
-//! Hands leadership to another member: when this one stops, and when its disk is full, since only a leader takes writes.
+//! Leadership transfer: when the leader shuts down, and when its disk is full, since only the leader accepts writes.
 
 use super::network::Peers;
 use super::types::{Raft, TypeConfig};
@@ -9,59 +9,60 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a leader that hands over waits for another to lead.
+/// How long the old leader waits for the new one.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// How often a leader looks whether it has space.
+/// Interval between the leader's checks for free space.
 const INTERVAL: Duration = Duration::from_millis(1_000);
-/// How long a member may take to say whether it has some.
-const ROOM_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a member may take to report whether it has free space.
+const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// All members with a vote but this one.
-pub(super) fn others(raft: &Raft, own: u64) -> Vec<u64> {
+/// All voters except this member.
+pub(super) fn other_voters(raft: &Raft, own: u64) -> Vec<u64> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.membership_config.membership().voter_ids().filter(|id| *id != own).collect()
 }
 
-/// Lets one of `members` lead next, the one with the longest log; returns when it does, or does not.
+/// Transfers leadership to the one of `members` with the longest log. Returns when another member leads, or after a
+/// timeout.
 pub(super) async fn to_one_of(members: &[u64], raft: &Raft, own: u64) {
     let best = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let able = metrics.replication.iter().flatten().filter(|(id, _)| members.contains(id));
-        // Where nothing is written all have the same log, the dead too.
-        let heard =
+        let candidates = metrics.replication.iter().flatten().filter(|(id, _)| members.contains(id));
+        // In an idle cluster dead members have the same log as live ones, so the latest heartbeat breaks ties.
+        let last_heartbeat =
             |id: &u64| metrics.heartbeat.as_ref().and_then(|all| all.get(id)).and_then(|at| at.as_deref().copied());
-        able.max_by_key(|(id, matched)| (**matched, heard(id))).map(|(id, _)| *id)
+        candidates.max_by_key(|(id, matched)| (**matched, last_heartbeat(id))).map(|(id, _)| *id)
     };
     let Some(best) = best else { return };
     if raft.trigger().transfer_leader(best).await.is_ok() {
         let elsewhere =
             |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.current_leader.is_some_and(|leader| leader != own);
-        // Without an answer the others elect one after their timeout.
+        // If the transfer fails, the other members hold a normal election.
         _ = raft.wait(Some(TRANSFER_TIMEOUT)).metrics(elsewhere, "another leads").await;
     }
 }
 
-/// Hands over whenever this member leads without space, until the replica ends.
+/// Transfers leadership whenever this member leads with a full disk, until the replica stops.
 pub(super) async fn run(own: u64, raft: Raft, disk: Arc<dyn Disk>, peers: Peers, leadership: watch::Receiver<bool>) {
     let mut interval = tokio::time::interval(INTERVAL);
     loop {
         interval.tick().await;
         let leads = *leadership.borrow();
         let Some(reason) = disk.full().filter(|_| leads) else { continue };
-        let others = others(&raft, own);
-        let mut able = Vec::new();
-        for id in &others {
-            if peers.call::<(), ()>(*id, rpc::ROOM, &(), ROOM_TIMEOUT).await.is_ok() {
-                able.push(*id);
+        let other_voters = other_voters(&raft, own);
+        let mut candidates = Vec::new();
+        for id in &other_voters {
+            if peers.call::<(), ()>(*id, rpc::FREE_SPACE, &(), FREE_SPACE_TIMEOUT).await.is_ok() {
+                candidates.push(*id);
             }
         }
-        // A new leader must write before it leads. Where most disks are full, as when they are one, it could not, and
-        // reads would end too.
-        if able.len() > others.len().div_ceil(2) {
-            tracing::warn!(reason, "no space for writes here, another apiserver takes over");
-            to_one_of(&able, &raft, own).await;
+        // A new leader must commit an entry before it can serve. If most disks are full, for example because the
+        // members share one, it cannot, and reads would fail too.
+        if candidates.len() > other_voters.len().div_ceil(2) {
+            tracing::warn!(reason, "the leader's disk is full; transferring leadership");
+            to_one_of(&candidates, &raft, own).await;
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Raft's log and vote: the newest entries in memory, all of them on the disk behind the writer thread.
+//! Raft's log and vote. The writer thread persists everything, and the newest entries are also cached in memory.
 
-use super::in_place::in_place;
+use super::blocking::block_in_place;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::watermark::Watermark;
 use crate::encryption::Keyring;
@@ -20,12 +20,11 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Most memory the newest entries take, in bytes; older ones are read from the disk. Entries that are not yet on the
-/// disk are kept beyond it.
+/// Size of the entry cache, in bytes. Entries that are not yet durable are kept even beyond it.
 const CACHE_BYTES: usize = 8 << 20;
-/// Most bytes of entries read for one message to a follower.
+/// Maximum size of the entries in one AppendEntries request, in bytes.
 const READ_BYTES: usize = 1 << 20;
-/// What an entry takes beside its proposal, in bytes.
+/// Size of an entry without its proposal, in bytes.
 const ENTRY_BYTES: usize = 96;
 
 /// The log of one replica. Clones share it.
@@ -39,18 +38,18 @@ pub struct Log {
 struct Shared {
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
-    newest: Mutex<Newest>,
-    ballot: watch::Sender<Ballot>,
+    cache: Mutex<Cache>,
+    vote_write: watch::Sender<VoteWrite>,
 }
 
-/// The last write of Raft's vote: one that was given, or another's leadership or term that was heard of.
+/// The state of the last write of Raft's vote, which records a granted vote, a new leader or a new term.
 #[derive(Clone, Copy, Debug)]
-pub enum Ballot {
-    /// It is being written.
-    Open,
-    /// It is written.
-    Cast {
-        /// Since when.
+pub enum VoteWrite {
+    /// The write is in progress.
+    InProgress,
+    /// The write has finished.
+    Finished {
+        /// When it finished.
         at: Instant,
         /// How long it took.
         took: Duration,
@@ -58,16 +57,16 @@ pub enum Ballot {
 }
 
 #[derive(Default)]
-struct Newest {
+struct Cache {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// Consecutive; the last one is the log's last.
+    /// Consecutive entries, up to the end of the log.
     entries: VecDeque<Entry>,
     bytes: usize,
-    /// Entries up to this index are on the disk.
+    /// Entries up to this index are durable.
     durable: u64,
-    /// What was appended since the log was last cut, in bytes.
+    /// Bytes appended since the last purge.
     appended: u64,
 }
 
@@ -86,7 +85,7 @@ fn closed(error: Closed) -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, error)
 }
 
-impl Newest {
+impl Cache {
     fn first(&self) -> Option<u64> {
         self.entries.front().map(RaftEntry::index)
     }
@@ -112,11 +111,11 @@ impl Log {
         let last: Option<Entry> = last.map(|(_, row)| rmp_serde::from_slice(&row)).transpose()?;
         let last = last.map(|entry| entry.log_id()).max(purged);
         let durable = last.map_or(0, |log_id| log_id.index);
-        let newest = Newest { vote, purged, last, durable, ..Newest::default() };
-        // What was written before this replica began says nothing about how long it takes now.
-        let (ballot, _) = watch::channel(Ballot::Cast { at: Instant::now(), took: Duration::ZERO });
+        let cache = Cache { vote, purged, last, durable, ..Cache::default() };
+        // Writes from before this start say nothing about the disk's current latency.
+        let (vote_write, _) = watch::channel(VoteWrite::Finished { at: Instant::now(), took: Duration::ZERO });
         Ok(Self {
-            shared: Arc::new(Shared { disk, keyring, newest: Mutex::new(newest), ballot }),
+            shared: Arc::new(Shared { disk, keyring, cache: Mutex::new(cache), vote_write }),
             writer,
             watermark: None,
         })
@@ -129,24 +128,24 @@ impl Log {
 
     /// The newest entry, durable or not.
     pub(super) fn last(&self) -> Option<LogId> {
-        self.newest().last
+        self.cache().last
     }
 
-    /// Changes when Raft's vote is to be written and when it is on the disk. openraft itself tells of it afterwards only.
-    pub fn ballot(&self) -> watch::Receiver<Ballot> {
-        self.shared.ballot.subscribe()
+    /// Changes when a write of the vote starts and when it finishes. openraft itself reports only the end.
+    pub fn vote_write(&self) -> watch::Receiver<VoteWrite> {
+        self.shared.vote_write.subscribe()
     }
 
-    /// About how many bytes the log has.
+    /// Approximate size of the log, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.newest().appended
+        self.cache().appended
     }
 
-    fn newest(&self) -> MutexGuard<'_, Newest> {
-        self.shared.newest.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.shared.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An entry as it lies on this disk: while keys are changed, a leader may still seal with the old one.
+    /// Re-encrypts an entry if necessary: during a key rotation the leader may still use the old key.
     fn sealed(&self, entry: Entry) -> io::Result<Entry> {
         let keyring = &self.shared.keyring;
         match entry.payload {
@@ -160,13 +159,13 @@ impl Log {
 
     /// Queues a write and waits until it is done.
     async fn write(&self, make: impl FnOnce(Done) -> Write) -> io::Result<()> {
-        let (done, told) = oneshot::channel();
-        // Nobody waits for the answer any more when Raft was stopped meanwhile.
+        let (done, finished) = oneshot::channel();
+        // The receiver is gone if Raft has stopped.
         self.writer.send(make(Box::new(move |result| _ = done.send(result)))).await.map_err(closed)?;
-        told.await.map_err(|_| closed(Closed))?.map_err(io::Error::other)
+        finished.await.map_err(|_| closed(Closed))?.map_err(io::Error::other)
     }
 
-    /// Entries from `start` to `end` (exclusive) up to about `limit_bytes`, and at least one where there is one.
+    /// Reads entries from `start` to `end` (exclusive), up to about `limit_bytes` but at least one.
     fn read(&self, start: u64, end: u64, limit_bytes: usize) -> io::Result<Vec<Entry>> {
         let (mut out, mut bytes) = (Vec::new(), 0);
         let mut take = |entry: Entry| {
@@ -178,12 +177,12 @@ impl Log {
             fits
         };
         let (start, cached, on_disk_end) = {
-            let newest = self.newest();
-            // What was cut off may still be on the disk, in part.
-            let start = start.max(newest.purged.map_or(0, |purged| purged.index + 1));
-            let first = newest.first().unwrap_or(u64::MAX);
+            let cache = self.cache();
+            // Purged entries may still be partly on disk.
+            let start = start.max(cache.purged.map_or(0, |purged| purged.index + 1));
+            let first = cache.first().unwrap_or(u64::MAX);
             let skip = usize::try_from(start.saturating_sub(first)).unwrap_or(usize::MAX);
-            let wanted = newest.entries.iter().skip(skip).take_while(|entry| entry.index() < end);
+            let wanted = cache.entries.iter().skip(skip).take_while(|entry| entry.index() < end);
             let mut sum = 0;
             let enough = wanted.take_while(|entry| {
                 let before = sum;
@@ -232,7 +231,7 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.newest().vote)
+        Ok(self.cache().vote)
     }
 }
 
@@ -240,8 +239,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
-        let newest = self.newest();
-        Ok(LogState { last_purged_log_id: newest.purged, last_log_id: newest.last })
+        let cache = self.cache();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -250,12 +249,12 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let rows = vec![(layout::meta_key(layout::VOTE), Some(encode(vote)?))];
-        let began = Instant::now();
-        self.shared.ballot.send_replace(Ballot::Open);
+        let started = Instant::now();
+        self.shared.vote_write.send_replace(VoteWrite::InProgress);
         let written = self.write(|done| Write::Rows { rows, done }).await;
-        self.shared.ballot.send_replace(Ballot::Cast { at: Instant::now(), took: began.elapsed() });
+        self.shared.vote_write.send_replace(VoteWrite::Finished { at: Instant::now(), took: started.elapsed() });
         written?;
-        self.newest().vote = Some(*vote);
+        self.cache().vote = Some(*vote);
         self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.voted(*vote))
     }
 
@@ -270,19 +269,19 @@ impl RaftLogStorage<TypeConfig> for Log {
             let entry = self.sealed(entry)?;
             index = entry.index();
             rows.push((layout::log_key(index), Some(encode(&entry)?)));
-            let mut newest = self.newest();
-            newest.last = Some(entry.log_id());
-            newest.bytes += size(&entry);
-            newest.appended += size(&entry) as u64;
-            newest.entries.push_back(entry);
+            let mut cache = self.cache();
+            cache.last = Some(entry.log_id());
+            cache.bytes += size(&entry);
+            cache.appended += size(&entry) as u64;
+            cache.entries.push_back(entry);
         }
         let (shared, last) = (self.shared.clone(), self.last());
         let watermark = self.watermark.clone().filter(|_| !rows.is_empty());
         let done: Done = Box::new(move |result| {
             if result.is_ok() {
-                let mut newest = shared.newest.lock().unwrap_or_else(PoisonError::into_inner);
-                newest.durable = newest.durable.max(index);
-                newest.evict();
+                let mut cache = shared.cache.lock().unwrap_or_else(PoisonError::into_inner);
+                cache.durable = cache.durable.max(index);
+                cache.evict();
             }
             let record = |()| watermark.map_or(Ok(()), |watermark| watermark.raise(last));
             callback.io_completed(result.map_err(io::Error::other).and_then(record));
@@ -293,51 +292,51 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let keep_end = last_log_id.map_or(0, |log_id| log_id.index + 1);
         let end = {
-            let mut newest = self.newest();
-            let end = newest.last.map_or(0, |last| last.index + 1);
-            while let Some(entry) = newest.entries.pop_back_if(|entry| entry.index() >= keep_end) {
-                newest.bytes -= size(&entry);
+            let mut cache = self.cache();
+            let end = cache.last.map_or(0, |last| last.index + 1);
+            while let Some(entry) = cache.entries.pop_back_if(|entry| entry.index() >= keep_end) {
+                cache.bytes -= size(&entry);
             }
-            // Behind the log's end there is nothing to remove, and the end stays where it is.
+            // Truncating beyond the end of the log removes nothing and must not move the end.
             if keep_end < end {
-                newest.last = last_log_id.max(newest.purged);
+                cache.last = last_log_id.max(cache.purged);
             }
             end
         };
         if let Some(watermark) = self.watermark.as_ref().filter(|_| keep_end < end) {
             // Appends that are still queued would raise it again.
             self.write(|done| Write::Rows { rows: Vec::new(), done }).await?;
-            in_place(|| watermark.lower(self.last()))?;
+            block_in_place(|| watermark.lower(self.last()))?;
         }
         let rows = (keep_end..end).map(|index| (layout::log_key(index), None)).collect();
         self.write(|done| Write::Rows { rows, done }).await?;
-        // Whatever was appended before has been written by now, in order.
-        let mut newest = self.newest();
-        newest.durable = newest.durable.min(keep_end.saturating_sub(1));
+        // Writes are ordered, so all earlier appends have finished.
+        let mut cache = self.cache();
+        cache.durable = cache.durable.min(keep_end.saturating_sub(1));
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let indices = {
-            let mut newest = self.newest();
-            let first = newest.purged.map_or(0, |purged| purged.index + 1);
-            let end = newest.last.map_or(0, |last| last.index.min(log_id.index) + 1);
-            while let Some(entry) = newest.entries.pop_front_if(|entry| entry.index() <= log_id.index) {
-                newest.bytes -= size(&entry);
+            let mut cache = self.cache();
+            let first = cache.purged.map_or(0, |purged| purged.index + 1);
+            let end = cache.last.map_or(0, |last| last.index.min(log_id.index) + 1);
+            while let Some(entry) = cache.entries.pop_front_if(|entry| entry.index() <= log_id.index) {
+                cache.bytes -= size(&entry);
             }
-            newest.appended = 0;
-            newest.purged = newest.purged.max(Some(log_id));
-            newest.last = newest.last.max(Some(log_id));
-            newest.durable = newest.durable.max(log_id.index);
+            cache.appended = 0;
+            cache.purged = cache.purged.max(Some(log_id));
+            cache.last = cache.last.max(Some(log_id));
+            cache.durable = cache.durable.max(log_id.index);
             first..end
         };
         let done: Done = Box::new(|result| {
             if let Err(error) = result {
-                tracing::error!(%error, "cannot cut the log");
+                tracing::error!(%error, "cannot purge the Raft log");
             }
         });
-        // Raft's core waits for this function, and sends no heartbeat meanwhile. Nothing depends on when it is done: what is
-        // written later comes later, and after a crash the log is cut again.
+        // The Raft core sends no heartbeats while it waits for this function, so do not wait for the write. Later
+        // writes are ordered after it, and after a crash the log is purged again.
         self.writer.send(Write::Purge { indices, log_id: encode(&log_id)?, done }).await.map_err(closed)
     }
 }

@@ -1,26 +1,28 @@
-//! Raft: openraft behind one module. A [`Replica`] is one member of the group; everybody else sees a [`Consensus`].
+//! Raft, implemented with openraft. A [`Replica`] is one member of the cluster; other code uses it as a [`Consensus`].
 
-pub(crate) mod backup;
+mod assemble;
+pub mod backup;
 mod barrier;
+mod blocking;
 mod campaign;
-mod carrier;
 mod compact;
 mod config;
 mod epoch;
-mod handover;
 mod health;
-mod in_place;
-mod join;
 mod leadership;
+mod leadership_transfer;
 mod log;
-mod machine;
-mod members;
+mod membership;
 mod network;
 mod open;
 mod propose;
 mod rewrite;
+mod runtime;
 mod server;
+pub mod simulation;
 mod start;
+mod state_machine;
+mod transport;
 mod types;
 mod usage;
 mod verify;
@@ -30,21 +32,21 @@ pub mod wire;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
-mod simulation;
-#[cfg(test)]
 mod suite;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::raft::*;
 pub use backup::BackupError;
-pub use carrier::Carrier;
-pub use machine::{Position, Shown};
 pub use network::CallError;
-pub(crate) use open::guarded;
+pub use open::guarded;
 pub use start::{RaftOptions, StartError};
-pub(crate) use start::{Safeguards, start};
+pub use start::{Safeguards, start};
+pub use state_machine::{Position, SharedState};
+pub use transport::Transport;
 pub use types::{Proposal, TypeConfig};
-pub(crate) use watermark::Mark;
+pub use watermark::Mark;
 
 use crate::encryption::Keyring;
 use crate::state::{Outcome, State, Transaction};
@@ -53,8 +55,8 @@ use crate::store::{Consensus, MemberChange, StoreError};
 use barrier::Barrier;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use handover::TRANSFER_TIMEOUT;
 use kubus_proto::server_status::{Member, ServerStatus};
+use leadership_transfer::TRANSFER_TIMEOUT;
 use openraft::async_runtime::WatchReceiver;
 use propose::Proposer;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,11 +65,11 @@ use std::thread::JoinHandle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-/// One member of the Raft group.
+/// One member of the Raft cluster.
 pub struct Replica {
     id: u64,
     raft: types::Raft,
-    shown: Arc<Shown>,
+    shared: Arc<SharedState>,
     leadership: watch::Receiver<bool>,
     proposer: Proposer,
     barrier: Barrier,
@@ -75,19 +77,19 @@ pub struct Replica {
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
     tasks: Vec<AbortHandle>,
-    /// Ends the writer's waiting for space.
+    /// Makes the writer stop waiting for free space.
     stop: Arc<AtomicBool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Replica {
-    /// Starts the member `options.id`: opens its store (a new one where there is none), forms the group if it is the
-    /// first one and new, and begins to answer the others.
+    /// Starts the member `options.id`: opens or creates its store, bootstraps the cluster if it is new and has the
+    /// lowest id, and serves Raft RPCs.
     pub async fn start(options: RaftOptions) -> Result<Arc<Replica>, StartError> {
         start(options, Safeguards::default()).await
     }
 
-    /// Returns with the reason when this replica can go on no more (its disk failed): only a new start can help.
+    /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.
     pub async fn failed(&self) -> String {
         let mut metrics = self.raft.metrics();
         loop {
@@ -101,12 +103,12 @@ impl Replica {
     }
 
     /// Returns once this replica is a voter.
-    pub(crate) async fn joined(&self) {
+    pub async fn joined(&self) {
         // An error means that Raft has stopped, which `failed` reports.
         _ = self.raft.wait(None).metrics(campaign::is_voter, "a voter").await;
     }
 
-    /// Hands leadership to another member if there is one, and stops.
+    /// Transfers leadership if this replica is the leader, then stops.
     pub async fn shutdown(&self) {
         if self.is_leader() {
             self.transfer().await;
@@ -115,10 +117,11 @@ impl Replica {
     }
 
     async fn transfer(&self) {
-        handover::to_one_of(&handover::others(&self.raft, self.id), &self.raft, self.id).await;
+        leadership_transfer::to_one_of(&leadership_transfer::other_voters(&self.raft, self.id), &self.raft, self.id)
+            .await;
     }
 
-    /// Stops at once, as a crash would, but with the store closed.
+    /// Stops immediately, like a crash, but closes the store.
     pub async fn stop(&self) {
         self.tasks.iter().for_each(AbortHandle::abort);
         self.stop.store(true, Ordering::Relaxed);
@@ -127,7 +130,7 @@ impl Replica {
         }
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // It ends when the last of Raft's parts is dropped.
+            // The writer thread exits when the last Raft component is dropped.
             _ = tokio::time::timeout(TRANSFER_TIMEOUT, tokio::task::spawn_blocking(move || thread.join())).await;
         }
     }
@@ -142,7 +145,7 @@ impl Drop for Replica {
 
 impl Consensus for Replica {
     fn state(&self) -> Arc<State> {
-        self.shown.state.load_full()
+        self.shared.state.load_full()
     }
 
     fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -156,10 +159,10 @@ impl Consensus for Replica {
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), StoreError>> {
         async move {
             if change == MemberChange::Remove(self.id) {
-                // Whoever leads next removes it; the request is asked again there.
+                // The client retries the request, and the next leader removes this member.
                 self.transfer().await;
             }
-            members::change(&self.raft, change).await
+            membership::change(&self.raft, change).await
         }
         .boxed()
     }
@@ -167,7 +170,7 @@ impl Consensus for Replica {
     fn backup(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         async move {
             self.barrier.wait().await?;
-            let (state, keyring) = (self.shown.state.load_full(), self.keyring.clone());
+            let (state, keyring) = (self.shared.state.load_full(), self.keyring.clone());
             let made = tokio::task::spawn_blocking(move || backup::create(&state, &keyring)).await;
             let unavailable = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
             made.map_err(|error| unavailable(&error))?.map_err(|error| unavailable(&error))
@@ -189,8 +192,8 @@ impl Consensus for Replica {
             leader: metrics.current_leader,
             term: metrics.current_term,
             members: metrics.membership_config.membership().voter_ids().collect(),
-            last_applied: self.shown.position.borrow().index,
-            revision: self.shown.state.load().revision(),
+            last_applied: self.shared.position.borrow().index,
+            revision: self.shared.state.load().revision(),
             read_only: failed.or_else(|| self.disk.full()).unwrap_or_default(),
             memory_bytes: usage.memory_bytes,
             cpu_us: usage.cpu_us,

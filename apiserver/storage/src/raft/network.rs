@@ -1,11 +1,11 @@
-//! Raft's way to its peers: requests over the bus on `kubus.raft.<id>.<rpc>`.
+//! The client side of Raft RPCs: requests on the NATS subject `kubus.raft.<id>.<rpc>`.
 
-use super::carrier::Carrier;
-use super::in_place::in_place;
+use super::blocking::block_in_place;
+use super::transport::Transport;
 use super::types::{SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, rpc};
 use crate::encryption::{Keyring, UnsealError};
-use crate::state::{Image, State};
+use crate::state::{Snapshot, State};
 use bytes::Bytes;
 use futures::FutureExt;
 use kubus_proto::chance;
@@ -23,74 +23,74 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a follower may take to sync a few entries. When a bus server dies, what was on its way is lost, and writes
-/// stand still until it is sent again; sent twice, it does no harm. Heartbeats have their own, shorter time.
+/// How long a follower may take to sync a few entries. When a NATS server dies, requests in flight are lost and writes
+/// stall until they are resent; duplicates are harmless. Heartbeats have their own, shorter timeout.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a follower may take to install a small snapshot. Nothing else is sent to it meanwhile.
 const INSTALL_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// Whoever gets a large message may take a millisecond more for so many bytes.
+/// The timeout of a large message grows by one millisecond for this many bytes.
 const BYTES_PER_MS: usize = 1_000;
 
-/// A peer did not answer.
+/// An RPC to a peer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Nobody listens there.
-    #[error("apiserver {0} is not on the bus")]
+    /// The peer has no subscription.
+    #[error("apiserver {0} is not connected to NATS")]
     Absent(u64),
-    /// No answer in time.
-    #[error("apiserver {0} did not answer in time")]
+    /// The peer did not respond in time.
+    #[error("apiserver {0} did not respond in time")]
     Timeout(u64),
-    /// The bus failed.
-    #[error("cannot ask apiserver {0}: {1}")]
+    /// The transport failed.
+    #[error("cannot send a request to apiserver {0}: {1}")]
     Bus(u64, String),
-    /// It answered that it cannot.
-    #[error("apiserver {0} refused: {1}")]
+    /// The peer responded with an error.
+    #[error("apiserver {0} rejected the request: {1}")]
     Refused(u64, String),
 }
 
-/// Calls the members of the group. Cheap to clone.
+/// The RPC client for all members. Cheap to clone.
 #[derive(Clone)]
 pub struct Peers {
-    carrier: Arc<dyn Carrier>,
+    transport: Arc<dyn Transport>,
     keyring: Arc<Keyring>,
 }
 
 impl Peers {
-    /// Over this bus; snapshots are sealed with `keyring`.
-    pub fn new(carrier: Arc<dyn Carrier>, keyring: Arc<Keyring>) -> Self {
-        Self { carrier, keyring }
+    /// Creates a client. Snapshots are encrypted with `keyring`.
+    pub fn new(transport: Arc<dyn Transport>, keyring: Arc<Keyring>) -> Self {
+        Self { transport, keyring }
     }
 
-    /// Asks `target` and waits for its answer, at most `timeout` for each frame, and longer for the answer to a large
-    /// message.
-    pub async fn call<Q: Serialize, A: DeserializeOwned>(
+    /// Sends a request to `target` and waits for the response. `timeout` applies to each frame, and is extended for the
+    /// last frame of a large message.
+    pub async fn call<Request: Serialize, Response: DeserializeOwned>(
         &self,
         target: u64,
         rpc: &str,
-        question: &Q,
+        request: &Request,
         timeout: Duration,
-    ) -> Result<A, CallError> {
-        self.send(target, rpc, wire::frames(chance::random(), question), timeout).await
+    ) -> Result<Response, CallError> {
+        self.send(target, rpc, wire::frames(chance::random(), request), timeout).await
     }
 
-    async fn send<A: DeserializeOwned>(
+    async fn send<Response: DeserializeOwned>(
         &self,
         target: u64,
         rpc: &str,
         frames: Result<Vec<Bytes>, wire::WireError>,
         timeout: Duration,
-    ) -> Result<A, CallError> {
+    ) -> Result<Response, CallError> {
         let refused = |error: wire::WireError| CallError::Refused(target, error.to_string());
-        let (frames, mut answer) = (frames.map_err(refused)?, Bytes::new());
+        let (frames, mut response) = (frames.map_err(refused)?, Bytes::new());
         let bytes: usize = frames.iter().map(Bytes::len).sum();
         let last = frames.len() - 1;
         for (position, frame) in frames.into_iter().enumerate() {
             let more_ms = if position == last { bytes / BYTES_PER_MS } else { 0 };
             let timeout = timeout + Duration::from_millis(more_ms as u64);
-            answer = self.carrier.ask(target, rpc, frame, timeout).await?;
+            response = self.transport.ask(target, rpc, frame, timeout).await?;
         }
-        let answer: Result<A, String> = wire::decode(&answer).map_err(refused)?;
-        answer.map_err(|error| CallError::Refused(target, error))
+        let response: Result<Response, String> = wire::decode(&response).map_err(refused)?;
+        response.map_err(|error| CallError::Refused(target, error))
     }
 
     fn peer(&self, target: u64) -> Peer {
@@ -106,7 +106,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// One member, as openraft calls it.
+/// openraft's connection to one member.
 pub struct Peer {
     target: u64,
     peers: Peers,
@@ -114,29 +114,29 @@ pub struct Peer {
 
 fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
     match error {
-        // openraft waits a little before it tries again.
+        // openraft backs off before it retries an unreachable member.
         CallError::Absent(_) | CallError::Refused(..) => Unreachable::new(&error).into(),
         CallError::Timeout(_) | CallError::Bus(..) => NetworkError::new(&error).into(),
     }
 }
 
-/// Where the sealed part of a snapshot belongs.
-const PLACE: &[u8] = b"raft snapshot";
+/// Associated data for the encrypted part of a snapshot.
+const AAD: &[u8] = b"raft snapshot";
 
 /// A snapshot on the wire.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotMessage {
     pub vote: Vote,
     pub meta: SnapshotMeta,
-    /// The state without what is sealed.
-    image: Image,
-    /// The rest of it.
+    /// The state without the encrypted resources.
+    image: Snapshot,
+    /// The encrypted resources.
     sealed: Bytes,
 }
 
-/// A snapshot is not what it should be.
+/// A received snapshot cannot be decrypted or decoded.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SnapshotError {
+pub(super) enum SnapshotMessageError {
     #[error(transparent)]
     Unseal(#[from] UnsealError),
     #[error("damaged snapshot: {0}")]
@@ -147,30 +147,30 @@ impl SnapshotMessage {
     pub(super) fn of(
         vote: Vote,
         meta: SnapshotMeta,
-        mut image: Image,
+        mut image: Snapshot,
         keyring: &Keyring,
     ) -> Result<Self, wire::WireError> {
-        let taken = image.take(|resource| keyring.covers(resource));
-        let sealed = keyring.seal_mixed(PLACE, rmp_serde::to_vec(&taken)?).into();
+        let part = image.take(|resource| keyring.covers(resource));
+        let sealed = keyring.seal_mixed(AAD, rmp_serde::to_vec(&part)?).into();
         Ok(Self { vote, meta, image, sealed })
     }
 
-    /// The whole state.
-    pub(super) fn open(self, keyring: &Keyring) -> Result<(Vote, SnapshotMeta, Image), SnapshotError> {
+    /// Decrypts and reassembles the whole state.
+    pub(super) fn open(self, keyring: &Keyring) -> Result<(Vote, SnapshotMeta, Snapshot), SnapshotMessageError> {
         let Self { vote, meta, mut image, sealed } = self;
-        image.put_back(rmp_serde::from_slice(&keyring.open(PLACE, &sealed)?)?);
+        image.put_back(rmp_serde::from_slice(&keyring.open(AAD, &sealed)?)?);
         Ok((vote, meta, image))
     }
 }
 
 impl Peer {
-    async fn call<Q: Serialize, A: DeserializeOwned>(
+    async fn call<Request: Serialize, Response: DeserializeOwned>(
         &self,
         rpc: &str,
-        question: &Q,
+        request: &Request,
         timeout: Duration,
-    ) -> Result<A, RPCError<TypeConfig>> {
-        self.peers.call(self.target, rpc, question, timeout).await.map_err(rpc_error)
+    ) -> Result<Response, RPCError<TypeConfig>> {
+        self.peers.call(self.target, rpc, request, timeout).await.map_err(rpc_error)
     }
 }
 
@@ -211,8 +211,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tracing::info!(target = self.target, objects = snapshot.snapshot.len(), "sending a snapshot");
         let (peers, target) = (self.peers.clone(), self.target);
-        let frames = in_place(|| {
-            let message = SnapshotMessage::of(vote, snapshot.meta, snapshot.snapshot.image(), &peers.keyring)?;
+        let frames = block_in_place(|| {
+            let message = SnapshotMessage::of(vote, snapshot.meta, snapshot.snapshot.snapshot(), &peers.keyring)?;
             wire::frames(chance::random(), &message)
         });
         let send = async move { peers.send(target, rpc::SNAPSHOT, frames, INSTALL_TIMEOUT).await };
@@ -220,7 +220,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let send = std::pin::pin!(send.fuse());
         match futures::future::select(cancel, send).await {
             futures::future::Either::Left((closed, _)) => Err(closed.into()),
-            futures::future::Either::Right((answer, _)) => Ok(answer.map_err(rpc_error)?),
+            futures::future::Either::Right((response, _)) => Ok(response.map_err(rpc_error)?),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Opens a replica's store, and moves a damaged one away.
+//! Opens a replica's store, and moves a damaged one aside.
 
 use super::start::{RaftOptions, StartError};
 use super::watermark::{Mark, Watermark};
@@ -7,7 +7,7 @@ use crate::encryption::UnsealError;
 use crate::state::Limits;
 use crate::store::disk::{Disk, DiskError};
 use crate::store::layout::{self, LoadError};
-use crate::store::{CompactingDisk, LOOK_PAUSE, OpenError, Place, SLACK_BYTES, SledDisk};
+use crate::store::{CHECK_INTERVAL, CompactingDisk, OpenError, SLACK_BYTES, SledDisk, StoreDirs};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use std::time::Duration;
 
 /// How long opening a store may take, plus a second per MiB. sled can loop forever on a damaged file.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
-/// What the folder of a damaged store is called from then on, with the time.
-const DAMAGED_FOLDER: &str = "store.damaged";
-/// File that says which member's store was damaged.
-const DAMAGED: &str = "DAMAGED";
+/// New name of a damaged store's directory, followed by a timestamp.
+const DAMAGED_DIRECTORY: &str = "store.damaged";
+/// Marker file that records why the store was moved aside.
+const DAMAGED_MARKER: &str = "DAMAGED";
 
-/// What was read from the disk, before anything is started.
+/// What is read from disk before any task starts.
 pub(super) struct Opened {
     pub disk: Arc<dyn Disk>,
     pub state: crate::state::State,
@@ -29,11 +29,11 @@ pub(super) struct Opened {
     pub watermark: Arc<Watermark>,
 }
 
-/// Why a store cannot be used as it is.
+/// Why a store cannot be used.
 pub(super) enum Damage {
     Open(OpenError),
     Load(LoadError),
-    /// There may be nothing wrong with it.
+    /// The store itself may be intact.
     Refused(StartError),
 }
 
@@ -46,7 +46,7 @@ pub(super) fn remedy(id: u64) -> String {
 }
 
 /// Runs `read` over a store of `bytes` on a thread of its own, since sled may panic or hang on a damaged one.
-pub(crate) fn guarded<T: Send + 'static>(
+pub fn guarded<T: Send + 'static>(
     bytes: u64,
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, RecvTimeoutError> {
@@ -57,9 +57,9 @@ pub(crate) fn guarded<T: Send + 'static>(
 
 /// Opens and verifies the store.
 pub(super) async fn run(options: &RaftOptions, watermark: PathBuf) -> Result<Opened, StartError> {
-    let (moved, place) = (options.clone(), Place::within(&options.data_dir));
+    let (moved, dirs) = (options.clone(), StoreDirs::within(&options.data_dir));
     let backup_bytes = options.restore.as_ref().and_then(|file| file.metadata().ok()).map_or(0, |file| file.len());
-    let bytes = place.file_bytes().unwrap_or(0) + backup_bytes;
+    let bytes = dirs.file_bytes().unwrap_or(0) + backup_bytes;
     let opened = tokio::task::spawn_blocking(move || guarded(bytes, move || open_or_move(&moved, &watermark))).await;
     match opened.map_err(|error| StartError::Raft(error.to_string()))? {
         Ok(opened) => opened,
@@ -67,29 +67,29 @@ pub(super) async fn run(options: &RaftOptions, watermark: PathBuf) -> Result<Ope
         Err(RecvTimeoutError::Timeout) => {
             let text =
                 format!("reading it timed out, so it is damaged unless the disk is very slow; {}", remedy(options.id));
-            Err(unusable(&place, ErrorKind::TimedOut, text))
+            Err(unusable(&dirs, ErrorKind::TimedOut, text))
         }
     }
 }
 
-/// An error that leaves the store as it is.
-fn unusable(place: &Place, kind: ErrorKind, text: String) -> StartError {
-    StartError::Open(OpenError::Io { folder: place.home().to_owned(), source: std::io::Error::new(kind, text) })
+/// Builds an error that leaves the store in place.
+fn unusable(dirs: &StoreDirs, kind: ErrorKind, text: String) -> StartError {
+    StartError::Open(OpenError::Io { folder: dirs.data_dir().to_owned(), source: std::io::Error::new(kind, text) })
 }
 
-fn open(place: &Place, options: &RaftOptions, watermark: &Path) -> Result<Opened, Damage> {
+fn open(dirs: &StoreDirs, options: &RaftOptions, watermark: &Path) -> Result<Opened, Damage> {
     let keyring = &*options.keyring;
-    let prepare = |source| Damage::Refused(StartError::Prepare { path: place.home().to_owned(), source });
+    let prepare = |source| Damage::Refused(StartError::Prepare { path: dirs.data_dir().to_owned(), source });
     let bad_watermark = |source| Damage::Refused(StartError::Prepare { path: watermark.to_owned(), source });
     let recorded = Mark::read(watermark).map_err(bad_watermark)?;
-    if recorded.is_some() && place.file_bytes().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+    if recorded.is_some() && dirs.file_bytes().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         let text =
             format!("it is missing. If its disk is not mounted, mount it. If it is lost: {}", remedy(options.id));
-        return Err(Damage::Refused(unusable(place, ErrorKind::NotFound, text)));
+        return Err(Damage::Refused(unusable(dirs, ErrorKind::NotFound, text)));
     }
-    let mut disk = SledDisk::open(&place.current().map_err(prepare)?).map_err(Damage::Open)?;
+    let mut disk = SledDisk::open(&dirs.current().map_err(prepare)?).map_err(Damage::Open)?;
     if let Some(text) = verify::newer_format(&disk).map_err(Damage::Load)? {
-        return Err(Damage::Refused(unusable(place, ErrorKind::Unsupported, text)));
+        return Err(Damage::Refused(unusable(dirs, ErrorKind::Unsupported, text)));
     }
     let is_due = rewrite::is_due(&disk, keyring).map_err(Damage::Load)?;
     if let Some(file) = &options.restore
@@ -103,18 +103,18 @@ fn open(place: &Place, options: &RaftOptions, watermark: &Path) -> Result<Opened
     verify::migrate(&disk, &state, store_id).map_err(Damage::Load)?;
     let watermark = Watermark::create(watermark, Mark { store_id: Some(store_id), ..found }).map_err(bad_watermark)?;
     // Removes what a crash left of a compaction. Not earlier: it could have been the only good copy.
-    place.spare().map_err(prepare)?;
+    dirs.spare().map_err(prepare)?;
     if is_due {
-        disk = rewrite::run(place, disk, &state, &applied, keyring)?;
+        disk = rewrite::run(dirs, disk, &state, &applied, keyring)?;
     } else {
         layout::remove_other_generations(&disk, applied.generation).map_err(|error| Damage::Load(error.into()))?;
     }
-    let disk = CompactingDisk::new(disk, place.clone(), SLACK_BYTES, LOOK_PAUSE);
+    let disk = CompactingDisk::new(disk, dirs.clone(), SLACK_BYTES, CHECK_INTERVAL);
     Ok(Opened { disk: Arc::new(disk), state, applied, watermark })
 }
 
-/// What is damaged about a store, or the error that leaves it where it is.
-fn verdict(id: u64, damage: Damage) -> Result<String, StartError> {
+/// Returns the description of the damage, or the error to report if the store is not damaged.
+fn classify(id: u64, damage: Damage) -> Result<String, StartError> {
     match damage {
         Damage::Refused(error) => Err(error),
         Damage::Load(LoadError::Unseal(source @ UnsealError::Key { .. })) => Err(StartError::Keys { id, source }),
@@ -126,35 +126,35 @@ fn verdict(id: u64, damage: Damage) -> Result<String, StartError> {
     }
 }
 
-/// The error of a store that cannot be used; one that is damaged is moved away and named in a note.
+/// Converts a failure into a start error. A damaged store is moved aside and a marker file is written.
 pub(super) fn refuse(options: &RaftOptions, damage: Damage) -> StartError {
-    match verdict(options.id, damage) {
+    match classify(options.id, damage) {
         Ok(reason) => move_away(options, reason),
         Err(error) => error,
     }
 }
 
-/// Opens the store, unless it was damaged before.
+/// Opens the store, unless an earlier start found it damaged.
 fn open_or_move(options: &RaftOptions, watermark: &Path) -> Result<Opened, StartError> {
-    let (id, place, note) = (options.id, Place::within(&options.data_dir), options.data_dir.join(DAMAGED));
+    let (id, dirs, note) = (options.id, StoreDirs::within(&options.data_dir), options.data_dir.join(DAMAGED_MARKER));
     match std::fs::read_to_string(&note) {
         Ok(note) => return Err(StartError::WasDamaged { id, note: note.trim().to_owned() }),
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(source) => return Err(StartError::Prepare { path: note, source }),
     }
-    open(&place, options, watermark).map_err(|damage| refuse(options, damage))
+    open(&dirs, options, watermark).map_err(|damage| refuse(options, damage))
 }
 
 fn move_away(options: &RaftOptions, reason: String) -> StartError {
-    let (place, note) = (Place::within(&options.data_dir), options.data_dir.join(DAMAGED));
-    let moved_to = options.data_dir.join(format!("{DAMAGED_FOLDER}-{}", (options.clock)()));
+    let (dirs, note) = (StoreDirs::within(&options.data_dir), options.data_dir.join(DAMAGED_MARKER));
+    let moved_to = options.data_dir.join(format!("{DAMAGED_DIRECTORY}-{}", (options.clock)()));
     let text = format!("apiserver {}: {reason}; moved to {}\n", options.id, moved_to.display());
-    // The note comes first: a store that is gone without one would be taken for a new member's.
-    let moved = place.current().and_then(|folder| {
+    // Write the marker first: without it, a missing store would be mistaken for that of a new member.
+    let moved = dirs.current().and_then(|directory| {
         std::fs::write(&note, text)?;
         std::fs::File::open(&note)?.sync_all()?;
         std::fs::File::open(&options.data_dir)?.sync_all()?;
-        std::fs::rename(folder, &moved_to)
+        std::fs::rename(directory, &moved_to)
     });
     match moved {
         Ok(()) => StartError::Damaged { id: options.id, reason, moved_to },
@@ -168,20 +168,20 @@ mod tests {
 
     #[test]
     fn only_a_damaged_store_is_moved_away() {
-        let folder = || PathBuf::from("store");
+        let directory = || PathBuf::from("store");
         let full = || std::io::Error::from(ErrorKind::StorageFull);
         let table = [
             (false, Damage::Load(DiskError::Failed("no space left on device".to_owned()).into())),
             (true, Damage::Load(DiskError::Damaged("a part is missing".to_owned()).into())),
             (true, Damage::Load(LoadError::Key)),
             (true, Damage::Load(UnsealError::Damaged.into())),
-            (false, Damage::Open(OpenError::Io { folder: folder(), source: full() })),
-            (true, Damage::Open(OpenError::Damaged { folder: folder(), reason: "torn".to_owned() })),
-            (false, Damage::Refused(StartError::Prepare { path: folder(), source: full() })),
+            (false, Damage::Open(OpenError::Io { folder: directory(), source: full() })),
+            (true, Damage::Open(OpenError::Damaged { folder: directory(), reason: "torn".to_owned() })),
+            (false, Damage::Refused(StartError::Prepare { path: directory(), source: full() })),
         ];
         for (row, (is_moved, damage)) in table.into_iter().enumerate() {
-            let verdict = verdict(1, damage);
-            assert_eq!(verdict.is_ok(), is_moved, "row {row}: {verdict:?}");
+            let result = classify(1, damage);
+            assert_eq!(result.is_ok(), is_moved, "row {row}: {result:?}");
         }
     }
 }

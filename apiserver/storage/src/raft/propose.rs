@@ -1,4 +1,4 @@
-//! Gathers transactions that come at the same time into few log entries. One that comes alone does not wait.
+//! Batches concurrent transactions into few log entries. A lone transaction is proposed without delay.
 
 use super::types::{Proposal, Raft};
 use crate::encryption::Keyring;
@@ -10,23 +10,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Log entries under way at once; what comes beyond them gathers for the next one.
+/// Maximum number of log entries in flight. Further transactions are batched into the next entry.
 const IN_FLIGHT: usize = 4;
-/// Most transactions in one entry.
+/// Maximum transactions per entry.
 const BATCH_COUNT: usize = 512;
-/// Objects' bytes after which an entry takes no further transaction.
+/// Total object size at which a batch is closed, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// Most proposals that wait.
+/// Maximum number of queued proposals.
 const QUEUE_COUNT: usize = 16_384;
-/// How long a proposal may take before its caller is told that nobody knows.
+/// Timeout of a proposal, after which its outcome is unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(5_000);
 
 struct Waiting {
     transactions: Vec<Transaction>,
-    answer: oneshot::Sender<Result<Vec<Outcome>, StoreError>>,
+    response: oneshot::Sender<Result<Vec<Outcome>, StoreError>>,
 }
 
-/// Where transactions are handed in. Cheap to clone.
+/// The proposal queue. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Waiting>,
@@ -34,7 +34,7 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the task that proposes.
+    /// Starts the batching task.
     pub fn start(raft: Raft, disk: Arc<dyn Disk>, keyring: Arc<Keyring>, clock: fn() -> i64) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
         tokio::spawn(run(raft, waiting, keyring, clock));
@@ -46,11 +46,11 @@ impl Proposer {
         if let Some(reason) = self.disk.full() {
             return Err(StoreError::Full(reason));
         }
-        let closed = || StoreError::Unavailable("this apiserver is stopping".to_owned());
-        let (answer, told) = oneshot::channel();
+        let closed = || StoreError::Unavailable("this apiserver is shutting down".to_owned());
+        let (response, receiver) = oneshot::channel();
         let propose = async {
-            self.queue.send(Waiting { transactions, answer }).await.map_err(|_| closed())?;
-            told.await.map_err(|_| closed())?
+            self.queue.send(Waiting { transactions, response }).await.map_err(|_| closed())?;
+            receiver.await.map_err(|_| closed())?
         };
         tokio::time::timeout(PROPOSE_TIMEOUT, propose).await.unwrap_or(Err(StoreError::Timeout))
     }
@@ -70,13 +70,13 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyrin
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut sum = bytes(&first.transactions);
         let mut transactions = first.transactions;
-        let mut answers = vec![(transactions.len(), first.answer)];
+        let mut responses = vec![(transactions.len(), first.response)];
         while transactions.len() < BATCH_COUNT
             && sum < BATCH_BYTES
             && let Ok(next) = queue.try_recv()
         {
             sum += bytes(&next.transactions);
-            answers.push((next.transactions.len(), next.answer));
+            responses.push((next.transactions.len(), next.response));
             transactions.extend(next.transactions);
         }
         let (raft, keyring) = (raft.clone(), keyring.clone());
@@ -84,13 +84,13 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyrin
         tokio::spawn(async move {
             let command = Command { transactions, now_ms };
             let mut outcomes = commit(&raft, &command, &keyring).await.map(Vec::into_iter);
-            for (count, answer) in answers {
+            for (count, response) in responses {
                 let part = match &mut outcomes {
                     Ok(outcomes) => Ok(outcomes.by_ref().take(count).collect()),
                     Err(error) => Err(error.clone()),
                 };
-                // A caller that gave up does not hear it; its retry is answered by its request id.
-                _ = answer.send(part);
+                // The caller may have timed out. Its retry is deduplicated by request id.
+                _ = response.send(part);
             }
             drop(permit);
         });
@@ -100,7 +100,7 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyrin
 async fn commit(raft: &Raft, command: &Command, keyring: &Keyring) -> Result<Vec<Outcome>, StoreError> {
     let proposal = Proposal::of(command, keyring).map_err(|error| StoreError::Unavailable(error.to_string()))?;
     match raft.client_write(proposal).await {
-        Ok(answer) => Ok(answer.data),
+        Ok(response) => Ok(response.data),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
             Err(StoreError::NotLeader { leader: forward.leader_id })
         }

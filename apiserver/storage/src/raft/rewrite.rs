@@ -1,6 +1,8 @@
-//! Writes a store anew at its start where other objects are to be encrypted than before, or with another key: sled keeps what was
-//! overwritten in its file until it needs the room, so the rows go into a fresh database, and the old one is removed. A file that is
-//! only too large can wait until the replica runs (`store/compaction.rs`); after a power cut everybody waits for its start.
+//! Rewrites a store at startup when the encrypted resources or their keys have changed.
+//!
+//! sled keeps overwritten data in its file until it reuses the space, so the rows are copied to a new database and the
+//! old one is deleted. A file that is merely too large is compacted later (`store/compaction.rs`), to keep startup fast
+//! after a power failure.
 
 use super::open::Damage;
 use super::start::StartError;
@@ -9,34 +11,33 @@ use crate::encryption::Keyring;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied, LoadError, Sealing};
-use crate::store::{Place, SledDisk};
+use crate::store::{SledDisk, StoreDirs};
 use openraft::EntryPayload;
 
-/// Size of a batch in which the log is copied, in bytes.
+/// Batch size for copying the log, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Whether a store is written anew before `keyring` is used for it; an error where it needs a key that is not there, or
-/// more space than there is.
+/// Whether the store must be rewritten for `keyring`. Fails if a key is missing or there is not enough free space.
 pub(super) fn is_due(disk: &SledDisk, keyring: &Keyring) -> Result<bool, LoadError> {
-    if !is_sealed_otherwise(disk, keyring)? {
+    if !sealing_differs(disk, keyring)? {
         return Ok(false);
     }
     let needed_bytes = 2 * disk.row_bytes()?;
-    require_room(disk.has_room_for(needed_bytes), needed_bytes)?;
+    require_space(disk.has_room_for(needed_bytes), needed_bytes)?;
     Ok(true)
 }
 
-/// Without room it is not even begun, since a full disk harms others too.
-fn require_room(has_room: bool, needed_bytes: u64) -> Result<(), DiskError> {
+/// Without enough space the rewrite does not start, since a full disk also harms other processes.
+fn require_space(has_room: bool, needed_bytes: u64) -> Result<(), DiskError> {
     if has_room {
         return Ok(());
     }
     let needed_mib = needed_bytes.div_ceil(1 << 20);
-    Err(DiskError::Failed(format!("to be encrypted anew it needs {needed_mib} MiB beside what is always kept free")))
+    Err(DiskError::Failed(format!("re-encrypting it needs {needed_mib} MiB of free space in addition to the reserve")))
 }
 
-/// Whether other objects are encrypted than `keyring` says, or with another key. An empty store begins with `keyring`.
-fn is_sealed_otherwise(disk: &SledDisk, keyring: &Keyring) -> Result<bool, LoadError> {
+/// Whether the store's encryption differs from `keyring`. An empty store adopts `keyring`.
+fn sealing_differs(disk: &SledDisk, keyring: &Keyring) -> Result<bool, LoadError> {
     let (found, wanted) = (layout::sealing(disk)?, Sealing::of(keyring));
     keyring.require(&found.keys)?;
     if found == wanted {
@@ -51,28 +52,28 @@ fn is_sealed_otherwise(disk: &SledDisk, keyring: &Keyring) -> Result<bool, LoadE
     Ok(!is_empty)
 }
 
-/// Writes the store anew, gives it its place, and opens it.
+/// Copies the store into the spare directory, switches to the copy and returns it.
 pub(super) fn run(
-    place: &Place,
+    dirs: &StoreDirs,
     old: SledDisk,
     state: &State,
     applied: &Applied,
     keyring: &Keyring,
 ) -> Result<SledDisk, Damage> {
-    tracing::info!(objects = state.len(), "writing the store anew");
-    let prepare = |source| Damage::Refused(StartError::Prepare { path: place.home().to_owned(), source });
-    // Whatever is wrong with the fresh store, the old one is as it was.
-    let fresh = SledDisk::open(&place.spare().map_err(prepare)?);
+    tracing::info!(objects = state.len(), "the encryption configuration changed; rewriting the store");
+    let prepare = |source| Damage::Refused(StartError::Prepare { path: dirs.data_dir().to_owned(), source });
+    // An error in the new store leaves the old one intact.
+    let fresh = SledDisk::open(&dirs.spare().map_err(prepare)?);
     let fresh = fresh.map_err(|error| Damage::Refused(StartError::Open(error)))?;
     if let Err(error) = copy(&old, &fresh, state, applied, keyring) {
         drop(fresh);
-        // What was copied takes space that others may need; where it cannot go now, it goes at the next start.
-        _ = place.spare();
+        // Free the space of the partial copy. If that fails, the next start removes it.
+        _ = dirs.spare();
         return Err(Damage::Load(error));
     }
-    place.prepare().and_then(|switch| switch.make()).map_err(prepare)?;
+    dirs.prepare().and_then(|switch| switch.commit()).map_err(prepare)?;
     drop(old);
-    place.spare().map_err(prepare)?;
+    dirs.spare().map_err(prepare)?;
     Ok(fresh)
 }
 
@@ -99,11 +100,11 @@ fn copy(
     }
     layout::mark_sealing(&mut batch, &Sealing::of(keyring));
     fresh.write(batch)?;
-    layout::replace(fresh, &state.image(), applied, keyring)?;
+    layout::replace(fresh, &state.snapshot(), applied, keyring)?;
     Ok(fresh.sync()?)
 }
 
-/// A row of the log, sealed as it should be.
+/// Re-encrypts a log row with `keyring`.
 fn sealed(row: Vec<u8>, keyring: &Keyring) -> Result<Vec<u8>, LoadError> {
     let entry: Entry = rmp_serde::from_slice(&row)?;
     let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(row) };
@@ -125,15 +126,15 @@ mod tests {
     #[test]
     fn what_must_be_written_anew_needs_space() {
         for (has_room, expected) in [(true, Some(())), (false, None)] {
-            assert_eq!(require_room(has_room, 600 << 20).ok(), expected, "has room {has_room}");
+            assert_eq!(require_space(has_room, 600 << 20).ok(), expected, "has room {has_room}");
         }
     }
 
     #[test]
     fn a_file_that_is_mostly_empty_shrinks() {
-        let home = tempfile::tempdir().expect("a folder");
-        let place = Place::within(home.path());
-        let disk = SledDisk::open(&place.current().expect("a folder")).expect("opens");
+        let home = tempfile::tempdir().expect("a directory");
+        let dirs = StoreDirs::within(home.path());
+        let disk = SledDisk::open(&dirs.current().expect("a directory")).expect("opens");
         let keyring = Keyring::default();
         let row = |i: u64| layout::log_key(i);
         for remove in [false, true] {
@@ -151,7 +152,7 @@ mod tests {
         batch.put(layout::meta_key(layout::VOTE), vec![1, 2, 3]);
         disk.write(batch).expect("writes");
         let (state, applied) = layout::load(&disk, Limits::default(), &keyring).expect("loads");
-        let Ok(disk) = run(&place, disk, &state, &applied, &keyring) else { panic!("it is written anew") };
+        let Ok(disk) = run(&dirs, disk, &state, &applied, &keyring) else { panic!("the rewrite failed") };
         let file = disk.file_bytes().expect("reads");
         assert!(!is_bloated(&disk, SLACK_BYTES).expect("reads") && file < 16 << 20, "{file}");
         assert_eq!(disk.get(&layout::meta_key(layout::VOTE)).expect("reads"), Some(vec![1, 2, 3]));

@@ -1,11 +1,11 @@
-//! Answers what the other members ask of this one.
+//! The server side of Raft RPCs.
 
 use super::barrier;
+use super::blocking::block_in_place;
 use super::health::Reporter;
-use super::in_place::in_place;
 use super::network::SnapshotMessage;
 use super::types::Raft;
-use super::wire::{Assembly, Message, rpc};
+use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
 use crate::state::{Limits, State};
 use crate::store::disk::Disk;
@@ -20,33 +20,33 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
-/// Most questions answered at once; more wait in the subscription.
+/// Maximum number of requests handled concurrently. Others wait in the subscription.
 const CONCURRENT: usize = 256;
 
-/// Serves one member.
+/// Handles the RPCs of one member.
 pub struct Server {
     raft: Raft,
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
-    /// Messages of several frames, of which some are here.
-    assembly: Mutex<Assembly>,
-    /// When a leader last spoke.
-    heard: watch::Sender<Instant>,
-    /// Until when no vote is given.
-    silent_until: Instant,
+    /// Partly received multi-frame messages.
+    reassembler: Mutex<Reassembler>,
+    /// Time of the last message from a leader.
+    leader_contact: watch::Sender<Instant>,
+    /// Vote requests are rejected until this time.
+    no_votes_until: Instant,
     reporter: Reporter,
 }
 
 impl Server {
-    /// A server for the member that `reporter` describes.
+    /// Creates a server for the member that `reporter` describes.
     ///
-    /// `silence`: how long it gives no vote. A replica that was told a leader's word, died and came back does not know
-    /// of that leader's lease, and a vote for another would let the old one answer reads that are no longer true.
+    /// It rejects vote requests for `vote_delay`. A restarted replica has forgotten the lease that it granted to the
+    /// leader. If it voted for another candidate, the old leader could serve stale reads.
     pub(super) fn new(
         reporter: Reporter,
         keyring: Arc<Keyring>,
-        heard: watch::Sender<Instant>,
-        silence: Duration,
+        leader_contact: watch::Sender<Instant>,
+        vote_delay: Duration,
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
@@ -54,40 +54,40 @@ impl Server {
             disk,
             reporter,
             keyring,
-            assembly: Mutex::default(),
-            heard,
-            silent_until: Instant::now() + silence,
+            reassembler: Mutex::default(),
+            leader_contact,
+            no_votes_until: Instant::now() + vote_delay,
         }
     }
 
-    /// Answers until the subscription ends, which it does when the connection is closed for good.
-    pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut questions: async_nats::Subscriber, epoch: u64) {
+    /// Serves requests until the NATS connection is closed permanently.
+    pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut requests: async_nats::Subscriber, epoch: u64) {
         let permits = Arc::new(Semaphore::new(CONCURRENT));
-        while let Some(question) = questions.next().await {
-            let Some(reply) = question.reply else { continue };
+        while let Some(request) = requests.next().await {
+            let Some(reply) = request.reply else { continue };
             let Ok(permit) = permits.clone().acquire_owned().await else { return };
             let (server, nats) = (self.clone(), nats.clone());
             tokio::spawn(async move {
-                let answer = match super::epoch::split(question.subject.rsplit('.').next().unwrap_or_default()) {
-                    (rpc, theirs) if theirs == epoch => server.answer(rpc, &question.payload).await,
+                let response = match super::epoch::split(request.subject.rsplit('.').next().unwrap_or_default()) {
+                    (rpc, theirs) if theirs == epoch => server.handle_frame(rpc, &request.payload).await,
                     (_, theirs) if theirs < epoch => encode::<()>(Err(format!(
                         "the cluster was restored (epoch {epoch}) without this member; run `kubus leave --force` and join again"
                     ))),
                     // The request is for a newer member that has this id.
                     _ => return,
                 };
-                if let Err(error) = nats.publish(reply, answer).await {
-                    tracing::debug!(%error, "cannot answer a Raft message");
+                if let Err(error) = nats.publish(reply, response).await {
+                    tracing::debug!(%error, "cannot send a Raft response");
                 }
                 drop(permit);
             });
         }
     }
 
-    /// The answer to one frame. Every frame but a message's last has an empty one: the sign its sender waits for before
-    /// it sends the next.
-    pub async fn answer(&self, rpc: &str, frame: &Bytes) -> Bytes {
-        let pushed = self.assembly.lock().unwrap_or_else(PoisonError::into_inner).push(frame);
+    /// Handles one frame and returns the response. Every frame but the last gets an empty response, which the sender
+    /// waits for before it sends the next.
+    pub async fn handle_frame(&self, rpc: &str, frame: &Bytes) -> Bytes {
+        let pushed = self.reassembler.lock().unwrap_or_else(PoisonError::into_inner).push(frame);
         match pushed {
             Ok(Some(message)) => self.handle(rpc, message).await,
             Ok(None) => Bytes::new(),
@@ -97,9 +97,9 @@ impl Server {
 
     async fn handle(&self, rpc: &str, message: Message) -> Bytes {
         match rpc {
-            rpc::VOTE | rpc::PRE_VOTE if Instant::now() < self.silent_until => {
-                encode::<()>(Err("this replica came back a moment ago and gives no vote yet".to_owned()))
-            }
+            rpc::VOTE | rpc::PRE_VOTE if Instant::now() < self.no_votes_until => encode::<()>(Err(
+                "this replica has just restarted and does not vote until the leader lease expires".to_owned(),
+            )),
             rpc::APPEND => encode(self.append(message).await),
             rpc::VOTE => match message.decode() {
                 Ok(request) => encode(self.raft.vote(request).await.map_err(text)),
@@ -115,7 +115,7 @@ impl Server {
             },
             rpc::SNAPSHOT => encode(self.install(message).await),
             rpc::READ => encode(barrier::read_index(&self.raft).await.map_err(text)),
-            rpc::ROOM => encode(self.disk.full().map_or(Ok(()), Err)),
+            rpc::FREE_SPACE => encode(self.disk.full().map_or(Ok(()), Err)),
             rpc::HEALTH => match message.decode() {
                 Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
                 Err(error) => encode::<()>(Err(text(error))),
@@ -126,25 +126,25 @@ impl Server {
 
     async fn append(&self, message: Message) -> Result<AppendEntriesResponse<super::TypeConfig>, String> {
         let request: AppendEntriesRequest<super::TypeConfig> = message.decode().map_err(text)?;
-        // A write the system refuses would end this replica; refusing it here only makes it lag until there is space.
+        // A failed write would stop this replica. Rejecting the entries only makes it lag until there is space.
         if !request.entries.is_empty()
             && let Some(reason) = self.disk.full()
         {
             return Err(reason);
         }
-        let answer = self.raft.append_entries(request).await.map_err(text)?;
-        // One whose term is over does not count as a leader.
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.heard.send_replace(Instant::now());
+        let response = self.raft.append_entries(request).await.map_err(text)?;
+        // A leader of an earlier term does not reset the election timer.
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.leader_contact.send_replace(Instant::now());
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn install(&self, message: Message) -> Result<SnapshotResponse<super::TypeConfig>, String> {
         if let Some(reason) = self.disk.full() {
             return Err(reason);
         }
-        let (vote, meta, state) = in_place(|| {
+        let (vote, meta, state) = block_in_place(|| {
             let message: SnapshotMessage = message.decode().map_err(text)?;
             let (vote, meta, image) = message.open(&self.keyring).map_err(text)?;
             Ok::<_, String>((vote, meta, State::restore(image, Limits::default()).map_err(text)?))
@@ -158,12 +158,12 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-fn encode<T: Serialize>(answer: Result<T, String>) -> Bytes {
-    // Answers are small types of openraft's and ours; an empty answer is an error to the one who asked.
-    rmp_serde::to_vec(&answer).unwrap_or_default().into()
+fn encode<T: Serialize>(response: Result<T, String>) -> Bytes {
+    // Encoding these small types cannot fail, and the caller would treat an empty response as an error.
+    rmp_serde::to_vec(&response).unwrap_or_default().into()
 }
 
-/// Subscribes to everything that is asked of member `id`.
+/// Subscribes to all RPCs for member `id`.
 pub async fn subscribe(
     nats: &async_nats::Client,
     id: u64,

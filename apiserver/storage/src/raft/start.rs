@@ -1,11 +1,11 @@
-//! Starts a replica: `open` provides its store, and `join` assembles the parts.
+//! Starts a replica: `open` provides its store, and `assemble` starts its tasks.
 
+use super::assemble::Components;
 use super::epoch::InEpoch;
-use super::join::Parts;
 use super::log::Log;
-use super::machine::{Machine, decode_applied};
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
+use super::state_machine::{StateMachine, decode_applied};
 use super::{BackupError, Replica, config, health, server};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
@@ -17,41 +17,41 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-/// How a replica is started.
+/// Options for starting a replica.
 #[derive(Clone)]
 pub struct RaftOptions {
-    /// This member.
+    /// This member's id.
     pub id: u64,
-    /// All members of a new group; a group that exists knows its own. None for one that is to join a group.
+    /// The initial members of a new cluster. Ignored by an existing cluster, and empty for a member that joins one.
     pub members: Vec<u64>,
-    /// Folder for everything this member keeps.
+    /// This member's data directory.
     pub data_dir: PathBuf,
-    /// What is encrypted on the disk, and with which keys; the same for all members.
+    /// The encryption configuration, which must be the same on all members.
     pub keyring: Arc<Keyring>,
-    /// A backup that a new group begins with.
+    /// A backup to restore into a new cluster.
     pub restore: Option<PathBuf>,
-    /// The bus, for Raft's messages and for events.
+    /// The NATS client for Raft RPCs and events.
     pub nats: async_nats::Client,
-    /// The system's clock in milliseconds since 1970.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub clock: fn() -> i64,
 }
 
 impl RaftOptions {
-    /// Options with the system's clock and without encryption.
+    /// Options with the system clock and without encryption.
     pub fn new(id: u64, members: Vec<u64>, data_dir: impl Into<PathBuf>, nats: async_nats::Client) -> Self {
         let clock = || jiff::Timestamp::now().as_millisecond();
         Self { id, members, data_dir: data_dir.into(), keyring: Arc::default(), restore: None, nats, clock }
     }
 }
 
-/// What protects a replica from a wrong store and from wrong peers.
+/// Settings that protect a replica from a stale store and from members of a cluster that was replaced by a restore.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Safeguards {
+pub struct Safeguards {
     /// File that records what the store has acknowledged [default: DIR/watermark]. Outside --data-dir, it also detects a
     /// missing or rolled-back data directory.
     #[arg(long, value_name = "FILE")]
     pub watermark: Option<PathBuf>,
-    /// The same on all members, and higher after each restore. Members of another epoch are refused.
+    /// Restore epoch: the same on all members, and higher after each restore. Members of another epoch are refused.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub epoch: u64,
 }
@@ -59,70 +59,71 @@ pub(crate) struct Safeguards {
 /// A replica cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The folder or file cannot be used.
+    /// The store cannot be opened.
     #[error(transparent)]
     Open(OpenError),
-    /// The store is damaged and was moved. A member that forgot what it promised must not vote.
+    /// The store is damaged and was moved aside. A member that has lost votes or acknowledged entries must not vote.
     #[error(
         "the store of apiserver {id} is damaged ({reason}) and was moved to {moved_to}; {}", open::remedy(*id)
     )]
     Damaged {
-        /// This member.
+        /// This member's id.
         id: u64,
-        /// What was found.
+        /// The damage.
         reason: String,
-        /// Where the store is now.
+        /// The store's new location.
         moved_to: PathBuf,
     },
-    /// The store was damaged at an earlier start.
+    /// An earlier start found the store damaged.
     #[error(
         "the store of apiserver {id} was damaged earlier ({note}); {}", open::remedy(*id)
     )]
     WasDamaged {
-        /// This member.
+        /// This member's id.
         id: u64,
-        /// What was written then.
+        /// The content of the marker file.
         note: String,
     },
-    /// The store is encrypted with a key that is not there. It is as it was.
+    /// The store is encrypted with a key that is not configured. It was not modified.
     #[error("cannot read the store of apiserver {id}: {source}")]
     Keys {
-        /// This member.
+        /// This member's id.
         id: u64,
-        /// Which key, and where it should be.
+        /// The missing key and the configuration file.
         source: UnsealError,
     },
-    /// The disk failed, or has no room for what must be written. Nothing is wrong with what the store holds.
+    /// The disk failed or is full. The store's content is intact.
     #[error(
-        "cannot use the store of apiserver {id}, which stays as it is: {source}; \
-         see that its disk works and has enough free space, and start this apiserver again"
+        "cannot use the store of apiserver {id}, which was left unchanged: {source}; \
+         check that its disk works and has enough free space, then restart this apiserver"
     )]
     Disk {
-        /// This member.
+        /// This member's id.
         id: u64,
-        /// What happened.
+        /// The cause.
         source: DiskError,
     },
-    /// A damaged store cannot be moved away, or the thread that writes cannot be started.
+    /// A file or directory cannot be prepared, or the writer thread cannot be started.
     #[error("cannot prepare {path}: {source}")]
     Prepare {
-        /// What.
+        /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// The group cannot begin with the backup.
+    /// The backup cannot be restored.
     #[error(transparent)]
     Backup(#[from] BackupError),
-    /// The bus refuses.
-    #[error("cannot listen for Raft's messages: {0}")]
+    /// The NATS subscription failed.
+    #[error("cannot subscribe to Raft messages: {0}")]
     Subscribe(#[from] async_nats::SubscribeError),
-    /// openraft does not start.
+    /// openraft failed to start.
     #[error("cannot start Raft: {0}")]
     Raft(String),
 }
 
-pub(crate) async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<Replica>, StartError> {
+/// Starts a replica like [`Replica::start`], with explicit safeguards.
+pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<Replica>, StartError> {
     let RaftOptions { id, nats, clock, keyring, .. } = options.clone();
     let watermark = safeguards.watermark.unwrap_or_else(|| options.data_dir.join("watermark"));
     let Opened { disk, state, applied, watermark } = open::run(&options, watermark).await?;
@@ -137,39 +138,38 @@ pub(crate) async fn start(options: RaftOptions, safeguards: Safeguards) -> Resul
     let log = log.map_err(refuse)?.with_watermark(watermark.clone());
     let leading = Arc::new(AtomicBool::new(false));
     let (outbox, inbox) = publish::outbox(leading.clone());
-    let machine = Machine::new(state, &applied.raft, keyring.clone(), writer, outbox);
-    let machine = machine.map_err(|error| refuse(error.into()))?.with_watermark(watermark.clone());
+    let state_machine = StateMachine::new(state, &applied.raft, keyring.clone(), writer, outbox);
+    let state_machine = state_machine.map_err(|error| refuse(error.into()))?.with_watermark(watermark.clone());
     let config = config::config().map_err(|error| StartError::Raft(error.to_string()))?;
-    let random = || rand::random();
-    let carrier = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
+    let transport = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
     // A restored VM snapshot rolls the watermark back too, but the leader remembers.
     let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
     let known = membership.membership().voter_ids().chain(options.members.iter().copied());
     let others: Vec<u64> = known.filter(|other| *other != id).collect();
-    if health::acknowledged_by(id, &Peers::new(carrier.clone(), keyring.clone()), &others).await
+    if health::acknowledged_by(id, &Peers::new(transport.clone(), keyring.clone()), &others).await
         > log.last().max(last_applied)
     {
         return Err(refuse(
             DiskError::Damaged("it lacks entries that it acknowledged to the leader".to_owned()).into(),
         ));
     }
-    // Before the replica speaks, so that it hears every answer.
-    let questions = server::subscribe(&nats, id).await?;
-    let parts = Parts { id, config, disk, keyring, log, machine, inbox, leading, carrier, clock, random };
-    let (mut replica, server) = parts.join().await.map_err(StartError::Raft)?;
-    replica.tasks.push(tokio::spawn(server.run(nats, questions, safeguards.epoch)).abort_handle());
+    // Subscribe before Raft starts, so that no message from a peer is missed.
+    let requests = server::subscribe(&nats, id).await?;
+    let components = Components { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock };
+    let (mut replica, server) = components.assemble().await.map_err(StartError::Raft)?;
+    replica.tasks.push(tokio::spawn(server.run(nats, requests, safeguards.epoch)).abort_handle());
     replica.tasks.push(tokio::spawn(watermark.keep_synced()).abort_handle());
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
-    warn_of_other_members(&replica, &options);
-    replica.form_group(&options.members).await.map_err(StartError::Raft)?;
+    warn_if_members_differ(&replica, &options);
+    replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;
     Ok(Arc::new(replica))
 }
 
-/// Membership changes are not made by starting with other members.
-fn warn_of_other_members(replica: &Replica, options: &RaftOptions) {
+/// Restarting with another member list does not change the membership.
+fn warn_if_members_differ(replica: &Replica, options: &RaftOptions) {
     let known = replica.status().members;
-    let asked: std::collections::BTreeSet<u64> = options.members.iter().copied().collect();
-    if !known.is_empty() && !asked.is_empty() && !known.iter().copied().eq(asked.iter().copied()) {
-        tracing::warn!(?known, ?asked, "the group has other members than asked for; it keeps its own");
+    let configured: std::collections::BTreeSet<u64> = options.members.iter().copied().collect();
+    if !known.is_empty() && !configured.is_empty() && !known.iter().copied().eq(configured.iter().copied()) {
+        tracing::warn!(?known, ?configured, "the configured members differ from the Raft membership and are ignored");
     }
 }

@@ -1,5 +1,5 @@
-//! Raft's state machine: decodes commands, applies them to the state, shows the new state to readers, and hands the
-//! changes to the disk and to the publisher.
+//! Raft's state machine. It decodes and applies commands, makes the new state visible to readers, and passes the
+//! changes to the writer and the publisher.
 
 use super::types::{LogId, Membership, SnapshotMeta, TypeConfig};
 use super::watermark::Watermark;
@@ -17,7 +17,7 @@ use std::io;
 use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
-/// Most log entries applied before the result is shown.
+/// Maximum number of log entries applied before the result becomes visible.
 const APPLY_COUNT: usize = 256;
 
 /// How far the log is applied.
@@ -29,16 +29,16 @@ pub struct Position {
     pub index: u64,
 }
 
-/// What readers see of the machine.
-pub struct Shown {
+/// The applied state, shared with readers.
+pub struct SharedState {
     /// The newest state.
     pub state: ArcSwap<State>,
-    /// How far it goes; changes after the state did.
+    /// The last applied entry. It is updated after `state`.
     pub position: watch::Sender<Position>,
 }
 
-impl Shown {
-    fn show(&self, state: &State, applied: Option<LogId>) {
+impl SharedState {
+    fn publish(&self, state: &State, applied: Option<LogId>) {
         self.state.store(Arc::new(state.clone()));
         self.position.send_replace(position(applied));
     }
@@ -54,8 +54,8 @@ pub(super) fn decode_applied(raft: &[u8]) -> Result<(Option<LogId>, Membership),
 }
 
 /// The state machine of one replica.
-pub struct Machine {
-    shown: Arc<Shown>,
+pub struct StateMachine {
+    shared: Arc<SharedState>,
     state: State,
     applied: Option<LogId>,
     membership: Membership,
@@ -65,11 +65,11 @@ pub struct Machine {
     watermark: Option<Arc<Watermark>>,
 }
 
-/// Responders and their outcomes, held until the state they speak of is shown.
-type Answers = Vec<(ApplyResponder<TypeConfig>, Vec<Outcome>)>;
+/// Responses that are held back until their changes are visible to readers.
+type Responses = Vec<(ApplyResponder<TypeConfig>, Vec<Outcome>)>;
 
-impl Machine {
-    /// A machine that begins with `state` as it was loaded, with [`Applied::raft`] beside it.
+impl StateMachine {
+    /// Creates a state machine from the loaded `state` and the matching [`Applied::raft`].
     pub fn new(
         state: State,
         raft: &[u8],
@@ -78,9 +78,11 @@ impl Machine {
         outbox: Outbox,
     ) -> Result<Self, rmp_serde::decode::Error> {
         let (applied, membership) = decode_applied(raft)?;
-        let shown =
-            Shown { state: ArcSwap::from_pointee(state.clone()), position: watch::Sender::new(position(applied)) };
-        Ok(Self { shown: Arc::new(shown), state, applied, membership, keyring, writer, outbox, watermark: None })
+        let shared = SharedState {
+            state: ArcSwap::from_pointee(state.clone()),
+            position: watch::Sender::new(position(applied)),
+        };
+        Ok(Self { shared: Arc::new(shared), state, applied, membership, keyring, writer, outbox, watermark: None })
     }
 
     /// Records installed snapshots in `watermark`.
@@ -88,9 +90,9 @@ impl Machine {
         Self { watermark: Some(watermark), ..self }
     }
 
-    /// What readers see.
-    pub fn shown(&self) -> Arc<Shown> {
-        self.shown.clone()
+    /// The state that readers see.
+    pub fn shared(&self) -> Arc<SharedState> {
+        self.shared.clone()
     }
 
     fn mark(&self) -> io::Result<Applied> {
@@ -99,10 +101,11 @@ impl Machine {
         Ok(Applied { generation: 0, revision, now_ms, raft, began })
     }
 
-    /// Shows what was applied, then answers, then passes it on.
-    async fn pass_on(&mut self, answers: &mut Answers, entries: &mut Vec<Arc<Entry>>) -> io::Result<()> {
-        self.shown.show(&self.state, self.applied);
-        for (responder, outcomes) in answers.drain(..) {
+    /// Makes the applied state visible, then responds to proposers, then queues the changes for the publisher and the
+    /// writer.
+    async fn flush(&mut self, responses: &mut Responses, entries: &mut Vec<Arc<Entry>>) -> io::Result<()> {
+        self.shared.publish(&self.state, self.applied);
+        for (responder, outcomes) in responses.drain(..) {
             responder.send(outcomes);
         }
         let entries = std::mem::take(entries);
@@ -140,7 +143,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Arc<State>;
     type SnapshotBuilder = Builder;
 
@@ -152,7 +155,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let (mut answers, mut changes, mut count) = (Answers::new(), Vec::new(), 0);
+        let (mut responses, mut changes, mut count) = (Responses::new(), Vec::new(), 0);
         while let Some((entry, responder)) = entries.try_next().await? {
             self.applied = Some(entry.log_id());
             let outcomes = match entry.payload {
@@ -168,15 +171,15 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     applied.outcomes
                 }
             };
-            answers.extend(responder.map(|responder| (responder, outcomes)));
+            responses.extend(responder.map(|responder| (responder, outcomes)));
             count += 1;
             if count == APPLY_COUNT {
-                self.pass_on(&mut answers, &mut changes).await?;
+                self.flush(&mut responses, &mut changes).await?;
                 count = 0;
             }
         }
         if count > 0 {
-            self.pass_on(&mut answers, &mut changes).await?;
+            self.flush(&mut responses, &mut changes).await?;
         }
         Ok(())
     }
@@ -189,22 +192,22 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.state = State::clone(&snapshot);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        let (done, told) = oneshot::channel();
+        let (done, finished) = oneshot::channel();
         let write = Write::Replace {
-            image: Box::new(snapshot.image()),
+            image: Box::new(snapshot.snapshot()),
             applied: self.mark()?,
             done: Box::new(move |result| _ = done.send(result)),
         };
         self.writer.send(write).await.map_err(io::Error::other)?;
-        told.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
-        self.shown.show(&self.state, self.applied);
+        finished.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
+        self.shared.publish(&self.state, self.applied);
         self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.raise(self.applied))
     }
 
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, Arc<State>>>> {
-        // The state is on the disk itself, so that the newest one can be given at any time and none is kept.
+        // The state itself is persisted, so a current snapshot can be built at any time and none is stored.
         Ok(self.applied.map(|_| self.builder().snapshot()))
     }
 }

@@ -1,7 +1,7 @@
-//! openraft's own tests of a log and a state machine, over the disk in memory and over sled.
+//! openraft's storage conformance suite, on the in-memory disk and on sled.
 
 use super::log::Log;
-use super::machine::Machine;
+use super::state_machine::StateMachine;
 use super::types::TypeConfig;
 use crate::encryption::Keyring;
 use crate::publish;
@@ -19,29 +19,30 @@ use tempfile::TempDir;
 struct OverMemory;
 struct OverSled;
 
-fn build(disk: Arc<dyn Disk>) -> (Log, Machine) {
+fn build(disk: Arc<dyn Disk>) -> (Log, StateMachine) {
     let keyring: Arc<Keyring> = Arc::default();
     let (state, applied) = layout::load(&*disk, Limits::default(), &keyring).expect("loads");
     let stop = Arc::new(AtomicBool::new(false));
     let (writer, _) =
         Writer::start(disk.clone(), keyring.clone(), applied.generation, state.log_first(), stop).expect("starts");
     let (outbox, _) = publish::outbox(Arc::new(AtomicBool::new(false)));
-    let machine = Machine::new(state, &applied.raft, keyring.clone(), writer.clone(), outbox).expect("machine");
-    (Log::open(disk, keyring, writer).expect("log"), machine)
+    let state_machine =
+        StateMachine::new(state, &applied.raft, keyring.clone(), writer.clone(), outbox).expect("machine");
+    (Log::open(disk, keyring, writer).expect("log"), state_machine)
 }
 
-impl StoreBuilder<TypeConfig, Log, Machine> for OverMemory {
-    async fn build(&self) -> Result<((), Log, Machine), StorageError<TypeConfig>> {
-        let (log, machine) = build(Arc::new(MemoryDisk::default()));
-        Ok(((), log, machine))
+impl StoreBuilder<TypeConfig, Log, StateMachine> for OverMemory {
+    async fn build(&self) -> Result<((), Log, StateMachine), StorageError<TypeConfig>> {
+        let (log, state_machine) = build(Arc::new(MemoryDisk::default()));
+        Ok(((), log, state_machine))
     }
 }
 
-impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for OverSled {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<TypeConfig>> {
-        let folder = tempfile::tempdir().expect("folder");
-        let (log, machine) = build(Arc::new(SledDisk::open(folder.path()).expect("opens")));
-        Ok((folder, log, machine))
+impl StoreBuilder<TypeConfig, Log, StateMachine, TempDir> for OverSled {
+    async fn build(&self) -> Result<(TempDir, Log, StateMachine), StorageError<TypeConfig>> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (log, state_machine) = build(Arc::new(SledDisk::open(directory.path()).expect("opens")));
+        Ok((directory, log, state_machine))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What Raft and the publisher ask of the bus: a question to one member, and a message to whoever listens.
+//! The transport that Raft and the publisher use: RPCs to one member, and published messages.
 
 use super::network::CallError;
 use async_nats::client::RequestErrorKind;
@@ -8,12 +8,12 @@ use kubus_proto::subject;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How often an open question looks whether the connection is still the one it was asked on.
-const LOSS_POLL: Duration = Duration::from_millis(25);
+/// How often a pending RPC checks whether the NATS client has reconnected.
+const RECONNECT_POLL: Duration = Duration::from_millis(25);
 
-/// Carries messages; they may be late, lost or repeated.
-pub trait Carrier: Send + Sync + 'static {
-    /// Hands one frame of the request `rpc` to member `target` and waits for what it answers.
+/// Delivers messages, which may be delayed, lost or duplicated.
+pub trait Transport: Send + Sync + 'static {
+    /// Sends one frame of the request `rpc` to member `target` and waits for the response.
     fn ask(
         &self,
         target: u64,
@@ -22,14 +22,14 @@ pub trait Carrier: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>>;
 
-    /// Hands a message to everybody who listens; a failure says why it cannot even be sent.
+    /// Publishes a message to all subscribers. An error means that it could not be sent at all.
     fn publish(&self, subject: String, message: Bytes) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Size of the largest message, in bytes.
+    /// Maximum message size, in bytes.
     fn max_payload(&self) -> usize;
 }
 
-impl Carrier for async_nats::Client {
+impl Transport for async_nats::Client {
     fn ask(
         &self,
         target: u64,
@@ -41,15 +41,15 @@ impl Carrier for async_nats::Client {
         async move {
             let request = async_nats::Request::new().payload(frame).timeout(Some(timeout));
             tokio::select! {
-                answer = nats.send_request(subject, request) => match answer {
-                    Ok(answer) => Ok(answer.payload),
+                response = nats.send_request(subject, request) => match response {
+                    Ok(response) => Ok(response.payload),
                     Err(error) => Err(match error.kind() {
                         RequestErrorKind::NoResponders => CallError::Absent(target),
                         RequestErrorKind::TimedOut => CallError::Timeout(target),
                         _ => CallError::Bus(target, error.to_string()),
                     }),
                 },
-                () = reconnected(&nats) => Err(CallError::Bus(target, "another bus server took over".to_owned())),
+                () = reconnected(&nats) => Err(CallError::Bus(target, "the NATS client reconnected".to_owned())),
             }
         }
         .boxed()
@@ -65,11 +65,12 @@ impl Carrier for async_nats::Client {
     }
 }
 
-/// Returns when the client has connected anew: what was on its way is lost, and nobody need wait for it.
+/// Returns when the client has reconnected. Requests in flight are lost then, so waiting for their timeout is
+/// pointless.
 async fn reconnected(nats: &async_nats::Client) {
     let statistics = nats.statistics();
     let before = statistics.connects.load(Ordering::Relaxed);
     while statistics.connects.load(Ordering::Relaxed) == before {
-        tokio::time::sleep(LOSS_POLL).await;
+        tokio::time::sleep(RECONNECT_POLL).await;
     }
 }

@@ -1,25 +1,27 @@
-//! openraft's types as this store uses them.
+//! The openraft type configuration and the payload of log entries.
 
+use super::runtime::Runtime;
 use crate::encryption::{Keyring, UnsealError};
 use crate::state::{Command, Outcome};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Where sealed proposals belong. They name their objects inside, and a repeated one is told by its request's id.
-const PLACE: &[u8] = b"raft log";
+/// Associated data for encrypted proposals. A constant is enough: a proposal names its objects, and a replayed one is
+/// detected by its request id.
+const AAD: &[u8] = b"raft log";
 
-/// What a log entry carries: an encoded [`Command`], sealed as a whole where it writes an object that lies on no disk in
-/// plain. It is encoded once, by the leader; log, disk and network pass the bytes on.
+/// The payload of a log entry: an encoded [`Command`], encrypted as a whole if it touches an encrypted resource. The
+/// leader encodes it once; log, disk and network pass the bytes on.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
-/// A log entry does not hold a command that can be read here.
+/// The command in a log entry cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposalError {
-    /// It is sealed with another key, or damaged.
+    /// It is encrypted with an unknown key, or damaged.
     #[error(transparent)]
     Unseal(#[from] UnsealError),
-    /// It is none.
+    /// It cannot be decoded.
     #[error("damaged command: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
     /// It cannot be encoded again.
@@ -28,20 +30,20 @@ pub enum ProposalError {
 }
 
 impl Proposal {
-    /// Encodes a command, and seals it where it must be.
+    /// Encodes a command and encrypts it if necessary.
     pub fn of(command: &Command, keyring: &Keyring) -> Result<Self, rmp_serde::encode::Error> {
         let encoded = rmp_serde::to_vec(command)?;
         let mut ops = command.transactions.iter().flat_map(|transaction| &transaction.ops);
         let covered = ops.any(|op| keyring.covers(&op.key.resource));
-        Ok(Self(if covered { keyring.seal_mixed(PLACE, encoded) } else { encoded }.into()))
+        Ok(Self(if covered { keyring.seal_mixed(AAD, encoded) } else { encoded }.into()))
     }
 
-    /// The command.
+    /// Decrypts and decodes the command.
     pub fn open(&self, keyring: &Keyring) -> Result<Command, ProposalError> {
-        Ok(rmp_serde::from_slice(&keyring.open(PLACE, &self.0)?)?)
+        Ok(rmp_serde::from_slice(&keyring.open(AAD, &self.0)?)?)
     }
 
-    /// The same command, sealed as it is here.
+    /// Re-encrypts the command with `keyring`.
     pub fn renew(&self, keyring: &Keyring) -> Result<Self, ProposalError> {
         Ok(Self::of(&self.open(keyring)?, keyring)?)
     }
@@ -59,14 +61,8 @@ impl std::fmt::Display for Proposal {
     }
 }
 
-/// Tests can repeat what they did from a seed.
-#[cfg(test)]
-use super::simulation::Runtime;
-#[cfg(not(test))]
-use openraft::impls::TokioRuntime as Runtime;
-
 openraft::declare_raft_types!(
-    /// Types of this Raft group. Members are numbers; where they are is in the subject.
+    /// The openraft types. A member's id determines its NATS subject, so nodes need no address.
     pub TypeConfig:
         D = Proposal,
         R = Vec<Outcome>,
@@ -79,4 +75,4 @@ pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(super) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(super) type Membership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-pub(super) type Raft = openraft::Raft<TypeConfig, super::machine::Machine>;
+pub(super) type Raft = openraft::Raft<TypeConfig, super::state_machine::StateMachine>;

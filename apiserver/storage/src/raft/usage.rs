@@ -1,8 +1,8 @@
-//! What this process uses, as Linux tells it.
+//! Memory and CPU usage of this process, from `/proc`.
 
-/// Microseconds of a tick of `/proc/self/stat`: Linux shows 100 a second to every program.
+/// Microseconds per clock tick in `/proc/self/stat`. `USER_HZ` is 100.
 const TICK_US: u64 = 10_000;
-/// Bytes of `kB`, the unit of `/proc/self/status`.
+/// Bytes per `kB`, the unit of `/proc/self/status`.
 const KIB: u64 = 1_024;
 
 /// Memory and CPU time.
@@ -14,7 +14,7 @@ pub struct Usage {
     pub cpu_us: u64,
 }
 
-/// Of this process; zero where the system does not tell.
+/// Returns the current usage, or zeros if `/proc` is unavailable.
 pub fn of_this_process() -> Usage {
     let read = |name| std::fs::read_to_string(name).unwrap_or_default();
     Usage { memory_bytes: memory_bytes(&read("/proc/self/status")), cpu_us: cpu_us(&read("/proc/self/stat")) }
@@ -27,7 +27,7 @@ fn memory_bytes(status: &str) -> u64 {
 }
 
 fn cpu_us(stat: &str) -> u64 {
-    // The program's name, in parentheses, may hold anything; user and system time are fields 14 and 15.
+    // The command name in parentheses may contain anything. User and system time are fields 14 and 15.
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     let ticks = after_name.split_whitespace().skip(11).take(2).filter_map(|number| number.parse::<u64>().ok());
     ticks.sum::<u64>() * TICK_US

@@ -1,6 +1,6 @@
-//! Checks that a store is whole before it is used: format, log and watermark. `layout::load` checks the objects' digest.
+//! Verifies a store before use: format, log and watermark. `layout::load` checks the objects' digest.
 
-use super::machine::decode_applied;
+use super::state_machine::decode_applied;
 use super::types::{Entry, LogId};
 use super::watermark::Mark;
 use crate::state::State;
@@ -11,7 +11,7 @@ use openraft::entry::RaftEntry;
 /// The format that this release writes. Format 2 added the rows for format, store id and digest.
 const FORMAT: u32 = 2;
 
-/// Why this release must leave the store alone, if a newer one wrote it.
+/// Returns an error message if a newer release wrote the store.
 pub(super) fn newer_format(disk: &dyn Disk) -> Result<Option<String>, LoadError> {
     let found = layout::meta(disk, layout::FORMAT)?.unwrap_or(1);
     Ok(kubus_proto::format::check("store", found, FORMAT).err().map(|error| error.to_string()))

@@ -18,12 +18,14 @@ const RECORD_BYTES: usize = 128;
 /// How far a power cut can set the file back.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far a store goes.
+/// A store's identity and progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// Absent in a store of format 1.
     pub store_id: Option<u64>,
+    /// The last durable vote.
     pub vote: Option<Vote>,
+    /// The last durable log entry or snapshot.
     pub last: Option<LogId>,
 }
 
@@ -49,7 +51,7 @@ impl Mark {
     }
 
     /// What the store has lost, compared with this watermark.
-    pub fn loss(&self, store: &Self) -> Option<String> {
+    pub(super) fn loss(&self, store: &Self) -> Option<String> {
         let index = |mark: &Self| mark.last.map_or(0, |last| last.index);
         if store.store_id.is_some() && store.store_id != self.store_id {
             Some("it belongs to another member or cluster".to_owned())

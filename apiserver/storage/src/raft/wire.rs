@@ -1,4 +1,7 @@
-//! Raft's messages on the bus: a short head and MessagePack behind it, in several frames where it is large.
+//! The wire format of Raft RPCs: MessagePack, split into frames that each have a short header.
+
+#[doc(hidden)]
+pub use crate::compat::wire::*;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kubus_proto::codec;
@@ -10,42 +13,45 @@ use std::io::{self, Read, Write};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Names of the requests, the last token of their subjects.
+/// RPC names, used as the last token of the NATS subject.
 pub mod rpc {
+    #[doc(hidden)]
+    pub use crate::compat::rpc::*;
+
     /// AppendEntries
     pub const APPEND: &str = "append";
     /// RequestVote
     pub const VOTE: &str = "vote";
-    /// The vote before the vote, which changes no term.
+    /// Pre-vote, which does not change the term.
     pub const PRE_VOTE: &str = "prevote";
     /// A whole snapshot.
     pub const SNAPSHOT: &str = "snapshot";
-    /// The leader asks another member to become the leader.
+    /// Leadership transfer.
     pub const TRANSFER: &str = "transfer";
-    /// A follower asks the leader for the log id it must have applied before it may answer a read.
+    /// ReadIndex: a follower asks the leader which index it must apply before it serves a read.
     pub const READ: &str = "read";
-    /// A leader without space asks another member whether it has some.
-    pub const ROOM: &str = "room";
+    /// A leader with a full disk asks whether another member has free space.
+    pub const FREE_SPACE: &str = "room";
     /// Asks for a member's progress and state digest.
     pub const HEALTH: &str = "health";
 }
 
-/// Length of a frame's head in bytes: transfer, index, count.
-const HEAD_BYTES: usize = 16;
-/// Length of a frame in bytes; a message's last one may be shorter.
-const FRAME_BYTES: usize = HEAD_BYTES + CHUNK_BYTES;
-/// How long the next frame of a message may take: its sender waits for the answer to each for a few seconds at most.
-const FRAME_PAUSE: Duration = Duration::from_secs(30);
-/// Most messages that are being put together at once; each sender has at most one snapshot and one append under way.
+/// Length of a frame header in bytes: transfer id, frame index and frame count.
+const HEADER_BYTES: usize = 16;
+/// Length of a frame in bytes. The last frame of a message may be shorter.
+const FRAME_BYTES: usize = HEADER_BYTES + CHUNK_BYTES;
+/// How long a partial message waits for its next frame. The sender times out on each frame within a few seconds.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of partial messages. Each sender has at most one snapshot and one append in flight.
 const TRANSFERS_LIMIT: usize = 16;
-/// Largest message in bytes.
+/// Maximum message size, in bytes.
 const MESSAGE_LIMIT: usize = 2 << 30;
 
-/// A message is not what it should be.
+/// A message is malformed.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// A frame has no head, or frames do not follow one another.
-    #[error("damaged frame")]
+    /// A frame is too short or out of order.
+    #[error("truncated or out-of-order Raft frame")]
     Frame,
     /// A message cannot be encoded.
     #[error("cannot encode a Raft message: {0}")]
@@ -55,31 +61,31 @@ pub enum WireError {
     Decode(#[from] rmp_serde::decode::Error),
 }
 
-/// The frames of a message. `transfer` is the sender's number for it, unique over all senders.
+/// Encodes a message as frames. The id `transfer` must be unique across all senders.
 pub fn frames<T: Serialize>(transfer: u64, message: &T) -> Result<Vec<Bytes>, WireError> {
-    let mut cutter = Cutter { frames: vec![BytesMut::zeroed(HEAD_BYTES)] };
-    rmp_serde::encode::write(&mut cutter, message)?;
-    let count = cutter.frames.len() as u32;
-    let head = |(mut frame, index): (BytesMut, u32)| {
+    let mut writer = FrameWriter { frames: vec![BytesMut::zeroed(HEADER_BYTES)] };
+    rmp_serde::encode::write(&mut writer, message)?;
+    let count = writer.frames.len() as u32;
+    let header = |(mut frame, index): (BytesMut, u32)| {
         frame[..8].copy_from_slice(&transfer.to_be_bytes());
         frame[8..12].copy_from_slice(&index.to_be_bytes());
-        frame[12..HEAD_BYTES].copy_from_slice(&count.to_be_bytes());
+        frame[12..HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
         frame.freeze()
     };
-    Ok(cutter.frames.into_iter().zip(0..).map(head).collect())
+    Ok(writer.frames.into_iter().zip(0..).map(header).collect())
 }
 
-/// Cuts a message into frames while it is written: a snapshot is as large as the state, and should not be there twice.
-struct Cutter {
-    /// Each begins with room for its head.
+/// Splits a message into frames while it is encoded, to avoid a second copy of a snapshot in memory.
+struct FrameWriter {
+    /// Each frame starts with space for its header.
     frames: Vec<BytesMut>,
 }
 
-impl Write for Cutter {
+impl Write for FrameWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.frames.last().is_none_or(|frame| frame.len() == FRAME_BYTES) {
             let mut frame = BytesMut::with_capacity(FRAME_BYTES);
-            frame.put_bytes(0, HEAD_BYTES);
+            frame.put_bytes(0, HEADER_BYTES);
             self.frames.push(frame);
         }
         let Some(frame) = self.frames.last_mut() else { return Ok(0) };
@@ -93,17 +99,17 @@ impl Write for Cutter {
     }
 }
 
-/// Decodes a message that is in one piece.
+/// Decodes a contiguous message.
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, WireError> {
     Ok(T::deserialize(&mut codec::reader(codec::DEPTH_LIMIT, message))?)
 }
 
-/// A message as it came: what its frames hold, in order.
+/// A received message: the payloads of its frames, in order.
 #[derive(Debug, Default)]
 pub struct Message(VecDeque<Bytes>);
 
 impl Message {
-    /// Decodes it. Each frame is let go as soon as it is read.
+    /// Decodes the message, freeing each frame as soon as it is read.
     pub fn decode<T: DeserializeOwned>(self) -> Result<T, WireError> {
         if let [only] = self.0.as_slices().0 {
             return decode(only);
@@ -130,24 +136,24 @@ impl Read for Message {
     }
 }
 
-/// Puts frames together again. A sender sends the next frame only after the one before was acknowledged.
+/// Reassembles messages from frames. A sender sends a frame only after the previous one was acknowledged.
 #[derive(Debug, Default)]
-pub struct Assembly {
-    /// What came of each message, and when the last of it did.
+pub struct Reassembler {
+    /// Each partial message, and when its last frame arrived.
     transfers: HashMap<u64, (Message, Instant)>,
 }
 
-impl Assembly {
-    /// Takes one frame; gives the message with its last one.
+impl Reassembler {
+    /// Adds a frame. Returns the message once it is complete.
     pub fn push(&mut self, frame: &Bytes) -> Result<Option<Message>, WireError> {
         let number = |at: usize| frame.get(at..at + 4).and_then(|b| b.try_into().ok()).map(u32::from_be_bytes);
         let transfer = frame.get(..8).and_then(|b| b.try_into().ok()).map(u64::from_be_bytes);
         let (Some(transfer), Some(index), Some(count)) = (transfer, number(8), number(12)) else {
             return Err(WireError::Frame);
         };
-        let data = frame.slice(HEAD_BYTES..);
-        // Given up by its sender, who begins again under another number.
-        self.transfers.retain(|_, (_, at)| at.elapsed() < FRAME_PAUSE);
+        let data = frame.slice(HEADER_BYTES..);
+        // Drop abandoned transfers. Their senders retry with a new id.
+        self.transfers.retain(|_, (_, at)| at.elapsed() < FRAME_TIMEOUT);
         if index == 0 && count == 1 {
             return Ok(Some(Message(VecDeque::from([data]))));
         }
@@ -182,12 +188,12 @@ mod tests {
         for size in [0, 1, CHUNK_BYTES - 100, CHUNK_BYTES, 3 * CHUNK_BYTES + 1] {
             let message = "x".repeat(size);
             let frames = frames(7, &message).expect("frames");
-            let mut assembly = Assembly::default();
+            let mut reassembler = Reassembler::default();
             let (last, others) = frames.split_last().expect("one at least");
             for frame in others {
-                assert!(assembly.push(frame).expect("frame").is_none());
+                assert!(reassembler.push(frame).expect("frame").is_none());
             }
-            let whole = assembly.push(last).expect("frame").expect("message");
+            let whole = reassembler.push(last).expect("frame").expect("message");
             assert!(whole.decode::<String>().expect("decodes") == message, "{size}");
         }
     }
@@ -195,11 +201,11 @@ mod tests {
     #[test]
     fn frames_out_of_order_are_refused() {
         let frames = frames(7, &"x".repeat(3 * CHUNK_BYTES)).expect("frames");
-        let mut assembly = Assembly::default();
-        assert!(assembly.push(&frames[1]).is_err());
-        assert!(assembly.push(&frames[0]).expect("first").is_none());
-        assert!(assembly.push(&frames[2]).is_err());
-        assert!(assembly.push(&frames[1]).is_err());
-        assert!(assembly.push(&Bytes::from_static(b"short")).is_err());
+        let mut reassembler = Reassembler::default();
+        assert!(reassembler.push(&frames[1]).is_err());
+        assert!(reassembler.push(&frames[0]).expect("first").is_none());
+        assert!(reassembler.push(&frames[2]).is_err());
+        assert!(reassembler.push(&frames[1]).is_err());
+        assert!(reassembler.push(&Bytes::from_static(b"short")).is_err());
     }
 }

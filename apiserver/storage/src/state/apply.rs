@@ -1,22 +1,22 @@
-//! Applies a command: pure and deterministic, so that every replica that applied the same log has the same state.
+//! Applies commands. This is pure and deterministic, so replicas that apply the same log have the same state.
 
 use super::log::Entry;
 use super::{Action, Command, Conflict, Name, Object, Op, Outcome, RequestId, Require, State, Transaction};
 use std::sync::Arc;
 
-/// What a command did.
+/// The result of a command.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// One for each transaction, in their order.
+    /// One outcome per transaction, in order.
     pub outcomes: Vec<Outcome>,
     /// Every change, oldest first.
     pub entries: Vec<Arc<Entry>>,
 }
 
 impl State {
-    /// Applies `command`. Each transaction is decided alone; one that fails changes nothing.
+    /// Applies `command`. Its transactions are independent, and one that fails changes nothing.
     pub fn apply(&mut self, command: Command) -> Applied {
-        // A new leader's clock may be behind the old one's; the log's age must not run backwards.
+        // A new leader's clock may be behind the old leader's, but the change log's time must not go backwards.
         self.now_ms = self.now_ms.max(command.now_ms);
         let mut applied = Applied::default();
         for transaction in command.transactions {
@@ -28,15 +28,15 @@ impl State {
     }
 
     fn transact(&mut self, transaction: Transaction, entries: &mut Vec<Arc<Entry>>) -> Outcome {
-        if let Some(answer) = self.log.answer(&transaction.id) {
-            let mut changes = answer.map(|entry| entry.revision);
+        if let Some(earlier) = self.log.changes_of(&transaction.id) {
+            let mut changes = earlier.map(|entry| entry.revision);
             let revision = |op: &Op| match op.action {
                 Action::Check => 0,
                 Action::Put(_) | Action::Delete => changes.next().unwrap_or_default(),
             };
             return Outcome::Repeated { revisions: transaction.ops.iter().map(revision).collect() };
         }
-        // Where only the last operation changes something, all requirements are known to hold before it does.
+        // If only the last operation writes, every precondition is checked before the write and no rollback is needed.
         let earlier = transaction.ops.split_last().map_or(&[][..], |(_, earlier)| earlier);
         let undo = earlier.iter().any(|op| op.action != Action::Check).then(|| (self.clone(), entries.len()));
         let mut revisions = Vec::with_capacity(transaction.ops.len());
@@ -81,7 +81,7 @@ impl State {
         let rows = self.resources.entry(resource.clone()).or_default();
         let name = rows.objects.get_key_value(&name).map_or(name, |(stored, _)| stored.clone());
         let scope = after.as_ref().or(current.as_ref()).map_or("", |object| &object.scope);
-        // Whoever knows less than this group began with must notice that something is missing.
+        // A watcher whose revision predates the restore must detect a gap.
         let began = self.began.unwrap_or_default();
         let previous_in_scope = match rows.scopes.get_mut(scope) {
             Some(last) => std::mem::replace(last, revision).max(began),
@@ -114,7 +114,7 @@ fn check(require: &Require, current: Option<&Object>) -> Result<(), Conflict> {
     if require.absent {
         return Err(Conflict::Exists);
     }
-    // A namesake is said before a newer state: the caller then knows that its object is gone.
+    // Report a different uid before a different revision: it tells the caller that its object was deleted.
     if require.uid.as_ref().is_some_and(|uid| *uid != object.uid) {
         return Err(Conflict::Uid { actual: object.uid.clone() });
     }

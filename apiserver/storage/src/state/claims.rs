@@ -1,5 +1,5 @@
-//! What no two objects may hold at a time, such as a service's address. The first object to claim it has it until it goes or
-//! no longer claims it; `apply` refuses any other, so that two writers who chose the same are told apart.
+//! Unique allocations, such as a Service's cluster IP. An object holds a claim until it is deleted or drops the claim.
+//! `apply` rejects any other claimant, which resolves races between writers that picked the same value.
 
 use super::{Key, State};
 use kubus_proto::KindRow;
@@ -7,7 +7,7 @@ use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The claims of one object, each a text such as `address/10.96.0.10`.
+/// The claims of one object, each a string such as `address/10.96.0.10`.
 pub type Claims = Box<[Box<str>]>;
 
 /// A kind whose objects claim something.
@@ -22,13 +22,13 @@ static CLAIMANTS: &[Claimant] = &[
     Claimant { group: "", plural: "nodes", claims: of_node },
 ];
 
-/// What an object of `row`'s kind claims.
+/// The claims of an object of `row`'s kind.
 pub(super) fn of(row: &KindRow, object: &Value) -> Claims {
     let claimant = CLAIMANTS.iter().find(|c| c.group == row.group && c.plural == row.plural);
     claimant.map(|claimant| (claimant.claims)(object)).unwrap_or_default().into()
 }
 
-/// The claim of an address in the cluster, whichever way it is written.
+/// The claim for a cluster IP, in canonical notation.
 pub fn address(ip: &str) -> String {
     match ip.parse::<IpAddr>() {
         Ok(ip) => format!("address/{ip}"),
@@ -36,12 +36,12 @@ pub fn address(ip: &str) -> String {
     }
 }
 
-/// The claim of a port on every node.
+/// The claim for a node port.
 pub fn node_port(port: i64) -> String {
     format!("node-port/{port}")
 }
 
-/// A node's pods have their addresses from ranges that no other node has.
+/// No two nodes may have the same pod CIDR.
 fn of_node(node: &Value) -> Vec<Box<str>> {
     let ranges = node["spec"]["podCIDRs"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut all: Vec<Box<str>> = ranges.map(|range| format!("pod-range/{range}").into_boxed_str()).collect();
@@ -64,17 +64,17 @@ fn of_service(service: &Value) -> Vec<Box<str>> {
 }
 
 impl State {
-    /// Who holds what a claim is about.
+    /// The object that holds `claim`.
     pub fn holder(&self, claim: &str) -> Option<&Key> {
         self.claims.get(claim).map(|key| &**key)
     }
 
-    /// The first of `claims` that another object than `key` holds.
+    /// The first of `claims` that an object other than `key` holds.
     pub(super) fn taken<'a>(&self, key: &Key, claims: &'a Claims) -> Option<&'a str> {
         claims.iter().map(|claim| &**claim).find(|claim| self.holder(claim).is_some_and(|holder| holder != key))
     }
 
-    /// Takes what `key` held away from it and gives it what it claims now.
+    /// Replaces the claims of `key`.
     pub(super) fn hold(&mut self, key: &Key, before: &[Box<str>], after: &[Box<str>]) {
         for claim in before {
             self.claims.remove(claim);
@@ -145,7 +145,7 @@ mod tests {
         let holder = |state: &State, claim: &str| state.holder(claim).map(|key| key.name.clone());
         assert_eq!(holder(&state, "address/10.0.0.2").as_deref(), Some("d"));
         assert_eq!((holder(&state, "node-port/30000"), state.claims.len()), (None, 3));
-        let restored = State::restore(state.image(), Limits::default()).expect("restores");
+        let restored = State::restore(state.snapshot(), Limits::default()).expect("restores");
         assert_eq!(restored.claims, state.claims);
     }
 

@@ -1,17 +1,17 @@
-//! What the Raft log carries: transactions, and what became of each.
+//! The commands in the Raft log: transactions and their outcomes.
 
 use super::{Draft, Key};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// What must hold of the object before an operation is carried out. The default asks for nothing.
+/// The preconditions of an operation. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Require {
-    /// There must be no such object.
+    /// The object must not exist.
     pub absent: bool,
-    /// It must be there with this resourceVersion.
+    /// The object must exist with this resourceVersion.
     pub revision: Option<u64>,
-    /// It must be there with this uid.
+    /// The object must exist with this uid.
     pub uid: Option<String>,
 }
 
@@ -26,101 +26,101 @@ impl Require {
         Self { revision: Some(revision), ..Self::default() }
     }
 
-    /// For a change of one very object.
+    /// For a change to one specific instance of an object.
     pub fn uid(uid: impl Into<String>) -> Self {
         Self { uid: Some(uid.into()), ..Self::default() }
     }
 }
 
-/// What an operation does once its requirements hold.
+/// What an operation does if its preconditions hold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Creates or replaces the object.
     Put(Draft),
-    /// Removes it; fails where there is none. Its last state is published with the deletion's revision.
+    /// Deletes the object, and fails if it does not exist. Its last state is published with the deletion's revision.
     Delete,
-    /// Changes nothing: only the requirements count.
+    /// Only checks the preconditions.
     Check,
 }
 
 /// One operation on one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Op {
-    /// Which object.
+    /// The object.
     pub key: Key,
-    /// What must hold.
+    /// The preconditions.
     pub require: Require,
-    /// What is done.
+    /// The action.
     pub action: Action,
 }
 
-/// Identifies a transaction over all retries of the request it came from.
+/// Identifies a transaction across all retries of its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
     /// `ApiRequest::id`.
     pub request: Uuid,
-    /// Which of the request's transactions.
+    /// Distinguishes the transactions of one request.
     pub part: u32,
 }
 
-/// Operations that are carried out all or not at all, in their order; a later one sees what an earlier one did.
+/// Operations that are applied atomically and in order. Each sees the effects of the earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Who asked.
+    /// The id that deduplicates retries.
     pub id: RequestId,
-    /// What for.
+    /// The operations.
     pub ops: Vec<Op>,
 }
 
-/// One Raft log entry: transactions that are each decided alone.
+/// One Raft log entry: a batch of independent transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
     /// In the order they are applied.
     pub transactions: Vec<Transaction>,
-    /// The leader's clock in milliseconds since 1970; ages the change log.
+    /// The leader's clock in milliseconds since the Unix epoch, used to expire the change log.
     pub now_ms: i64,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It was carried out.
+    /// It was applied.
     Done {
-        /// Each operation's revision; for a check the revision the object has, 0 where there is none.
+        /// Each operation's revision. For a check, the object's current revision, or 0 if it does not exist.
         revisions: Vec<u64>,
     },
-    /// A transaction with this id was carried out before; nothing was done now.
+    /// A transaction with this id was applied earlier, so this one changed nothing.
     Repeated {
-        /// The revisions of that time; 0 for a check.
+        /// The revisions of the original transaction; 0 for a check.
         revisions: Vec<u64>,
     },
-    /// A requirement did not hold; nothing was done.
+    /// A precondition failed, and nothing changed.
     Failed {
-        /// Which operation.
+        /// Index of the operation that failed.
         op: usize,
-        /// Which requirement.
+        /// The precondition that failed.
         conflict: Conflict,
     },
 }
 
-/// The requirement that did not hold.
+/// A failed precondition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Conflict {
-    /// The object is there.
+    /// The object already exists.
     Exists,
-    /// The object is not there.
+    /// The object does not exist.
     Missing,
-    /// It has another resourceVersion.
+    /// The object has another resourceVersion.
     Revision {
-        /// The one it has.
+        /// Its current resourceVersion.
         actual: u64,
     },
-    /// It has another uid.
+    /// The object has another uid.
     Uid {
-        /// The one it has.
+        /// Its current uid.
         actual: String,
     },
-    /// Another object holds what it claims.
+    /// Another object holds one of its claims.
     Claimed {
         /// The claim.
         claim: String,

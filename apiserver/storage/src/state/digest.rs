@@ -1,6 +1,6 @@
 //! A checksum over all objects. It is a sum, so a change updates it without reading the others. It detects accidents, not forgery.
 
-use super::{Entry, Image, Object, State};
+use super::{Entry, Object, Snapshot, State};
 
 /// The encoded object contains its kind, name and revision, so the key adds nothing.
 fn of_object(object: &Object) -> u64 {
@@ -14,7 +14,7 @@ impl Entry {
     }
 }
 
-impl Image {
+impl Snapshot {
     pub(crate) fn digest(&self) -> u64 {
         self.objects.iter().map(|(_, object)| of_object(object)).fold(0, u64::wrapping_add)
     }

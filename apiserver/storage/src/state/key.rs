@@ -1,16 +1,16 @@
-//! Names of objects: the key an operation carries, and the shared form the maps hold.
+//! Object keys: the owned form in operations, and the shared form in maps.
 
 use equivalent::{Comparable, Equivalent};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Names one object of one resource. Ordered by resource, namespace, name.
+/// Identifies an object. Ordered by resource, namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
-    /// `<group>/<plural>`, as `KindRow::resource_key` gives it.
+    /// `<group>/<plural>`, as returned by `KindRow::resource_key`.
     pub resource: String,
-    /// Namespace, empty for cluster-wide objects.
+    /// Namespace, empty for cluster-scoped objects.
     pub namespace: String,
     /// Name.
     pub name: String,
@@ -29,17 +29,16 @@ impl std::fmt::Display for Key {
     }
 }
 
-/// Namespace and name within one resource. Shared by the map of objects and the change log, so that a logged change
-/// costs no second copy of the texts.
+/// Namespace and name within one resource. The object map and the change log share it, so a change copies no strings.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
-    /// Namespace, empty for cluster-wide objects.
+    /// Namespace, empty for cluster-scoped objects.
     pub namespace: Box<str>,
     /// Name.
     pub name: Box<str>,
 }
 
-/// A borrowed [`Name`], to look one up without building it.
+/// A borrowed [`Name`], for lookups without allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NameRef<'a> {
     pub namespace: &'a str,

@@ -1,27 +1,27 @@
-//! The change log: the last changes with each object before and after, from which watches catch up, old states are
-//! rebuilt and repeated requests are answered. Bounded by count, bytes and age.
+//! The change log: recent changes, each with the object before and after. It lets watches catch up, serves reads at old
+//! revisions and deduplicates retried requests. Bounded by count, size and age.
 
 use super::{Key, Name, Object, RequestId};
 use imbl::{HashMap, Vector};
 use kubus_proto::event::{Change, ChangeType};
 use std::sync::Arc;
 
-/// Most changes kept.
+/// Maximum number of changes kept.
 pub const LOG_COUNT: usize = 100_000;
-/// Most memory the changes may take, in bytes.
+/// Maximum memory used by the changes, in bytes.
 pub const LOG_BYTES: usize = 64 << 20;
 /// How long changes are kept, in milliseconds.
 pub const LOG_AGE_MS: i64 = 10 * 60 * 1000;
-/// Changes kept however old they are: a quiet cluster's watchers can still catch up.
+/// Number of changes kept regardless of age, so that watchers in a quiet cluster can still catch up.
 pub const LOG_FLOOR: usize = 4_096;
-/// How long a repeated request is answered whatever the log's size, in milliseconds: twice as long as a client asks.
-pub const ANSWER_AGE_MS: i64 = 60 * 1000;
-/// How many times the log's bounds may be exceeded for that.
-const ANSWER_SLACK: usize = 4;
-/// What an entry takes beside the object before, in bytes (measured: texts, counters, map nodes).
+/// How long transactions are remembered for deduplication, in milliseconds: twice as long as a client retries.
+pub const DEDUP_WINDOW_MS: i64 = 60 * 1000;
+/// Factor by which the log may exceed its limits for that purpose.
+const DEDUP_SLACK: usize = 4;
+/// Measured size of an entry without its previous object, in bytes: strings, counters and map nodes.
 const ENTRY_BYTES: usize = 320;
 
-/// Bounds of the change log. They must be the same on all replicas, so only tests use others than the default.
+/// Limits of the change log. They must be the same on all replicas, so only tests override the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// See [`LOG_COUNT`].
@@ -32,13 +32,19 @@ pub struct Limits {
     pub age_ms: i64,
     /// See [`LOG_FLOOR`].
     pub floor: usize,
-    /// See [`ANSWER_AGE_MS`].
+    /// How long transactions are remembered for deduplication, in milliseconds.
     pub answer_age_ms: i64,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { count: LOG_COUNT, bytes: LOG_BYTES, age_ms: LOG_AGE_MS, floor: LOG_FLOOR, answer_age_ms: ANSWER_AGE_MS }
+        Self {
+            count: LOG_COUNT,
+            bytes: LOG_BYTES,
+            age_ms: LOG_AGE_MS,
+            floor: LOG_FLOOR,
+            answer_age_ms: DEDUP_WINDOW_MS,
+        }
     }
 }
 
@@ -53,7 +59,7 @@ pub struct Entry {
     pub previous_in_scope: u64,
     /// The transaction it was part of.
     pub request: RequestId,
-    /// The leader's clock, in milliseconds since 1970.
+    /// The leader's clock, in milliseconds since the Unix epoch.
     pub at_ms: i64,
     /// `<group>/<plural>`
     pub resource: Arc<str>,
@@ -61,27 +67,27 @@ pub struct Entry {
     pub name: Arc<Name>,
     /// The object before, `None` if it is new.
     pub before: Option<Arc<Object>>,
-    /// The object after, `None` if it is gone.
+    /// The object after, `None` if it was deleted.
     pub after: Option<Arc<Object>>,
 }
 
 impl Entry {
-    /// Which object changed.
+    /// The key of the changed object.
     pub fn key(&self) -> Key {
         Key::new(&*self.resource, &*self.name.namespace, &*self.name.name)
     }
 
-    /// Whether this is the change of `key`.
+    /// Whether this is a change to `key`.
     pub fn is_of(&self, key: &Key) -> bool {
         *self.resource == *key.resource && *self.name.namespace == *key.namespace && *self.name.name == *key.name
     }
 
-    /// The scope whose chain this change belongs to: that of the object after, or of its last state.
+    /// The scope that this change belongs to: that of the new object or, for a deletion, of its last state.
     pub fn scope(&self) -> &str {
         self.after.as_ref().or(self.before.as_ref()).map_or("", |object| &object.scope)
     }
 
-    /// The object after the change; of a deletion its last state with the deletion's revision.
+    /// The object to publish. For a deletion, its last state with the deletion's revision.
     pub fn published(&self) -> bytes::Bytes {
         match (&self.after, &self.before) {
             (Some(after), _) => after.bytes.clone(),
@@ -90,7 +96,7 @@ impl Entry {
         }
     }
 
-    /// As it is published and replayed.
+    /// The watch event for this change.
     pub fn to_change(&self) -> Change {
         let change = match (&self.before, &self.after) {
             (None, _) => ChangeType::Added,
@@ -115,23 +121,23 @@ impl Entry {
     }
 }
 
-/// The entries, one a revision without holes.
+/// One entry per revision, without gaps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeLog {
     entries: Vector<Arc<Entry>>,
     /// Revision of the first entry of each transaction.
-    answers: HashMap<RequestId, u64>,
+    transactions: HashMap<RequestId, u64>,
     bytes: usize,
 }
 
 impl ChangeLog {
     pub fn push(&mut self, entry: Arc<Entry>) {
         self.bytes += entry.bytes();
-        self.answers.entry(entry.request).or_insert(entry.revision);
+        self.transactions.entry(entry.request).or_insert(entry.revision);
         self.entries.push_back(entry);
     }
 
-    /// Drops what is beyond `limits` at `now_ms`.
+    /// Drops the entries that exceed `limits` at `now_ms`.
     pub fn trim(&mut self, limits: &Limits, now_ms: i64) {
         while let Some(first) = self.entries.front() {
             let count = self.entries.len();
@@ -140,14 +146,14 @@ impl ChangeLog {
             let within = |times: usize| {
                 count <= limits.count.saturating_mul(times) && self.bytes <= limits.bytes.saturating_mul(times)
             };
-            let asked_again = age_ms < limits.answer_age_ms;
-            if within(1) && !aged || asked_again && within(ANSWER_SLACK) {
+            let may_be_retried = age_ms < limits.answer_age_ms;
+            if within(1) && !aged || may_be_retried && within(DEDUP_SLACK) {
                 break;
             }
-            // A transaction that is partly dropped could not be answered in full: it is forgotten as a whole. What was left of
-            // it would be one of its own to a replica that reads its log from the disk.
+            // Drop a transaction as a whole. A replica that reloads its log from disk would take a remainder for a
+            // complete transaction, and respond to a retry with only part of the result.
             let request = first.request;
-            self.answers.remove(&request);
+            self.transactions.remove(&request);
             while let Some(first) = self.entries.front().filter(|first| first.request == request) {
                 self.bytes -= first.bytes();
                 self.entries.pop_front();
@@ -165,9 +171,9 @@ impl ChangeLog {
         self.entries.get(usize::try_from(index).ok()?)
     }
 
-    /// The changes of a transaction that was carried out.
-    pub fn answer(&self, id: &RequestId) -> Option<impl Iterator<Item = &Arc<Entry>>> {
-        let first = *self.answers.get(id)?;
+    /// The changes of a committed transaction.
+    pub fn changes_of(&self, id: &RequestId) -> Option<impl Iterator<Item = &Arc<Entry>>> {
+        let first = *self.transactions.get(id)?;
         let id = *id;
         Some((first..).map_while(move |revision| self.get(revision).filter(|entry| entry.request == id)))
     }

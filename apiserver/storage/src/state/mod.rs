@@ -1,27 +1,29 @@
 //! The store's state: objects, revisions and the change log as one immutable value that is cheap to clone. No I/O.
 //!
-//! Writers apply a [`Command`] to a clone and put it in place of the old one; readers hold the one they began with, so
-//! a list is never torn.
+//! A writer applies a [`Command`] to a clone and swaps it in. Readers keep the version they started with, so a list is
+//! always consistent.
 
 mod apply;
 pub mod claims;
 mod command;
 mod digest;
-mod image;
 mod key;
 mod log;
 mod object;
+mod snapshot;
 mod view;
 
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::state::*;
 pub use apply::Applied;
 pub use command::{Action, Command, Conflict, Op, Outcome, RequestId, Require, Transaction};
-pub use image::{Image, ImageError, ResourceImage, Taken, Undo};
 pub use key::{Key, Name};
 pub use log::{Entry, LOG_AGE_MS, LOG_BYTES, LOG_COUNT, LOG_FLOOR, Limits};
 pub use object::{Draft, DraftError, Object, PackedSelectable};
+pub use snapshot::{ResourceRevisions, Snapshot, SnapshotError, SnapshotPart, Undo};
 pub use view::View;
 
 use imbl::OrdMap;
@@ -30,10 +32,10 @@ use kubus_proto::event::Changes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a change takes in an answer beside its object, in bytes.
+/// Size of a change in a response without its object, in bytes.
 const CHANGE_BYTES: usize = 512;
 
-/// The change log does not reach back that far (HTTP 410).
+/// The revision is older than the change log (HTTP 410).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the requested revision has been compacted")]
 pub struct Compacted;
@@ -52,19 +54,19 @@ struct Resource {
 #[derive(Clone, Debug, Default)]
 pub struct State {
     revision: u64,
-    /// The latest clock of any leader, in milliseconds since 1970.
+    /// See [`State::now_ms`].
     now_ms: i64,
     /// See [`State::began`].
     began: Option<u64>,
     resources: OrdMap<Arc<str>, Resource>,
-    /// Who holds what only one may hold.
+    /// The holder of each claim.
     claims: OrdMap<Box<str>, Arc<Key>>,
     log: log::ChangeLog,
     limits: Limits,
 }
 
 impl State {
-    /// An empty state whose change log has other bounds than the default.
+    /// An empty state with non-default change log limits.
     pub fn with_limits(limits: Limits) -> Self {
         Self { limits, ..Self::default() }
     }
@@ -74,18 +76,18 @@ impl State {
         self.revision
     }
 
-    /// The latest clock of any leader that applied a command, in milliseconds since 1970.
+    /// The highest leader timestamp of any applied command, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> i64 {
         self.now_ms
     }
 
-    /// The revision at which this group began, where it began with a backup. Its clients may know more of what was before
-    /// than the backup did, so that everything counts as changed at that revision, whether the backup had it or not.
+    /// The revision at which this cluster was restored from a backup, if it was. Clients may have seen changes that the
+    /// backup lacks, so every resource counts as changed at that revision, even one that is not in the backup.
     pub fn began(&self) -> Option<u64> {
         self.began
     }
 
-    /// Revision of the oldest change in the log; of the next one to come where the log is empty.
+    /// Revision of the oldest change in the log, or the next revision if the log is empty.
     pub fn log_first(&self) -> u64 {
         self.log.first().unwrap_or(self.revision + 1)
     }
@@ -120,7 +122,7 @@ impl State {
         self.resource(&key.resource)?.objects.get(&NameRef { namespace: &key.namespace, name: &key.name })
     }
 
-    /// Objects of a resource in order of namespace and name: of one namespace or all, behind `after` or all.
+    /// Lists a resource ordered by namespace and name, optionally within one namespace and starting behind `after`.
     pub fn list<'a>(
         &'a self,
         resource: &str,
@@ -131,13 +133,13 @@ impl State {
         rows.into_iter().flat_map(move |rows| view::list(&rows.objects, namespace, after))
     }
 
-    /// A resource as it is now.
+    /// A resource at the current revision.
     pub fn view(&self, resource: &str) -> View {
         let objects = self.resource(resource).map(|rows| rows.objects.clone()).unwrap_or_default();
         View { objects, revision: self.revision }
     }
 
-    /// A resource as it was at `revision`, by undoing the changes after it. A revision of the future is taken for now.
+    /// A resource as it was at `revision`, by undoing later changes. A future revision is treated as the current one.
     pub fn at(&self, resource: &str, revision: u64) -> Result<View, Compacted> {
         let mut view = self.view(resource);
         view.revision = revision.min(self.revision);
@@ -163,13 +165,13 @@ impl State {
         Ok(object)
     }
 
-    /// The change that made `revision`, if it is still in the log.
+    /// The change at `revision`, if it is still in the log.
     pub fn entry(&self, revision: u64) -> Option<&Arc<Entry>> {
         self.log.get(revision)
     }
 
-    /// Every change of `resource` (of one scope of it) after revision `after`, oldest first, up to about `limit_bytes`
-    /// and at least one.
+    /// The changes to `resource`, or to one scope of it, after revision `after`. Oldest first, up to about
+    /// `limit_bytes` but at least one.
     pub fn changes(
         &self,
         resource: &str,
@@ -185,30 +187,30 @@ impl State {
                 .newer(self.scope_revision(resource, scope), after, |entry| entry.previous_in_scope)
                 .collect::<Result<_, _>>()?,
         };
-        let mut answer = Changes { changes: Vec::new(), revision: self.revision, more: false };
+        let mut response = Changes { changes: Vec::new(), revision: self.revision, more: false };
         let mut bytes = 0;
         for entry in newest_first.into_iter().rev() {
             let change = entry.to_change();
             bytes += change.object.len() + CHANGE_BYTES;
             if bytes > limit_bytes
-                && let Some(last) = answer.changes.last()
+                && let Some(last) = response.changes.last()
             {
-                answer.revision = last.revision;
-                answer.more = true;
+                response.revision = last.revision;
+                response.more = true;
                 break;
             }
-            answer.changes.push(change);
+            response.changes.push(change);
         }
-        Ok(answer)
+        Ok(response)
     }
 
-    /// What a transaction that was carried out changed, with the revisions of that time. `None` if there was no such
-    /// transaction, or it is older than the change log.
-    pub fn answered(&self, id: &RequestId) -> Option<Vec<(Key, u64)>> {
-        Some(self.log.answer(id)?.map(|entry| (entry.key(), entry.revision)).collect())
+    /// The keys and revisions that the transaction `id` wrote. `None` if it was never committed or is older than the
+    /// change log.
+    pub fn committed_changes(&self, id: &RequestId) -> Option<Vec<(Key, u64)>> {
+        Some(self.log.changes_of(id)?.map(|entry| (entry.key(), entry.revision)).collect())
     }
 
-    /// What counts as the last change, see [`State::began`].
+    /// Raises a last revision to the restore revision; see [`State::began`].
     fn since_began(&self, last: u64) -> u64 {
         last.max(self.began.unwrap_or_default())
     }
@@ -217,7 +219,7 @@ impl State {
         self.resources.get(resource)
     }
 
-    /// Walks a chain of changes from `last` back to, and without, `revision`.
+    /// Walks a chain of changes from `last` back to `revision` (exclusive).
     fn newer<'a>(
         &'a self,
         last: u64,

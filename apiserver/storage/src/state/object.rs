@@ -1,5 +1,6 @@
-//! Encoded objects: a draft with a hole where its resourceVersion goes, and the complete object apply makes of it.
-//! An object is encoded once, by the pipeline; log, state and events pass the same bytes on.
+//! Encoded objects: a draft with a placeholder for its resourceVersion, and the stored object that `apply` makes of it.
+//!
+//! The API server encodes an object once. Log, state and events share those bytes.
 
 use super::claims::{self, Claims};
 use bytes::Bytes;
@@ -9,10 +10,10 @@ use kubus_proto::kinds::KindRow;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The byte an empty MessagePack text is; a text of up to 31 bytes starts with it plus its length.
-const EMPTY_TEXT: u8 = 0xa0;
-/// Bits of a short text's first byte that hold its length.
-const SHORT_TEXT_LENGTH: u8 = 0x1f;
+/// An empty MessagePack string. A string of up to 31 bytes (fixstr) starts with this byte plus its length.
+const EMPTY_STRING: u8 = 0xa0;
+/// The length bits in the first byte of a fixstr.
+const FIXSTR_LENGTH_MASK: u8 = 0x1f;
 
 /// An object cannot be stored.
 #[derive(Debug, thiserror::Error)]
@@ -23,12 +24,12 @@ pub enum DraftError {
     /// It cannot be encoded.
     #[error(transparent)]
     Encode(#[from] CodecError),
-    /// It has more than 4 GiB.
+    /// It is larger than 4 GiB.
     #[error("object is too large")]
     TooLarge,
 }
 
-/// What selectors look at, kept encoded: as maps it would take more memory than the object itself.
+/// The labels and fields that selectors match. They stay encoded, because maps would take more memory than the object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackedSelectable(Bytes);
 
@@ -38,31 +39,31 @@ impl PackedSelectable {
     }
 
     fn decode(&self) -> Selectable {
-        // It was encoded by `encode`; were it ever damaged, an object nobody selects is better than no apiserver.
+        // `encode` produced these bytes. If they are damaged anyway, matching no selector is better than a panic.
         codec::decode(&self.0).unwrap_or_default()
     }
 }
 
-/// An object on its way into the store: MessagePack whose metadata.resourceVersion is an empty text.
+/// An object to be written: MessagePack whose `metadata.resourceVersion` is an empty string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
     /// The encoded object.
     pub bytes: Bytes,
-    /// Offset of the one byte (0xa0) that is the empty resourceVersion, where apply puts the revision.
+    /// Offset of the empty resourceVersion (the byte 0xa0), which `apply` replaces with the revision.
     pub hole: u32,
     /// metadata.uid
     pub uid: String,
-    /// What selectors look at, encoded.
+    /// The labels and fields that selectors match.
     pub selectable: PackedSelectable,
-    /// The node that follows this object, empty for none.
+    /// The node that watches this object, or empty.
     pub scope: String,
-    /// What it holds that no other object may.
+    /// The object's unique allocations.
     #[serde(default)]
     pub claims: Claims,
 }
 
 impl Draft {
-    /// Encodes `object`, a complete object of `row`'s kind; its resourceVersion, if it has one, is left out.
+    /// Encodes a complete object of `row`'s kind, dropping its resourceVersion.
     pub fn encode(row: &KindRow, object: &Value) -> Result<Draft, DraftError> {
         let top = object.as_object().ok_or(DraftError::NoMetadata)?;
         let metadata = object["metadata"].as_object().ok_or(DraftError::NoMetadata)?;
@@ -79,7 +80,7 @@ impl Draft {
             write_map_length(&mut out, others.clone().count() + 1)?;
             write(&mut out, "resourceVersion")?;
             hole = out.len();
-            out.push(EMPTY_TEXT);
+            out.push(EMPTY_STRING);
             for (key, value) in others {
                 write(&mut out, key)?;
                 write(&mut out, value)?;
@@ -122,18 +123,18 @@ fn write_map_length(out: &mut Vec<u8>, length: usize) -> Result<(), DraftError> 
     Ok(())
 }
 
-/// Replaces the short text at `hole` with `revision` in decimal. A revision has at most 20 digits and so is always a
-/// short text itself. Bytes that do not hold a text there are returned as they are.
+/// Replaces the fixstr at `hole` with `revision` in decimal, which has at most 20 digits and so is a fixstr too.
+/// Returns the bytes unchanged if there is no fixstr at `hole`.
 fn splice(bytes: &Bytes, hole: usize, revision: u64) -> Bytes {
-    let Some(head) = bytes.get(hole).filter(|b| **b & !SHORT_TEXT_LENGTH == EMPTY_TEXT) else {
+    let Some(head) = bytes.get(hole).filter(|b| **b & !FIXSTR_LENGTH_MASK == EMPTY_STRING) else {
         return bytes.clone();
     };
-    let after = hole + 1 + usize::from(head & SHORT_TEXT_LENGTH);
+    let after = hole + 1 + usize::from(head & FIXSTR_LENGTH_MASK);
     let digits = revision.to_string();
     let rest = bytes.get(after..).unwrap_or_default();
     let mut out = Vec::with_capacity(hole + 1 + digits.len() + rest.len());
     out.extend_from_slice(&bytes[..hole]);
-    out.push(EMPTY_TEXT | (digits.len() as u8 & SHORT_TEXT_LENGTH));
+    out.push(EMPTY_STRING | (digits.len() as u8 & FIXSTR_LENGTH_MASK));
     out.extend_from_slice(digits.as_bytes());
     out.extend_from_slice(rest);
     out.into()
@@ -148,7 +149,7 @@ pub struct Object {
     pub revision: u64,
     /// metadata.uid
     pub uid: String,
-    /// The node that follows this object, empty for none.
+    /// The node that watches this object, or empty.
     pub scope: String,
     hole: u32,
     packed: PackedSelectable,
@@ -157,17 +158,17 @@ pub struct Object {
 }
 
 impl Object {
-    /// The object as a value.
+    /// Decodes the object.
     pub fn decode(&self) -> Result<Value, CodecError> {
         codec::decode(&self.bytes)
     }
 
-    /// What selectors look at (decoded at each call, in about a microsecond).
+    /// The labels and fields that selectors match. Each call decodes them, in about a microsecond.
     pub fn selectable(&self) -> Selectable {
         self.packed.decode()
     }
 
-    /// Its bytes with another resourceVersion: what a deletion at `revision` publishes.
+    /// The object with another resourceVersion, as published for a deletion at `revision`.
     pub fn bytes_at(&self, revision: u64) -> Bytes {
         splice(&self.bytes, self.hole as usize, revision)
     }

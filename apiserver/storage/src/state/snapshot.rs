@@ -1,4 +1,4 @@
-//! The state as plain records: what the disk and a snapshot hold, and how a state is made of them again.
+//! Snapshots: the state as plain records, as it is stored on disk and sent to followers.
 
 use super::log::{ChangeLog, Entry};
 use super::{Key, Limits, Name, Object, RequestId, Resource, State};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Last revisions of one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ResourceImage {
+pub struct ResourceRevisions {
     /// `<group>/<plural>`
     pub resource: String,
     /// Revision of the last change.
@@ -17,7 +17,7 @@ pub struct ResourceImage {
     pub scopes: Vec<(String, u64)>,
 }
 
-/// One entry of the change log without the object after it, which is found by walking back from the objects of now.
+/// A change log entry without the resulting object, which is recovered by walking back from the current objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     /// Store revision.
@@ -30,7 +30,7 @@ pub struct Undo {
     pub request: RequestId,
     /// See [`Entry::at_ms`].
     pub at_ms: i64,
-    /// Which object.
+    /// The object's key.
     pub key: Key,
     /// The object before, `None` if it was new.
     pub before: Option<Arc<Object>>,
@@ -50,70 +50,70 @@ impl From<&Entry> for Undo {
     }
 }
 
-/// A whole state.
+/// A complete state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Image {
+pub struct Snapshot {
     /// See [`State::revision`].
     pub revision: u64,
-    /// The latest clock of any leader, in milliseconds since 1970.
+    /// See [`State::now_ms`].
     pub now_ms: i64,
     /// Last revisions of each resource.
-    pub resources: Vec<ResourceImage>,
+    pub resources: Vec<ResourceRevisions>,
     /// Every object.
     pub objects: Vec<(Key, Arc<Object>)>,
     /// The change log, oldest first.
     pub undo: Vec<Undo>,
-    /// See [`State::began`]. Where there is none it is not written either, and the last release can read the rest.
+    /// See [`State::began`]. Omitted when absent, so that the previous release can read the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began: Option<u64>,
 }
 
-impl Image {
-    /// Takes the objects and changes of some resources out.
-    pub fn take(&mut self, wanted: impl Fn(&str) -> bool) -> Taken {
+impl Snapshot {
+    /// Removes and returns the objects and changes of the resources that `wanted` selects.
+    pub fn take(&mut self, wanted: impl Fn(&str) -> bool) -> SnapshotPart {
         let taken = |key: &Key| wanted(&key.resource);
         let (objects, rest) = std::mem::take(&mut self.objects).into_iter().partition(|(key, _)| taken(key));
         self.objects = rest;
         let (undo, rest) = std::mem::take(&mut self.undo).into_iter().partition(|undo| taken(&undo.key));
         self.undo = rest;
-        Taken { objects, undo }
+        SnapshotPart { objects, undo }
     }
 
-    /// Puts them back.
-    pub fn put_back(&mut self, taken: Taken) {
+    /// Reverses [`Snapshot::take`].
+    pub fn put_back(&mut self, taken: SnapshotPart) {
         self.objects.extend(taken.objects);
         self.undo.extend(taken.undo);
         self.undo.sort_unstable_by_key(|undo| undo.revision);
     }
 }
 
-/// A part of an [`Image`].
+/// A part of a [`Snapshot`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Taken {
+pub struct SnapshotPart {
     objects: Vec<(Key, Arc<Object>)>,
     undo: Vec<Undo>,
 }
 
-/// Objects as they were at some moment, by resource and name.
-type Then = HashMap<(Arc<str>, Arc<Name>), Option<Arc<Object>>>;
+/// Objects as of some past revision, by resource and name.
+type PastObjects = HashMap<(Arc<str>, Arc<Name>), Option<Arc<Object>>>;
 
-/// The records do not make a state.
+/// A snapshot is inconsistent.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ImageError {
-    /// A change of the log is missing.
-    #[error("the change log has a hole: {found} where {expected} should be")]
+pub enum SnapshotError {
+    /// The change log has a gap.
+    #[error("the change log has a gap: expected revision {expected}, found {found}")]
     Hole {
-        /// The revision that is missing.
+        /// The missing revision.
         expected: u64,
-        /// The one that is there instead.
+        /// The revision found instead.
         found: u64,
     },
 }
 
 impl State {
-    /// The state as records.
-    pub fn image(&self) -> Image {
-        let resource = |(resource, rows): (&Arc<str>, &Resource)| ResourceImage {
+    /// Returns a snapshot of the state.
+    pub fn snapshot(&self) -> Snapshot {
+        let resource = |(resource, rows): (&Arc<str>, &Resource)| ResourceRevisions {
             resource: resource.to_string(),
             last: rows.last,
             scopes: rows.scopes.iter().map(|(scope, last)| (scope.to_string(), *last)).collect(),
@@ -123,7 +123,7 @@ impl State {
                 .iter()
                 .map(move |(name, object)| (Key::new(&**resource, &*name.namespace, &*name.name), object.clone()))
         });
-        Image {
+        Snapshot {
             revision: self.revision,
             now_ms: self.now_ms,
             resources: self.resources.iter().map(resource).collect(),
@@ -133,28 +133,28 @@ impl State {
         }
     }
 
-    /// A state from its records.
-    pub fn restore(image: Image, limits: Limits) -> Result<State, ImageError> {
-        let Image { revision, now_ms, began, .. } = image;
+    /// Rebuilds a state from a snapshot.
+    pub fn restore(snapshot: Snapshot, limits: Limits) -> Result<State, SnapshotError> {
+        let Snapshot { revision, now_ms, began, .. } = snapshot;
         let mut state = State { revision, now_ms, began, limits, ..State::default() };
-        for rows in image.resources {
+        for rows in snapshot.resources {
             let scopes = rows.scopes.into_iter().map(|(scope, last)| (scope.into_boxed_str(), last)).collect();
             let resource = Resource { last: rows.last, scopes, ..Resource::default() };
             state.resources.insert(rows.resource.into(), resource);
         }
-        for (key, object) in image.objects {
+        for (key, object) in snapshot.objects {
             state.hold(&key, &[], &object.claims);
             let resource = state.interned(&key.resource);
             let name = Arc::new(Name { namespace: key.namespace.into(), name: key.name.into() });
             state.resources.entry(resource).or_default().objects.insert(name, object);
         }
-        let mut expected = image.revision;
-        // The object after each change, while walking back in time: only objects whose change was met are in here.
-        let mut then: Then = HashMap::new();
-        let mut newest_first = Vec::with_capacity(image.undo.len());
-        for undo in image.undo.into_iter().rev() {
+        let mut expected = snapshot.revision;
+        // Walk back in time. `past` holds the earlier version of each object whose change has been undone so far.
+        let mut past: PastObjects = HashMap::new();
+        let mut newest_first = Vec::with_capacity(snapshot.undo.len());
+        for undo in snapshot.undo.into_iter().rev() {
             if undo.revision != expected {
-                return Err(ImageError::Hole { expected, found: undo.revision });
+                return Err(SnapshotError::Hole { expected, found: undo.revision });
             }
             expected = expected.saturating_sub(1);
             let now = state.get(&undo.key).cloned();
@@ -162,7 +162,7 @@ impl State {
             let name = Arc::new(Name { namespace: undo.key.namespace.into(), name: undo.key.name.into() });
             let stored = state.resources.get(&*resource).and_then(|rows| rows.objects.get_key_value(&name));
             let name = stored.map_or(name, |(stored, _)| stored.clone());
-            let slot = then.entry((resource.clone(), name.clone())).or_insert(now);
+            let slot = past.entry((resource.clone(), name.clone())).or_insert(now);
             let after = std::mem::replace(slot, undo.before.clone());
             newest_first.push(Arc::new(Entry {
                 revision: undo.revision,
@@ -182,7 +182,7 @@ impl State {
         Ok(state)
     }
 
-    /// The map's own copy of a resource's name, or a new one.
+    /// Returns the map's shared copy of a resource name, or a new one.
     fn interned(&self, resource: &str) -> Arc<str> {
         self.resources.get_key_value(resource).map_or_else(|| resource.into(), |(stored, _)| stored.clone())
     }

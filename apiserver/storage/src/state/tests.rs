@@ -1,4 +1,4 @@
-//! Tables for apply, for old states and for the change log.
+//! Tests of `apply`, of reads at old revisions and of the change log.
 
 use super::*;
 use kubus_proto::event::ChangeType;
@@ -37,7 +37,7 @@ fn id(request: u128) -> RequestId {
     RequestId { request: Uuid::from_u128(request), part: 0 }
 }
 
-/// Applies one transaction under an id of its own.
+/// Applies one transaction with a new id.
 fn run(state: &mut State, ops: Vec<Op>) -> Outcome {
     let next = id(1_000_000 + u128::from(state.revision()));
     run_as(state, next, ops)
@@ -93,14 +93,14 @@ fn requirements_decide() {
 fn a_transaction_is_all_or_nothing() {
     let mut state = State::default();
     run(&mut state, vec![put("a", Require::absent(), "1")]);
-    let before = state.image();
+    let before = state.snapshot();
     let ops = vec![
         put("b", Require::absent(), "2"),
         op("a", Require::default(), Action::Delete),
         put("b", Require::absent(), "3"),
     ];
     assert_eq!(run(&mut state, ops), Outcome::Failed { op: 2, conflict: Conflict::Exists });
-    assert_eq!(state.image(), before);
+    assert_eq!(state.snapshot(), before);
     let ops = vec![
         op("a", Require::revision(1), Action::Check),
         put("b", Require::absent(), "2"),
@@ -124,14 +124,14 @@ fn a_repeated_request_is_answered_and_not_carried_out() {
     run(&mut state, vec![put("a", Require::default(), "2")]);
     assert_eq!(run_as(&mut state, id(5), ops()), Outcome::Repeated { revisions: vec![1, 0, 2] });
     assert_eq!(state.revision(), 3);
-    assert_eq!(state.answered(&id(5)), Some(vec![(map_key("a"), 1), (map_key("b"), 2)]));
-    assert_eq!(state.answered(&id(6)), None);
+    assert_eq!(state.committed_changes(&id(5)), Some(vec![(map_key("a"), 1), (map_key("b"), 2)]));
+    assert_eq!(state.committed_changes(&id(6)), None);
     let then = state.object_at(&map_key("a"), 1).expect("kept").expect("there");
     assert_eq!(then.decode().expect("decodes")["data"]["v"], "1");
     // Another part of the same request is another transaction.
     let part = RequestId { part: 1, ..id(5) };
     assert_eq!(run_as(&mut state, part, vec![put("c", Require::absent(), "1")]), done(&[4]));
-    // One that failed may be tried again.
+    // A failed transaction may be retried.
     assert!(matches!(run_as(&mut state, id(7), vec![put("c", Require::absent(), "1")]), Outcome::Failed { .. }));
     run(&mut state, vec![op("c", Require::default(), Action::Delete)]);
     assert_eq!(run_as(&mut state, id(7), vec![put("c", Require::absent(), "1")]), done(&[6]));
@@ -225,7 +225,7 @@ fn the_log_forgets_transactions_as_a_whole() {
     }
     let left: Vec<u64> = (1..=6).filter(|revision| state.entry(*revision).is_some()).collect();
     assert_eq!(left, [5, 6]);
-    assert_eq!([2, 3].map(|number| state.answered(&id(number)).map(|changes| changes.len())), [None, Some(2)]);
+    assert_eq!([2, 3].map(|number| state.committed_changes(&id(number)).map(|changes| changes.len())), [None, Some(2)]);
 }
 
 #[test]
@@ -244,25 +244,25 @@ fn the_log_forgets_by_count_bytes_and_age() {
         for i in 1..=10u32 {
             let transaction =
                 Transaction { id: id(u128::from(i)), ops: vec![put(&format!("n{i}"), Require::absent(), "1")] };
-            // The clock of the new leader at 6 is behind: entries do not grow younger by it.
+            // At step 6 a new leader's clock is behind, which must not make entries younger.
             let now_ms = if i == 6 { 0 } else { i64::from(i) * 10 };
             state.apply(Command { transactions: vec![transaction], now_ms });
         }
         let oldest = 10 - kept;
         assert!(state.changes(MAPS, None, oldest, usize::MAX).is_ok(), "{what}");
         assert_eq!(state.at(MAPS, oldest).map(|view| view.len() as u64), Ok(oldest), "{what}");
-        assert_eq!(state.answered(&id(u128::from(oldest) + 1)).map(|a| a.len()), Some(1), "{what}");
+        assert_eq!(state.committed_changes(&id(u128::from(oldest) + 1)).map(|a| a.len()), Some(1), "{what}");
         if oldest > 0 {
             assert!(matches!(state.changes(MAPS, None, oldest - 1, usize::MAX), Err(Compacted)), "{what}");
             assert_eq!(state.at(MAPS, oldest - 1).map(|view| view.len()), Err(Compacted), "{what}");
-            assert_eq!(state.answered(&id(u128::from(oldest))), None, "{what}");
+            assert_eq!(state.committed_changes(&id(u128::from(oldest))), None, "{what}");
         }
-        // A resource that did not change since is known even from before the log's beginning.
+        // An unchanged resource can be watched even from before the start of the log.
         assert!(state.changes(PODS, None, 0, usize::MAX).is_ok(), "{what}");
     }
 }
 
-/// A random history over few names, with what each revision held.
+/// Applies a random history over a few names, and returns the content at each revision.
 fn history(choices: &[(u8, u8)], limits: Limits) -> (State, Vec<BTreeMap<String, String>>) {
     let mut state = State::with_limits(limits);
     let mut held = vec![BTreeMap::new()];
@@ -308,14 +308,14 @@ proptest! {
     fn a_state_survives_its_image(choices in prop::collection::vec(any::<(u8, u8)>(), 0..60), count in 1usize..80) {
         let limits = Limits { count, answer_age_ms: 0, ..Limits::default() };
         let (state, _) = history(&choices, limits);
-        let bytes = rmp_serde::to_vec(&state.image()).expect("encodes");
-        let image: Image = rmp_serde::from_slice(&bytes).expect("decodes");
-        let restored = State::restore(image, limits).expect("restores");
-        prop_assert_eq!(restored.image(), state.image());
+        let bytes = rmp_serde::to_vec(&state.snapshot()).expect("encodes");
+        let snapshot: Snapshot = rmp_serde::from_slice(&bytes).expect("decodes");
+        let restored = State::restore(snapshot, limits).expect("restores");
+        prop_assert_eq!(restored.snapshot(), state.snapshot());
         let entries = |state: &State| (1..=state.revision()).map(|r| state.entry(r).cloned()).collect::<Vec<_>>();
         prop_assert_eq!(entries(&restored), entries(&state));
         for i in 0..choices.len() {
-            prop_assert_eq!(restored.answered(&id(i as u128)), state.answered(&id(i as u128)));
+            prop_assert_eq!(restored.committed_changes(&id(i as u128)), state.committed_changes(&id(i as u128)));
         }
     }
 }
@@ -323,21 +323,21 @@ proptest! {
 #[test]
 fn an_image_with_a_hole_is_refused() {
     let (state, _) = history(&[(1, 1), (2, 1), (3, 1)], Limits::default());
-    let mut image = state.image();
-    image.undo.remove(1);
-    assert!(matches!(State::restore(image, Limits::default()), Err(ImageError::Hole { expected: 2, found: 1 })));
+    let mut snapshot = state.snapshot();
+    snapshot.undo.remove(1);
+    assert!(matches!(State::restore(snapshot, Limits::default()), Err(SnapshotError::Hole { expected: 2, found: 1 })));
 }
 
-/// Clients of the group that a backup was taken of know more than the backup, and must not be told that nothing is new.
+/// Clients of the original cluster may have seen more than the backup has, and must not be told that nothing changed.
 #[test]
 fn a_group_that_began_with_a_backup_knows_of_no_change_before() {
     let mut old = State::default();
     run(&mut old, vec![put("a", Require::absent(), "1")]);
     run(&mut old, vec![pod_on("p", "n1")]);
-    let image = Image { revision: 1_000, began: Some(1_000), undo: Vec::new(), ..old.image() };
-    let mut state = State::restore(image, Limits::default()).expect("restores");
+    let snapshot = Snapshot { revision: 1_000, began: Some(1_000), undo: Vec::new(), ..old.snapshot() };
+    let mut state = State::restore(snapshot, Limits::default()).expect("restores");
     for round in 0..2 {
-        // Of the last resource, and of the last scope, the backup has nothing.
+        // The backup has nothing for the last resource and the last scope.
         for (resource, scope) in
             [(MAPS, None), (PODS, None), (PODS, Some("n1")), (PODS, Some("n2")), ("/secrets", None)]
         {

@@ -1,4 +1,4 @@
-//! One resource at one revision: what a list, torn or not by later writes, is read from.
+//! One resource at one revision: a consistent source for a list, unaffected by later writes.
 
 use super::key::NameRef;
 use super::{Name, Object};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 pub(super) type Objects = OrdMap<Arc<Name>, Arc<Object>>;
 
-/// All objects of one resource at one revision; cheap to clone and never changed.
+/// All objects of one resource at one revision. Immutable and cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub(super) objects: Objects,
@@ -21,7 +21,7 @@ impl View {
         self.revision
     }
 
-    /// How many objects there are in all namespaces.
+    /// Number of objects in all namespaces.
     pub fn len(&self) -> usize {
         self.objects.len()
     }
@@ -36,7 +36,7 @@ impl View {
         self.objects.get(&NameRef { namespace, name })
     }
 
-    /// Objects in order of namespace and name: of one namespace or all, behind `after` (namespace and name) or all.
+    /// Lists objects ordered by namespace and name, optionally within one namespace and starting behind `after`.
     pub fn list<'a>(
         &'a self,
         namespace: Option<&'a str>,

@@ -1,4 +1,5 @@
-//! What the store asks of a disk: an ordered map of bytes with atomic batches and a sync. sled is one, memory another.
+//! The storage engine interface: an ordered byte map with atomic batches and an explicit sync. Implemented by sled and
+//! in memory.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,23 +8,23 @@ use std::sync::{Mutex, PoisonError};
 /// A disk failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
-    /// Nothing can be read or written any more.
+    /// An I/O error. The disk cannot be used any more.
     #[error("disk: {0}")]
     Failed(String),
-    /// What was read is not what was written.
+    /// The data is corrupt.
     #[error("disk holds damaged data: {0}")]
     Damaged(String),
 }
 
-/// Writes that take effect all or not at all; a later one for the same key wins.
+/// Writes that take effect atomically. A later write to the same key wins.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// New value of each key, `None` to remove it.
     pub writes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Sum of the values' lengths.
     pub bytes: usize,
-    /// Whether it is as good carried out one write after the other, in the order of keys: then readers may see, and a crash may
-    /// leave, the first of them alone. Set for what only adds rows of which any number from the first on makes sense.
+    /// Allows the writes to be applied one by one in key order, so that readers may see, and a crash may leave, only a
+    /// prefix. Set it for batches that only add rows and of which every prefix is valid.
     pub in_order: bool,
 }
 
@@ -44,8 +45,7 @@ impl Batch {
         self.writes.is_empty()
     }
 
-    /// The writes that a crash may part, for disks that lose power.
-    #[cfg(test)]
+    /// The atomic steps of this batch. A simulated disk may lose power between any two.
     pub fn steps(&self) -> Vec<BTreeMap<Vec<u8>, Option<Vec<u8>>>> {
         if self.in_order {
             self.writes.iter().map(|(key, value)| BTreeMap::from([(key.clone(), value.clone())])).collect()
@@ -60,29 +60,28 @@ pub type Row = (Vec<u8>, Vec<u8>);
 /// Rows in key order.
 pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row, DiskError>> + 'a>;
 
-/// An ordered map on a disk. One thread writes, any may read. Writes become durable in their order: after a crash a
-/// later batch is never there without an earlier one.
+/// A persistent ordered map with one writer and any number of readers. Writes become durable in order: a batch never
+/// survives a crash without all earlier ones.
 pub trait Disk: Send + Sync + 'static {
-    /// Carries out a batch; readers see all of it or nothing, unless it is [`Batch::in_order`]. It survives a crash only after
-    /// [`Disk::sync`].
+    /// Applies a batch, atomically unless it is [`Batch::in_order`]. It is durable only after [`Disk::sync`].
     fn write(&self, batch: Batch) -> Result<(), DiskError>;
 
-    /// Returns when everything written before is safe from a power cut.
+    /// Returns once all earlier writes would survive a power failure.
     fn sync(&self) -> Result<(), DiskError>;
 
-    /// One value.
+    /// Reads one value.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError>;
 
-    /// Rows from `start`, including it, to `end`, without it.
+    /// Rows from `start` (inclusive) to `end` (exclusive).
     fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_>;
 
-    /// The last row before `end` that is not before `start`.
+    /// The last row from `start` (inclusive) to `end` (exclusive).
     fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError>;
 
-    /// Why nothing should be written now (no space left), `None` if all is well.
+    /// Returns the reason if client writes must be rejected for lack of space.
     fn full(&self) -> Option<String>;
 
-    /// Whether so little space is left that even what cannot be refused should wait.
+    /// Whether space is so low that even writes that cannot be rejected must wait.
     fn exhausted(&self) -> bool;
 }
 

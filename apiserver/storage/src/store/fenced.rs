@@ -1,18 +1,19 @@
-//! Writes that change nothing for one who relies on a Lease that another has by now: each carries the revision at which the Lease
-//! was looked at, so that `apply` itself refuses what comes a moment too late.
-//! <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>
+//! Fenced writes, which fail if the writer has lost the Lease that it relies on.
+//!
+//! Each transaction requires the Lease to be at the revision that was checked, so `apply` itself rejects a write that
+//! races with a change of holder. <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>
 
 use super::{Consensus, StoreError};
 use crate::state::{Action, Key, Op, Outcome, Require, State, Transaction};
 use kubus_proto::kinds::lease;
 use kubus_proto::request::Holding;
 
-/// Where components keep the Leases they compete for.
+/// Namespace of the leader election Leases.
 const NAMESPACE: &str = "kube-system";
-/// How often the Lease is looked at anew because it was renewed meanwhile, which happens once a second.
+/// Maximum number of attempts. An attempt fails if the Lease was renewed meanwhile, which happens once a second.
 const ATTEMPTS: usize = 16;
 
-/// Proposes `transactions` to `store` for one who must have `holding`.
+/// Proposes `transactions` on the condition that the fencing token `holding` is still valid.
 pub async fn propose(
     store: &dyn Consensus,
     holding: &Holding,
@@ -26,30 +27,30 @@ pub async fn propose(
             let Transaction { id, ops } = &transactions[*at];
             Transaction { id: *id, ops: std::iter::once(&check).chain(ops).cloned().collect() }
         });
-        let answers = store.propose(guarded.collect()).await?;
-        for (at, answer) in left.into_iter().zip(answers) {
-            outcomes[at] = without_check(answer);
+        let results = store.propose(guarded.collect()).await?;
+        for (at, result) in left.into_iter().zip(results) {
+            outcomes[at] = without_check(result);
         }
         if outcomes.iter().all(Option::is_some) {
             return Ok(outcomes.into_iter().flatten().collect());
         }
     }
-    Err(StoreError::Unavailable("a Lease is renewed too often".to_owned()))
+    Err(StoreError::Unavailable("the Lease changed during every attempt at a fenced write".to_owned()))
 }
 
-/// What holds of the Lease as long as its holder has it and does not renew it.
+/// Verifies the Lease's holder, and returns a check that fails once the Lease is renewed or taken over.
 async fn check(store: &dyn Consensus, holding: &Holding) -> Result<Op, StoreError> {
     let key = Key::new(lease::ROW.resource_key(), NAMESPACE, holding.lease.as_str());
-    let look = |state: &State| {
+    let read_lease = |state: &State| {
         let lease = state.get(&key)?;
         let holder = lease.decode().ok()?["spec"]["holderIdentity"].as_str()?.to_owned();
         Some((lease.revision, holder))
     };
-    let mut seen = look(&store.state());
+    let mut seen = read_lease(&store.state());
     if seen.as_ref().is_none_or(|(_, holder)| *holder != holding.holder) {
         // This replica may be behind.
         store.barrier().await?;
-        seen = look(&store.state());
+        seen = read_lease(&store.state());
     }
     match seen {
         Some((revision, holder)) if holder == holding.holder => {
@@ -58,13 +59,13 @@ async fn check(store: &dyn Consensus, holding: &Holding) -> Result<Op, StoreErro
         other => {
             let now = other.map(|(_, holder)| holder).unwrap_or_default();
             let Holding { lease, holder } = holding;
-            tracing::info!(lease, holder, now, "a write comes from one that has lost its lease");
+            tracing::info!(lease, holder, now, "rejected a write from a former Lease holder");
             Err(StoreError::Superseded { holding: holding.clone(), now })
         }
     }
 }
 
-/// The outcome of the operations behind the first one; `None` where that one failed.
+/// Strips the Lease check from an outcome. Returns `None` if that check failed.
 fn without_check(outcome: Outcome) -> Option<Outcome> {
     let rest = |mut revisions: Vec<u64>| revisions.split_off(revisions.len().min(1));
     match outcome {
@@ -106,7 +107,7 @@ mod tests {
         store.propose(vec![renewal]).await.expect("written");
     }
 
-    /// A store in which something else is written before each proposal.
+    /// A store that updates the Lease just before each proposal.
     struct Busy {
         store: Arc<Local>,
         holders: std::sync::Mutex<Vec<&'static str>>,
@@ -146,7 +147,7 @@ mod tests {
     #[tokio::test]
     async fn who_has_lost_its_lease_writes_nothing() {
         let holding = Holding { lease: "kube-scheduler".to_owned(), holder: "a".to_owned() };
-        // Who has the Lease before, and who takes or renews it while the write is under way, the last one first.
+        // The initial holder, and the holders that take or renew the Lease during the write, in reverse order.
         for (before, meanwhile, is_written) in [
             ("a", vec![], true),
             ("a", vec!["a", "a"], true),
@@ -161,8 +162,8 @@ mod tests {
             }
             let case = format!("{before:?} {meanwhile:?}");
             let busy = Busy { store: store.clone(), holders: std::sync::Mutex::new(meanwhile) };
-            let asked = vec![write("one", Require::absent()), write("two", Require::revision(99))];
-            match propose(&busy, &holding, asked).await {
+            let transactions = vec![write("one", Require::absent()), write("two", Require::revision(99))];
+            match propose(&busy, &holding, transactions).await {
                 Ok(outcomes) => {
                     assert!(is_written, "{case}");
                     let revision = store.state().revision();

@@ -1,4 +1,4 @@
-//! How log and state lie on the disk: one ordered map, told apart by the first byte of the key.
+//! The on-disk layout of log and state: one ordered map, partitioned by the first byte of the key.
 //!
 //! | key | value |
 //! |---|---|
@@ -9,14 +9,17 @@
 //! | `s` generation `c` resource 0 scope | last revision of a scope |
 //! | `s` generation `r` resource | last revision of a resource |
 //!
-//! Objects, undo records and log entries are sealed where they hold what [`crate::encryption`] covers.
+//! Objects, undo records and log entries are encrypted if [`crate::encryption`] covers their resource.
 //!
-//! A state that came in a snapshot is written under a generation of its own and becomes the state when [`Applied`]
-//! names it, in one batch, however large it is.
+//! A snapshot is written under a new generation and becomes current when [`Applied`] names that generation, so the
+//! switch is atomic however large the snapshot is.
+
+#[doc(hidden)]
+pub use crate::compat::layout::*;
 
 use super::disk::{Batch, Disk, DiskError};
 use crate::encryption::{KeyId, Keyring, UnsealError};
-use crate::state::{Entry, Image, ImageError, Key, Limits, Object, ResourceImage, State, Undo};
+use crate::state::{Entry, Key, Limits, Object, ResourceRevisions, Snapshot, SnapshotError, State, Undo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,38 +35,38 @@ const RESOURCE: u8 = b'r';
 /// Rows of an old generation removed in one batch.
 const REMOVE_COUNT: usize = 4_096;
 /// Size of a batch in which a snapshot is written, in bytes.
-const IMAGE_BATCH_BYTES: usize = 4 << 20;
+const SNAPSHOT_BATCH_BYTES: usize = 4 << 20;
 
-/// The vote's name among the meta rows.
+/// Name of the meta row with Raft's vote.
 pub const VOTE: &str = "vote";
-/// The last purged log id's name.
+/// Name of the meta row with the last purged log id.
 pub const PURGED: &str = "purged";
 const ENCRYPTION: &str = "encryption";
 const APPLIED: &str = "applied";
 const DIGEST: &str = "digest";
 /// The store's format version. Format 1 has no such row.
 pub(crate) const FORMAT: &str = "format";
-/// A random number that tells this store from every other.
+/// A random number that identifies this store.
 pub(crate) const STORE_ID: &str = "id";
 
-/// Up to where the state on disk goes.
+/// The applied position of the state on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// Under which generation the state lies.
+    /// The generation that holds the state.
     pub generation: u32,
     /// Store revision.
     pub revision: u64,
     /// See [`State::now_ms`].
     pub now_ms: i64,
-    /// Raft's last applied log id and membership, encoded by Raft's side.
+    /// Raft's last applied log id and membership, encoded by the `raft` module.
     #[serde(with = "serde_bytes")]
     pub raft: Vec<u8>,
-    /// See [`State::began`]. Where there is none it is not written either, and the last release can read the rest.
+    /// See [`State::began`]. Omitted when absent, so that the previous release can read the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began: Option<u64>,
 }
 
-/// How the rows are sealed.
+/// The encryption configuration that the rows were written with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealing {
     /// See [`Keyring::plan`].
@@ -73,41 +76,41 @@ pub struct Sealing {
 }
 
 impl Sealing {
-    /// How `keyring` seals.
+    /// The configuration of `keyring`.
     pub fn of(keyring: &Keyring) -> Self {
         Self { plan: keyring.plan(), keys: keyring.writers() }
     }
 }
 
-/// How the rows of a disk are sealed.
+/// Reads the store's encryption configuration.
 pub fn sealing(disk: &dyn Disk) -> Result<Sealing, LoadError> {
     disk.get(&meta_key(ENCRYPTION))?.map_or(Ok(Sealing::default()), |row| decode(&row))
 }
 
-/// Adds how the rows are sealed.
+/// Adds the encryption configuration to a batch.
 pub fn mark_sealing(batch: &mut Batch, sealing: &Sealing) {
     batch.put(meta_key(ENCRYPTION), encode(sealing));
 }
 
-/// Rows cannot be read.
+/// The store cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A row is not what it should be.
+    /// A row cannot be decoded.
     #[error("damaged row: {0}")]
     Row(#[from] rmp_serde::decode::Error),
-    /// A row cannot be written anew.
+    /// A row cannot be re-encoded.
     #[error("cannot encode a row: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// A key is not what it should be.
-    #[error("damaged key")]
+    /// A row's key is malformed.
+    #[error("damaged row key")]
     Key,
-    /// The rows do not fit together.
+    /// The rows are inconsistent.
     #[error(transparent)]
-    Image(#[from] ImageError),
-    /// A row is sealed and cannot be opened.
+    Image(#[from] SnapshotError),
+    /// A row cannot be decrypted.
     #[error(transparent)]
     Unseal(#[from] UnsealError),
 }
@@ -120,7 +123,7 @@ pub fn log_key(index: u64) -> Vec<u8> {
     key
 }
 
-/// Before which key the log ends.
+/// The exclusive upper bound of the log's keys.
 pub fn log_end() -> Vec<u8> {
     vec![LOG + 1]
 }
@@ -147,9 +150,9 @@ fn kind_end(generation: u32, kind: u8) -> Vec<u8> {
     kind_key(generation, kind + 1)
 }
 
-fn texts_key(generation: u32, kind: u8, texts: &[&str]) -> Vec<u8> {
+fn joined_key(generation: u32, kind: u8, parts: &[&str]) -> Vec<u8> {
     let mut key = kind_key(generation, kind);
-    for (i, text) in texts.iter().enumerate() {
+    for (i, text) in parts.iter().enumerate() {
         if i > 0 {
             key.push(0);
         }
@@ -165,7 +168,7 @@ fn undo_key(generation: u32, revision: u64) -> Vec<u8> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    // These are types of ours without anything a vector or MessagePack could refuse.
+    // Encoding these types into a vector cannot fail.
     rmp_serde::to_vec(value).unwrap_or_default()
 }
 
@@ -173,11 +176,11 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
     Ok(rmp_serde::from_slice(bytes)?)
 }
 
-/// Adds what `entries` changed to a batch, sealed as `keyring` has it.
+/// Adds the changes in `entries` to a batch, encrypted according to `keyring`.
 pub fn record(batch: &mut Batch, generation: u32, entries: &[Arc<Entry>], keyring: &Keyring) {
     for entry in entries {
         let (resource, name) = (&*entry.resource, &entry.name);
-        let object_key = texts_key(generation, OBJECT, &[resource, &name.namespace, &name.name]);
+        let object_key = joined_key(generation, OBJECT, &[resource, &name.namespace, &name.name]);
         match &entry.after {
             Some(object) => {
                 let value = keyring.seal(resource, &object_key, encode(&**object));
@@ -188,20 +191,20 @@ pub fn record(batch: &mut Batch, generation: u32, entries: &[Arc<Entry>], keyrin
         let undo_key = undo_key(generation, entry.revision);
         let undo = keyring.seal(resource, &undo_key, encode(&Undo::from(&**entry)));
         batch.put(undo_key, undo);
-        batch.put(texts_key(generation, RESOURCE, &[resource]), encode(&entry.revision));
-        batch.put(texts_key(generation, SCOPE, &[resource, entry.scope()]), encode(&entry.revision));
+        batch.put(joined_key(generation, RESOURCE, &[resource]), encode(&entry.revision));
+        batch.put(joined_key(generation, SCOPE, &[resource, entry.scope()]), encode(&entry.revision));
     }
 }
 
-/// Adds the removal of the change log's entries from revision `first` to `end`, without it.
-pub fn forget(batch: &mut Batch, generation: u32, first: u64, end: u64) {
+/// Adds the removal of the undo records from revision `first` to `end` (exclusive).
+pub fn remove_undo(batch: &mut Batch, generation: u32, first: u64, end: u64) {
     for revision in first..end {
         batch.remove(undo_key(generation, revision));
     }
 }
 
-/// Adds how far the state goes.
-pub fn mark(batch: &mut Batch, applied: &Applied) {
+/// Adds the applied position to a batch.
+pub fn mark_applied(batch: &mut Batch, applied: &Applied) {
     batch.put(meta_key(APPLIED), encode(applied));
 }
 
@@ -228,34 +231,34 @@ pub(crate) fn digest(disk: &dyn Disk) -> Result<Option<u64>, LoadError> {
         .map(|(_, digest)| digest))
 }
 
-/// Writes a whole state under `applied.generation` and makes it the state.
-pub fn replace(disk: &dyn Disk, image: &Image, applied: &Applied, keyring: &Keyring) -> Result<(), DiskError> {
-    // What a crash left of an earlier attempt under this generation must not mix with it.
+/// Writes a snapshot under `applied.generation` and makes it the current state.
+pub fn replace(disk: &dyn Disk, snapshot: &Snapshot, applied: &Applied, keyring: &Keyring) -> Result<(), DiskError> {
+    // Remove any rows that an interrupted attempt left in this generation.
     remove_other_generations(disk, applied.generation.wrapping_sub(1))?;
     let generation = applied.generation;
     let mut batch = Batch::default();
     let mut put = |key: Vec<u8>, value: Vec<u8>| -> Result<(), DiskError> {
         batch.put(key, value);
-        if batch.bytes < IMAGE_BATCH_BYTES { Ok(()) } else { disk.write(std::mem::take(&mut batch)) }
+        if batch.bytes < SNAPSHOT_BATCH_BYTES { Ok(()) } else { disk.write(std::mem::take(&mut batch)) }
     };
-    for rows in &image.resources {
-        put(texts_key(generation, RESOURCE, &[&rows.resource]), encode(&rows.last))?;
+    for rows in &snapshot.resources {
+        put(joined_key(generation, RESOURCE, &[&rows.resource]), encode(&rows.last))?;
         for (scope, last) in &rows.scopes {
-            put(texts_key(generation, SCOPE, &[&rows.resource, scope]), encode(last))?;
+            put(joined_key(generation, SCOPE, &[&rows.resource, scope]), encode(last))?;
         }
     }
-    for (key, object) in &image.objects {
-        let row = texts_key(generation, OBJECT, &[&key.resource, &key.namespace, &key.name]);
+    for (key, object) in &snapshot.objects {
+        let row = joined_key(generation, OBJECT, &[&key.resource, &key.namespace, &key.name]);
         let value = keyring.seal(&key.resource, &row, encode(&**object));
         put(row, value)?;
     }
-    for undo in &image.undo {
+    for undo in &snapshot.undo {
         let row = undo_key(generation, undo.revision);
         let value = keyring.seal(&undo.key.resource, &row, encode(undo));
         put(row, value)?;
     }
-    mark(&mut batch, applied);
-    mark_digest(&mut batch, applied.revision, image.digest());
+    mark_applied(&mut batch, applied);
+    mark_digest(&mut batch, applied.revision, snapshot.digest());
     disk.write(batch)?;
     remove_other_generations(disk, generation)
 }
@@ -265,7 +268,7 @@ pub fn is_new(disk: &dyn Disk) -> Result<bool, DiskError> {
     Ok(disk.get(&meta_key(APPLIED))?.is_none() && disk.last(&log_key(0), &log_end())?.is_none())
 }
 
-/// Removes what a replaced state, or one that was never completed, left behind.
+/// Removes the rows of replaced and incomplete generations.
 pub fn remove_other_generations(disk: &dyn Disk, keep: u32) -> Result<(), DiskError> {
     let kept = kind_key(keep, 0)..kind_key(keep, u8::MAX);
     for (start, end) in [(vec![STATE], kept.start), (kept.end, vec![STATE + 1])] {
@@ -283,7 +286,7 @@ pub fn remove_other_generations(disk: &dyn Disk, keep: u32) -> Result<(), DiskEr
     Ok(())
 }
 
-/// Reads the state and how far it goes; an empty disk has an empty state.
+/// Loads the state and its applied position. An empty disk yields an empty state.
 pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State, Applied), LoadError> {
     let Some(applied) = disk.get(&meta_key(APPLIED))? else {
         return Ok((State::with_limits(limits), Applied::default()));
@@ -296,18 +299,18 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
         disk.range(&start, &end).collect::<Vec<_>>().into_iter()
     };
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| LoadError::Key);
-    let mut resources: BTreeMap<String, ResourceImage> = BTreeMap::new();
+    let mut resources: BTreeMap<String, ResourceRevisions> = BTreeMap::new();
     for row in rows(RESOURCE) {
         let (key, value) = row?;
         let resource = text(&key[prefix..])?;
-        let image = ResourceImage { resource: resource.clone(), last: decode(&value)?, scopes: Vec::new() };
-        resources.insert(resource, image);
+        let snapshot = ResourceRevisions { resource: resource.clone(), last: decode(&value)?, scopes: Vec::new() };
+        resources.insert(resource, snapshot);
     }
     for row in rows(SCOPE) {
         let (key, value) = row?;
         let [resource, scope] = split(&key[prefix..])?;
-        let image = resources.get_mut(&text(resource)?).ok_or(LoadError::Key)?;
-        image.scopes.push((text(scope)?, decode(&value)?));
+        let snapshot = resources.get_mut(&text(resource)?).ok_or(LoadError::Key)?;
+        snapshot.scopes.push((text(scope)?, decode(&value)?));
     }
     let mut objects = Vec::new();
     for row in rows(OBJECT) {
@@ -323,11 +326,11 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     }
     let resources = resources.into_values().collect();
     let Applied { revision, now_ms, began, .. } = applied;
-    let image = Image { revision, now_ms, resources, objects, undo, began };
-    if digest(disk)?.is_some_and(|digest| digest != image.digest()) {
+    let snapshot = Snapshot { revision, now_ms, resources, objects, undo, began };
+    if digest(disk)?.is_some_and(|digest| digest != snapshot.digest()) {
         return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
     }
-    Ok((State::restore(image, limits)?, applied))
+    Ok((State::restore(snapshot, limits)?, applied))
 }
 
 fn split<const N: usize>(bytes: &[u8]) -> Result<[&[u8]; N], LoadError> {

@@ -1,4 +1,4 @@
-//! A store of one replica in memory: the same state and the same semantics without Raft and disk, for tests.
+//! An in-memory store with one replica, for tests. It has the same semantics without Raft or a disk.
 
 use super::{Consensus, MemberChange, StoreError};
 use crate::state::{Command, Outcome, State, Transaction};
@@ -9,7 +9,7 @@ use kubus_proto::server_status::ServerStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// Always the leader, never fails, forgets everything when it is dropped.
+/// Always the leader, never fails, and persists nothing.
 pub struct Local {
     state: ArcSwap<State>,
     writer: Mutex<()>,
@@ -24,7 +24,7 @@ impl Default for Local {
 }
 
 impl Local {
-    /// A store that begins with `state` and reads the system's clock.
+    /// A store that starts with `state` and uses the system clock.
     pub fn new(state: State) -> Self {
         let clock = || jiff::Timestamp::now().as_millisecond();
         Self {
@@ -59,11 +59,11 @@ impl Consensus for Local {
     }
 
     fn change_members(&self, _: MemberChange) -> BoxFuture<'_, Result<(), StoreError>> {
-        async { Err(StoreError::Unavailable("a store in memory has one replica".to_owned())) }.boxed()
+        async { Err(StoreError::Unavailable("an in-memory store has one replica".to_owned())) }.boxed()
     }
 
     fn backup(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
-        async { Err(StoreError::Unavailable("a store in memory has no backups".to_owned())) }.boxed()
+        async { Err(StoreError::Unavailable("an in-memory store has no backups".to_owned())) }.boxed()
     }
 
     fn status(&self) -> ServerStatus {

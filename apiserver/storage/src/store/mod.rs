@@ -1,11 +1,12 @@
-//! The store as the pipeline sees it: a state to read, a barrier for linearizable reads, and proposals.
+//! The store interface for the API server (a readable state, a barrier for linearizable reads, and proposals), and the
+//! storage engine below Raft.
 
 mod compaction;
+mod directories;
 pub mod disk;
 pub mod fenced;
 pub mod layout;
 mod local;
-mod place;
 mod sled_disk;
 mod space;
 pub mod writer;
@@ -13,11 +14,14 @@ pub mod writer;
 #[cfg(test)]
 mod tests;
 
-pub use compaction::{CompactingDisk, LOOK_PAUSE, SLACK_BYTES, is_bloated};
+#[doc(hidden)]
+pub use crate::compat::store::*;
+pub use compaction::{CHECK_INTERVAL, CompactingDisk, SLACK_BYTES, is_bloated};
+pub use directories::StoreDirs;
+pub(crate) use directories::Switch;
 pub use local::Local;
-pub use place::Place;
 pub use sled_disk::{OpenError, SledDisk};
-pub(crate) use space::Space;
+pub use space::Space;
 
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
@@ -27,10 +31,10 @@ use kubus_proto::server_status::{Health, Member, ServerStatus};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The store cannot do what it was asked.
+/// A store operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// Only the leader takes writes.
+    /// Only the leader accepts writes.
     #[error("this apiserver is not the leader")]
     NotLeader {
         /// Raft id of the leader, if it is known.
@@ -39,28 +43,28 @@ pub enum StoreError {
     /// There is no quorum, or this replica is starting or stopping.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
-    /// Nobody knows yet whether the write was committed; asking again under the same request id is safe.
-    #[error("the store did not answer in time")]
+    /// The write may or may not have been committed. Retrying with the same request id is safe.
+    #[error("the store did not respond in time")]
     Timeout,
-    /// The disk takes no more; reads go on.
+    /// The disk is full. Reads still work.
     #[error("the store is read-only: {0}")]
     Full(String),
-    /// Whoever writes relies on a Lease that another has.
+    /// The writer no longer holds the Lease that it relies on.
     #[error("{} no longer holds the lease {} ({})", holding.holder, holding.lease, held_by(now))]
     Superseded {
-        /// What it relies on.
+        /// The writer's fencing token.
         holding: Holding,
-        /// Who has the Lease, empty for nobody.
+        /// The current holder, or empty.
         now: String,
     },
 }
 
 fn held_by(holder: &str) -> String {
-    if holder.is_empty() { "nobody does".to_owned() } else { format!("{holder} does") }
+    if holder.is_empty() { "it has no holder".to_owned() } else { format!("held by {holder}") }
 }
 
 impl StoreError {
-    /// Whether the same transaction, under the same id, may succeed when it is proposed again soon.
+    /// Whether a prompt retry with the same request id may succeed.
     pub fn retryable(&self) -> bool {
         match self {
             StoreError::NotLeader { .. } | StoreError::Unavailable(_) | StoreError::Timeout => true,
@@ -69,34 +73,34 @@ impl StoreError {
     }
 }
 
-/// A change of the replicas that decide, by their ids.
+/// A change of the Raft voters, by member id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// One that runs and has never been in the group.
+    /// Adds a running replica that has never been a member.
     Add(u64),
-    /// Whether it runs or not.
+    /// Removes a member, running or not.
     Remove(u64),
 }
 
 /// A replicated store.
 pub trait Consensus: Send + Sync + 'static {
-    /// The newest state this replica applied. It never goes back.
+    /// The newest state that this replica has applied. Its revision never decreases.
     fn state(&self) -> Arc<State>;
 
     /// Waits until [`Consensus::state`] is at least as new as any write that was acknowledged before this call.
     fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Commits and applies transactions, each decided alone; the outcomes are in their order. When it returns, a quorum
-    /// has synced them to disk and [`Consensus::state`] shows them.
+    /// Commits and applies independent transactions, and returns their outcomes in order. By then a quorum has synced
+    /// them to disk and [`Consensus::state`] includes them.
     fn propose(&self, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>>;
 
-    /// Adds or removes a replica; returns when the group has taken the change over.
+    /// Adds or removes a member. Returns once the change is committed.
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), StoreError>>;
 
-    /// Everything there is, as a file that a new group can begin with.
+    /// Creates a backup file from which a new cluster can be restored.
     fn backup(&self) -> BoxFuture<'_, Result<Bytes, StoreError>>;
 
-    /// What this replica knows of itself and its group.
+    /// This replica's view of itself and the cluster.
     fn status(&self) -> ServerStatus;
 
     /// The health of every member. The default suits a store with one replica.
@@ -111,11 +115,11 @@ pub trait Consensus: Send + Sync + 'static {
         Box::pin(std::future::ready(vec![own]))
     }
 
-    /// Whether this replica is the leader and may take writes.
+    /// Whether this replica is the leader and accepts writes.
     fn is_leader(&self) -> bool {
         *self.leadership().borrow()
     }
 
-    /// Changes when this replica becomes the leader or ceases to be.
+    /// Changes when this replica gains or loses leadership.
     fn leadership(&self) -> watch::Receiver<bool>;
 }

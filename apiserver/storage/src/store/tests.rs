@@ -1,11 +1,11 @@
-//! What is written comes back: after a reopen, behind a purge, and when a state replaces another.
+//! Written data is read back after a reopen, a log purge and a snapshot installation.
 
 use super::disk::{Disk, MemoryDisk};
 use super::layout::{self, Applied};
 use super::writer::{Write, Writer};
 use super::*;
 use crate::encryption::Keyring;
-use crate::state::{Action, Command, Draft, Image, Key, Limits, Op, RequestId, Require};
+use crate::state::{Action, Command, Draft, Key, Limits, Op, RequestId, Require, Snapshot};
 use kubus_proto::kinds::config_map;
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ const LIMITS: Limits = Limits { count: 40, bytes: usize::MAX, age_ms: i64::MAX, 
 
 fn command(i: u64) -> Command {
     let name = format!("n{}", i % 7);
-    // Some objects are larger than what is put into one value of sled.
+    // Some objects are large enough to be split into parts.
     let text = "x".repeat(if i.is_multiple_of(5) { 40_000 } else { 100 });
     let object = json!({"metadata": {"name": name, "namespace": "d", "uid": i.to_string()}, "data": {"v": text}});
     let key = Key::new("/configmaps", "d", name);
@@ -53,9 +53,9 @@ fn open(disk: Arc<dyn Disk>) -> (Opened, State, Applied) {
 
 impl Opened {
     async fn sync(&self, make: impl FnOnce(super::writer::Done) -> Write) {
-        let (done, told) = oneshot::channel();
+        let (done, finished) = oneshot::channel();
         self.writer.send(make(Box::new(move |result| _ = done.send(result)))).await.expect("sends");
-        told.await.expect("told").expect("written");
+        finished.await.expect("told").expect("written");
     }
 
     async fn append(&self, index: u64) {
@@ -71,11 +71,11 @@ impl Opened {
 
 #[tokio::test]
 async fn a_state_is_the_same_after_a_reopen() {
-    let folder = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let mut expected = State::with_limits(LIMITS);
     for round in 0..4u64 {
-        let (opened, state, applied) = open(Arc::new(SledDisk::open(folder.path()).expect("opens")));
-        assert_eq!(state.image(), expected.image(), "round {round}");
+        let (opened, state, applied) = open(Arc::new(SledDisk::open(directory.path()).expect("opens")));
+        assert_eq!(state.snapshot(), expected.snapshot(), "round {round}");
         let raft = if round == 0 { vec![] } else { (round * 60 - 1).to_be_bytes().to_vec() };
         assert_eq!(applied.raft, raft);
         for i in round * 60..(round + 1) * 60 {
@@ -100,7 +100,7 @@ async fn the_log_is_purged_behind_the_state_that_replaces_it() {
     assert_eq!(indexes, [Some(7), Some(8), Some(9)]);
     assert_eq!(opened.disk.get(&layout::meta_key(layout::PURGED)), Ok(Some(vec![1])));
     let (loaded, _) = layout::load(&*disk, LIMITS, &Keyring::default()).expect("loads");
-    assert_eq!(loaded.image(), state.image());
+    assert_eq!(loaded.snapshot(), state.snapshot());
     opened.close();
 }
 
@@ -116,7 +116,7 @@ async fn a_snapshot_replaces_the_state_and_leaves_nothing_of_it() {
     for round in 0..3u64 {
         let (revision, now_ms) = (other.revision(), other.now_ms());
         let applied = Applied { revision, now_ms, raft: vec![9], ..Applied::default() };
-        let image = Box::new(other.image());
+        let image = Box::new(other.snapshot());
         opened.sync(|done| Write::Replace { image, applied, done }).await;
         for i in 0..50 {
             opened.writer.send(apply(&mut other, 1_000 * (round + 1) + i)).await.expect("sends");
@@ -125,7 +125,7 @@ async fn a_snapshot_replaces_the_state_and_leaves_nothing_of_it() {
     opened.append(1).await;
     opened.close();
     let (loaded, applied) = layout::load(&*disk, LIMITS, &Keyring::default()).expect("loads");
-    assert_eq!(loaded.image(), other.image());
+    assert_eq!(loaded.snapshot(), other.snapshot());
     assert_eq!(applied.generation, 3);
     let rows = disk.range(b"s", b"t").count();
     layout::remove_other_generations(&*disk, 3).expect("removes");
@@ -134,16 +134,16 @@ async fn a_snapshot_replaces_the_state_and_leaves_nothing_of_it() {
 
 #[test]
 fn records_are_those_of_the_last_release_unless_the_group_began_with_a_backup() {
-    // Fields have no names on the disk: a record is read only where it has as many as are expected.
-    type OldImage = (u64, i64, Vec<u8>, Vec<u8>, Vec<u8>);
+    // Records are encoded positionally, so decoding fails unless the number of fields matches.
+    type OldSnapshot = (u64, i64, Vec<u8>, Vec<u8>, Vec<u8>);
     type OldApplied = (u32, u64, i64, serde_bytes::ByteBuf);
     for began in [None, Some(7)] {
-        let image = Image { revision: 9, began, ..Image::default() };
+        let image = Snapshot { revision: 9, began, ..Snapshot::default() };
         let applied = Applied { revision: 9, began, ..Applied::default() };
         let bytes = (rmp_serde::to_vec(&image).expect("encodes"), rmp_serde::to_vec(&applied).expect("encodes"));
-        assert_eq!(rmp_serde::from_slice::<OldImage>(&bytes.0).is_ok(), began.is_none());
+        assert_eq!(rmp_serde::from_slice::<OldSnapshot>(&bytes.0).is_ok(), began.is_none());
         assert_eq!(rmp_serde::from_slice::<OldApplied>(&bytes.1).is_ok(), began.is_none());
-        assert_eq!(rmp_serde::from_slice::<Image>(&bytes.0).expect("decodes"), image);
+        assert_eq!(rmp_serde::from_slice::<Snapshot>(&bytes.0).expect("decodes"), image);
         assert_eq!(rmp_serde::from_slice::<Applied>(&bytes.1).expect("decodes"), applied);
         let disk = MemoryDisk::default();
         layout::replace(&disk, &image, &applied, &Keyring::default()).expect("writes");
@@ -152,7 +152,7 @@ fn records_are_those_of_the_last_release_unless_the_group_began_with_a_backup() 
     }
 }
 
-/// A disk without space until it is told otherwise.
+/// A disk that is full until `free` is set.
 #[derive(Default)]
 struct FullDisk {
     disk: MemoryDisk,
@@ -199,18 +199,18 @@ impl Disk for FullDisk {
 async fn writes_wait_for_space_and_go_on() {
     let disk = Arc::new(FullDisk::default());
     let (opened, mut state, _) = open(disk.clone());
-    let (done, mut told) = oneshot::channel();
+    let (done, mut finished) = oneshot::channel();
     let rows = vec![(layout::log_key(1), Some(vec![7]))];
     let write = Write::Rows { rows, done: Box::new(move |result| _ = done.send(result)) };
     opened.writer.send(write).await.expect("sends");
     opened.writer.send(apply(&mut state, 1)).await.expect("sends");
-    let early = tokio::time::timeout(Duration::from_millis(50), &mut told).await;
+    let early = tokio::time::timeout(Duration::from_millis(50), &mut finished).await;
     assert!(early.is_err(), "it was written to a full disk");
     disk.free.store(true, Ordering::Relaxed);
-    told.await.expect("told").expect("written");
+    finished.await.expect("told").expect("written");
     opened.close();
     let (loaded, _) = layout::load(&*disk, LIMITS, &Keyring::default()).expect("loads");
-    assert_eq!(loaded.image(), state.image());
+    assert_eq!(loaded.snapshot(), state.snapshot());
 }
 
 #[tokio::test]
@@ -220,15 +220,15 @@ async fn a_failed_write_of_state_leaves_no_hole_in_it() {
     // All state is written before the log is purged.
     opened.writer.send(apply(&mut state, 1)).await.expect("sends");
     opened.sync(|done| Write::Purge { indices: 0..1, log_id: vec![1], done }).await;
-    let whole = state.image();
+    let whole = state.snapshot();
     disk.fails.store(true, Ordering::Relaxed);
     opened.writer.send(apply(&mut state, 2)).await.expect("sends");
-    let (done, told) = oneshot::channel();
+    let (done, finished) = oneshot::channel();
     let done = Box::new(move |result| _ = done.send(result));
     opened.writer.send(Write::Purge { indices: 1..2, log_id: vec![2], done }).await.expect("sends");
-    assert!(told.await.expect("told").is_err(), "the log alone has what is missing");
+    assert!(finished.await.expect("told").is_err(), "the log alone has what is missing");
     opened.writer.send(apply(&mut state, 3)).await.expect("sends");
     opened.close();
     let (loaded, _) = layout::load(&*disk, LIMITS, &Keyring::default()).expect("loads");
-    assert_eq!(loaded.image(), whole);
+    assert_eq!(loaded.snapshot(), whole);
 }

@@ -1,12 +1,13 @@
-//! Backups: a whole state as one file, sealed like a snapshot on its way, and a new group that begins with it.
+//! Backups: the whole state in one file, encrypted like a snapshot, and the restore that starts a new cluster from it.
+
+mod envelope;
 
 use super::network::SnapshotMessage;
 use super::start::RaftOptions;
 use super::types::{Entry, LogId, Membership, SnapshotMeta, TypeConfig, Vote};
-use super::{Mark, machine, verify, wire};
-use crate::backup::file as envelope;
+use super::{Mark, state_machine, verify, wire};
 use crate::encryption::Keyring;
-use crate::state::{Draft, Image, Key, Limits, Object, State};
+use crate::state::{Draft, Key, Limits, Object, Snapshot, State};
 use crate::store::SledDisk;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied};
@@ -19,17 +20,17 @@ use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use std::path::{Path, PathBuf};
 
-/// How far revisions jump when a backup is restored. Clients may have seen later ones than the backup has; what they know
-/// must not be taken for what comes now.
+/// How far a restore advances the revision. Clients may have seen later revisions than the backup has, and those must
+/// not be reused.
 const REVISION_JUMP: u64 = 1_000_000_000;
 
-/// A backup cannot be made or read.
+/// A backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// No such file, or no right to read it.
+    /// The file is missing or unreadable.
     #[error("cannot read the backup {0}: {1}")]
     Read(PathBuf, std::io::Error),
-    /// It is none, was cut off, or is sealed with a key that is not there.
+    /// The file is not a backup, is truncated, or is encrypted with an unknown key.
     #[error("the backup {0} cannot be used: {1}")]
     Damaged(PathBuf, String),
     /// The new store cannot be written.
@@ -37,20 +38,21 @@ pub enum BackupError {
     Disk(#[from] DiskError),
 }
 
-/// The state as a file's content.
+/// Encodes the state as a backup file.
 pub(super) fn create(state: &State, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
-    let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state.image(), keyring)?;
+    let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state.snapshot(), keyring)?;
     Ok(envelope::wrap(&rmp_serde::to_vec(&message)?).into())
 }
 
-/// A backup of one member's store. The whole log is applied, since any of its entries may have been acknowledged.
-pub(crate) fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> anyhow::Result<(Mark, Bytes)> {
+/// Creates a backup from one member's store. The whole log is applied, since any of its entries may have been
+/// acknowledged.
+pub fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> anyhow::Result<(Mark, Bytes)> {
     if let Some(refusal) = verify::newer_format(disk)? {
         anyhow::bail!(refusal);
     }
     let (mut state, applied) = layout::load(disk, Limits::default(), keyring)?;
     let mark = verify::progress(disk, &applied, watermark)?;
-    let first = machine::decode_applied(&applied.raft)?.0.map_or(0, |last| last.index + 1);
+    let first = state_machine::decode_applied(&applied.raft)?.0.map_or(0, |last| last.index + 1);
     for row in disk.range(&layout::log_key(first), &layout::log_end()) {
         if let openraft::EntryPayload::Normal(proposal) = rmp_serde::from_slice::<Entry>(&row?.1)?.payload {
             state.apply(proposal.open(keyring)?);
@@ -60,20 +62,20 @@ pub(crate) fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyri
     Ok((mark, create(&state, keyring)?))
 }
 
-/// The format and the decrypted content of a backup.
-pub(crate) fn read(file: &Path, keyring: &Keyring) -> Result<(u32, Image), BackupError> {
+/// Reads a backup and returns its format version and decrypted content.
+pub fn read(file: &Path, keyring: &Keyring) -> Result<(u32, Snapshot), BackupError> {
     let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
     let bytes = std::fs::read(file).map_err(|error| BackupError::Read(file.to_owned(), error))?;
     let (format, content) = envelope::open(&bytes).map_err(|error| damaged(&error))?;
     let message: SnapshotMessage = wire::decode(content).map_err(|error| damaged(&error))?;
-    let (_, _, image) = message.open(keyring).map_err(|error| damaged(&error))?;
-    Ok((format, image))
+    let (_, _, snapshot) = message.open(keyring).map_err(|error| damaged(&error))?;
+    Ok((format, snapshot))
 }
 
 /// A backup has no volume contents. A restored local volume must find its directory, not create an empty one.
-fn require_volume_data(image: &mut Image) -> anyhow::Result<()> {
+fn require_volume_data(snapshot: &mut Snapshot) -> anyhow::Result<()> {
     let volumes = persistent_volume::ROW.resource_key();
-    for (_, object) in image.objects.iter_mut().filter(|(key, _)| key.resource == volumes) {
+    for (_, object) in snapshot.objects.iter_mut().filter(|(key, _)| key.resource == volumes) {
         let mut volume: serde_json::Value = kubus_proto::codec::decode(&object.bytes)?;
         let is_local =
             volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
@@ -85,33 +87,34 @@ fn require_volume_data(image: &mut Image) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes out where the old control planes were: the list that hosts join by, and what the Service `kubernetes` leads to. The
-/// new group makes its own.
-fn leave_behind(image: &mut Image) {
-    let places = [
+/// Removes the addresses of the old control planes: the list that joining hosts use, and the endpoints of the
+/// `kubernetes` Service. The restored cluster creates its own.
+fn remove_control_plane_addresses(snapshot: &mut Snapshot) {
+    let keys = [
         Key::new(config_map::ROW.resource_key(), "kube-system", CONTROL_PLANES),
         Key::new(endpoints::ROW.resource_key(), "default", "kubernetes"),
     ];
-    // Nodes read only the slices that were made of the Endpoints, and would until the garbage collector has found them.
+    // Nodes read only the EndpointSlices mirrored from the Endpoints, and would use them until they are garbage
+    // collected.
     let slices = endpoint_slice::ROW.resource_key();
-    let leads_there = |key: &Key, object: &Object| {
+    let is_api_slice = |key: &Key, object: &Object| {
         key.resource == slices
             && key.namespace == "default"
             && object.selectable().labels.get(SERVICE_LABEL).is_some_and(|service| service == "kubernetes")
     };
-    image.objects.retain(|(key, object)| !places.contains(key) && !leads_there(key, object));
+    snapshot.objects.retain(|(key, object)| !keys.contains(key) && !is_api_slice(key, object));
 }
 
-/// Writes the objects of a backup into a new store, as a log that was cut behind them: members that come later get a
-/// snapshot. Every founding member must be given the same backup.
+/// Writes a backup into a new store as if the log had been purged up to it, so members that join later receive a
+/// snapshot. Every initial member must restore the same backup.
 pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Result<(), BackupError> {
     let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
-    let (_, mut image) = read(file, &options.keyring)?;
-    require_volume_data(&mut image).map_err(|error| damaged(&error))?;
-    image.revision += REVISION_JUMP;
-    image.began = Some(image.revision);
-    image.undo.clear();
-    leave_behind(&mut image);
+    let (_, mut snapshot) = read(file, &options.keyring)?;
+    require_volume_data(&mut snapshot).map_err(|error| damaged(&error))?;
+    snapshot.revision += REVISION_JUMP;
+    snapshot.began = Some(snapshot.revision);
+    snapshot.undo.clear();
+    remove_control_plane_addresses(&mut snapshot);
     let first = options.members.iter().min().copied().unwrap_or(options.id);
     let log_id = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(1, first), 1);
     let voters = options.members.iter().copied().collect();
@@ -119,16 +122,19 @@ pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Re
     let membership = Membership::new(Some(log_id), membership);
     let encode = |value: Result<Vec<u8>, rmp_serde::encode::Error>| value.map_err(|error| damaged(&error));
     let raft = encode(rmp_serde::to_vec(&(Some(log_id), &membership)))?;
-    // Not the generation of a new store: whoever starts without the backup after this was cut off must find none of it.
-    let applied = Applied { generation: 1, revision: image.revision, now_ms: image.now_ms, raft, began: image.began };
+    // A new store uses generation 0. If this restore is interrupted, a start without the backup must not find any of
+    // its rows.
+    let applied =
+        Applied { generation: 1, revision: snapshot.revision, now_ms: snapshot.now_ms, raft, began: snapshot.began };
     let mut batch = Batch::default();
     batch.put(layout::meta_key(layout::PURGED), encode(rmp_serde::to_vec(&log_id))?);
-    layout::replace(disk, &image, &applied, &options.keyring)?;
-    // Only behind the state: with it and an empty state this member would be sent what comes after the backup, and never the
-    // backup. Where it is missing, openraft cuts the log where the state ends.
+    layout::replace(disk, &snapshot, &applied, &options.keyring)?;
+    // Write the purged log id only after the state. With that id and an empty state, this member would receive the
+    // entries after the backup but never the backup itself. If the id is missing, openraft purges the log up to the
+    // state.
     disk.write(batch)?;
     disk.sync()?;
-    tracing::info!(objects = image.objects.len(), revision = image.revision, "began with a backup");
+    tracing::info!(objects = snapshot.objects.len(), revision = snapshot.revision, "restored a backup");
     Ok(())
 }
 
@@ -157,10 +163,10 @@ mod tests {
         });
         let id = RequestId { request: uuid::Uuid::from_u128(1), part: 0 };
         state.apply(Command { transactions: vec![Transaction { id, ops: ops.into() }], now_ms: 1 });
-        let mut image = state.image();
-        assert_eq!(image.objects.len(), 6);
-        leave_behind(&mut image);
-        let mut left: Vec<&str> = image.objects.iter().map(|(key, _)| key.name.as_str()).collect();
+        let mut snapshot = state.snapshot();
+        assert_eq!(snapshot.objects.len(), 6);
+        remove_control_plane_addresses(&mut snapshot);
+        let mut left: Vec<&str> = snapshot.objects.iter().map(|(key, _)| key.name.as_str()).collect();
         left.sort_unstable();
         assert_eq!(left, ["kubernetes-2", CONTROL_PLANES, "web"]);
     }

@@ -1,10 +1,14 @@
-//! The one thread that writes: it gathers everything that is waiting into one batch and one sync, and writes the state
-//! behind the log, since the log alone is the truth.
+//! The writer thread. It group-commits all queued log writes with one sync, and writes the state lazily, since the log
+//! is the source of truth.
+
+#[cfg(test)]
+mod power_loss;
+mod task;
 
 use super::disk::{Batch, Disk, DiskError};
 use super::layout::{self, Applied};
 use crate::encryption::Keyring;
-use crate::state::{Entry, Image};
+use crate::state::{Entry, Snapshot};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,82 +16,82 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// Most writes that wait for the thread.
+/// Maximum number of queued writes.
 const QUEUE_COUNT: usize = 4_096;
-/// Most bytes put into one batch before it is synced.
+/// Maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
-/// Most bytes of state written before the log is looked at again.
+/// Maximum bytes of state written before the queue is checked for log writes again.
 const STATE_BYTES: usize = 512 << 10;
-/// Most changes of the state that may wait while there is always more log to write.
+/// Maximum number of pending state changes while log writes keep the thread busy.
 const STATE_BACKLOG: usize = 2_048;
-/// Most bytes of objects in them.
+/// Maximum size of their objects, in bytes.
 const STATE_BACKLOG_BYTES: usize = 8 << 20;
-/// How long applied changes wait to be written together, unless [`STATE_GATHERED`] of them wait. Each write of state
-/// makes the next sync of the log longer, and after a crash the log has it all.
+/// How long applied changes are collected, unless there are [`STATE_BATCH_COUNT`] of them. Each state write slows the
+/// next sync of the log, and after a crash the log has all changes anyway.
 const STATE_DELAY: Duration = Duration::from_millis(100);
-/// Changes that are worth a write of their own.
-const STATE_GATHERED: usize = 1_024;
-/// How often a disk without space is asked for space.
+/// Number of pending changes that are written without further delay.
+const STATE_BATCH_COUNT: usize = 1_024;
+/// Interval between free space checks while the disk is full.
 const SPACE_POLL: Duration = Duration::from_millis(200);
 
-/// Told what became of a write.
+/// Callback for the result of a write.
 pub type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
 
-/// Something to be written.
+/// A request to the writer.
 pub enum Write {
-    /// Rows of the log or of meta, and rows to remove; synced before `done` hears of it.
+    /// Writes or removes log and meta rows, and syncs them.
     Rows {
         /// New value of each key, `None` to remove it.
         rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-        /// Told once it is durable.
+        /// Called once the rows are durable.
         done: Done,
     },
-    /// Removes the beginning of the log, but only after the state that replaces it is written. Not synced: what is not removed
-    /// after a crash is removed again.
+    /// Removes a prefix of the log, after writing the state that replaces it. Not synced: after a crash the purge is
+    /// repeated.
     Purge {
-        /// Entries that are there and go.
+        /// The entries to remove.
         indices: Range<u64>,
-        /// The purged log id, encoded by Raft's side.
+        /// The purged log id, encoded by the `raft` module.
         log_id: Vec<u8>,
-        /// Told once it is written.
+        /// Called once the purge is written.
         done: Done,
     },
-    /// Changes that were applied. Not synced: after a crash the log is applied again from `applied`.
+    /// Writes applied changes. Not synced: after a crash the log is replayed from `applied`.
     Apply {
         /// The changes.
         entries: Vec<Arc<Entry>>,
-        /// How far the state goes with them; the generation is filled in here.
+        /// The applied position after these changes. The writer sets the generation.
         applied: Applied,
         /// Revision of the oldest change still in the change log.
         log_first: u64,
     },
-    /// A whole state instead of the one there is; synced.
+    /// Replaces the whole state with a snapshot, and syncs it.
     Replace {
-        /// The state.
-        image: Box<Image>,
-        /// How far it goes; the generation is filled in here.
+        /// The snapshot.
+        image: Box<Snapshot>,
+        /// Its applied position. The writer sets the generation.
         applied: Applied,
-        /// Told once it is durable.
+        /// Called once the snapshot is durable.
         done: Done,
     },
 }
 
-/// Hands writes to the thread, in order.
+/// A handle that queues writes for the thread, in order.
 #[derive(Clone)]
 pub struct Writer {
     queue: mpsc::Sender<Write>,
     thread: std::thread::Thread,
 }
 
-/// The thread has ended.
+/// The writer thread has exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the store is closed")]
 pub struct Closed;
 
 impl Writer {
-    /// Starts the thread. `generation` and `undo_first` (revision of the oldest row of the change log) are what the
-    /// disk holds. The thread ends, having written everything, when the last `Writer` is dropped; `stop` ends its
-    /// waiting for space.
+    /// Starts the thread. `generation` and `undo_first` (the revision of the oldest undo record) describe the disk. The
+    /// thread writes everything and exits when the last `Writer` is dropped. `stop` makes it stop waiting for free
+    /// space.
     pub fn start(
         disk: Arc<dyn Disk>,
         keyring: Arc<Keyring>,
@@ -109,7 +113,7 @@ impl Writer {
     }
 }
 
-/// Size of the objects that entries leave.
+/// Total size of the objects that `entries` wrote.
 fn object_bytes(entries: &[Arc<Entry>]) -> usize {
     entries.iter().filter_map(|entry| Some(entry.after.as_ref()?.bytes.len())).sum()
 }
@@ -123,21 +127,21 @@ enum Next {
 
 struct Thread {
     disk: Arc<dyn Disk>,
-    /// Seals the state; the log comes sealed.
+    /// Encrypts state rows. Log entries arrive encrypted.
     keyring: Arc<Keyring>,
     queue: mpsc::Receiver<Write>,
-    /// State that is yet to be written.
-    behind: VecDeque<Write>,
-    behind_count: usize,
-    behind_bytes: usize,
-    /// When the oldest of it came.
-    behind_since: Option<Instant>,
+    /// State writes that are not yet on disk.
+    pending: VecDeque<Write>,
+    pending_count: usize,
+    pending_bytes: usize,
+    /// When the oldest of them arrived.
+    pending_since: Option<Instant>,
     generation: u32,
     undo_first: u64,
     stop: Arc<AtomicBool>,
     /// Digest of the objects on the disk, if the store has one.
     digest: Option<u64>,
-    /// Why something could not be written.
+    /// The first write error, which every later write returns.
     failed: Option<DiskError>,
 }
 
@@ -155,10 +159,10 @@ impl Thread {
             disk,
             keyring,
             queue,
-            behind: VecDeque::new(),
-            behind_count: 0,
-            behind_bytes: 0,
-            behind_since: None,
+            pending: VecDeque::new(),
+            pending_count: 0,
+            pending_bytes: 0,
+            pending_since: None,
             generation,
             undo_first,
             stop,
@@ -173,8 +177,9 @@ impl Thread {
                 Next::Due => self.catch_up(STATE_BYTES),
                 Next::Closed => break,
             }
-            // In pieces, each time a few: everything at once would hold up the log, on all members at the same moment.
-            while self.behind_count > STATE_BACKLOG || self.behind_bytes > STATE_BACKLOG_BYTES {
+            // Reduce the backlog in small steps. Writing all of it would stall the log, on all members at the same
+            // moment.
+            while self.pending_count > STATE_BACKLOG || self.pending_bytes > STATE_BACKLOG_BYTES {
                 self.catch_up(STATE_BYTES);
             }
         }
@@ -184,19 +189,19 @@ impl Thread {
         }
     }
 
-    /// The next write, or that waiting state is due. New log always comes before state.
+    /// Waits for the next write, or until the pending state is due. Log writes take priority.
     fn next(&mut self) -> Next {
-        let Some(since) = self.behind_since.filter(|_| !self.behind.is_empty()) else {
+        let Some(since) = self.pending_since.filter(|_| !self.pending.is_empty()) else {
             return self.queue.blocking_recv().map_or(Next::Closed, |write| Next::Write(Box::new(write)));
         };
-        let replaces = self.behind.iter().any(|write| matches!(write, Write::Replace { .. }));
-        let due = replaces || self.behind_count >= STATE_GATHERED || since.elapsed() >= STATE_DELAY;
+        let replaces = self.pending.iter().any(|write| matches!(write, Write::Replace { .. }));
+        let due = replaces || self.pending_count >= STATE_BATCH_COUNT || since.elapsed() >= STATE_DELAY;
         loop {
             match self.queue.try_recv() {
                 Ok(write) => return Next::Write(Box::new(write)),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Next::Closed,
                 Err(mpsc::error::TryRecvError::Empty) if due || since.elapsed() >= STATE_DELAY => return Next::Due,
-                // The queue wakes this thread; without a wake the state is due.
+                // `Writer::send` unparks this thread. A timeout means that the state is due.
                 Err(mpsc::error::TryRecvError::Empty) => {
                     std::thread::park_timeout(STATE_DELAY.saturating_sub(since.elapsed()));
                 }
@@ -204,46 +209,46 @@ impl Thread {
         }
     }
 
-    /// Writes `first` and everything that waits behind it with one sync.
+    /// Writes `first` and everything queued behind it with one sync.
     fn commit(&mut self, first: Write) {
-        let (mut batch, mut told) = (Batch { in_order: true, ..Batch::default() }, Vec::new());
+        let (mut batch, mut callbacks) = (Batch { in_order: true, ..Batch::default() }, Vec::new());
         let mut next = Some(first);
         while let Some(write) = next {
             match write {
                 Write::Rows { rows, done } => {
                     for (key, value) in rows {
-                        // A log without its newest entries is one that there was. A vote, or a cut before new entries, may not
-                        // be parted from them.
+                        // A prefix of appended entries is a valid log. A vote or a truncation must be atomic with the
+                        // entries in its batch.
                         batch.in_order &= value.is_some() && layout::log_index(&key).is_some();
                         match value {
                             Some(value) => batch.put(key, value),
                             None => batch.remove(key),
                         }
                     }
-                    told.push(done);
+                    callbacks.push(done);
                 }
                 Write::Purge { indices, log_id, done } => {
-                    // Rows queued before must not be overtaken, nor may the state that replaces the log.
-                    self.flush(std::mem::take(&mut batch), std::mem::take(&mut told));
+                    // A purge must not overtake earlier rows, or the state that replaces the purged entries.
+                    self.flush(std::mem::take(&mut batch), std::mem::take(&mut callbacks));
                     self.catch_up(usize::MAX);
                     done(self.purge(indices, log_id));
                 }
                 Write::Apply { .. } | Write::Replace { .. } => {
                     if let Write::Apply { entries, .. } = &write {
-                        self.behind_count += entries.len();
-                        self.behind_bytes += object_bytes(entries);
+                        self.pending_count += entries.len();
+                        self.pending_bytes += object_bytes(entries);
                     }
-                    self.behind_since.get_or_insert_with(Instant::now);
-                    self.behind.push_back(write);
+                    self.pending_since.get_or_insert_with(Instant::now);
+                    self.pending.push_back(write);
                 }
             }
             next = if batch.bytes < BATCH_BYTES { self.queue.try_recv().ok() } else { None };
         }
-        self.flush(batch, told);
+        self.flush(batch, callbacks);
     }
 
-    fn flush(&mut self, batch: Batch, told: Vec<Done>) {
-        if batch.is_empty() && told.is_empty() {
+    fn flush(&mut self, batch: Batch, callbacks: Vec<Done>) {
+        if batch.is_empty() && callbacks.is_empty() {
             return;
         }
         self.wait_for_space();
@@ -251,7 +256,7 @@ impl Thread {
         if let Err(error) = &result {
             tracing::error!(%error, "cannot write the log");
         }
-        told.into_iter().for_each(|done| done(result.clone()));
+        callbacks.into_iter().for_each(|done| done(result.clone()));
     }
 
     fn purge(&mut self, indices: Range<u64>, log_id: Vec<u8>) -> Result<(), DiskError> {
@@ -261,27 +266,27 @@ impl Thread {
         self.change(|disk| disk.write(batch))
     }
 
-    /// Lets `write` change the disk, unless an earlier change failed. After a failure nothing is written, purged or acknowledged any
-    /// more: what came later would leave a hole in the log or in the state, and the system tells of a failed sync only once.
+    /// Runs `write` unless an earlier write failed. After a failure nothing is written, purged or acknowledged: a later
+    /// write would leave a gap in the log or the state, and the kernel reports a failed fsync only once.
     fn change(&mut self, write: impl FnOnce(&dyn Disk) -> Result<(), DiskError>) -> Result<(), DiskError> {
         let result = self.failed.take().map_or_else(|| write(&*self.disk), Err);
         self.failed = result.clone().err();
         result
     }
 
-    /// Writes waiting state, up to about `limit_bytes`.
+    /// Writes pending state, up to about `limit_bytes`.
     fn catch_up(&mut self, limit_bytes: usize) {
         let mut batch = Batch::default();
         while batch.bytes < limit_bytes.min(BATCH_BYTES) || limit_bytes == usize::MAX {
-            match self.behind.pop_front() {
+            match self.pending.pop_front() {
                 Some(Write::Apply { entries, mut applied, log_first }) => {
-                    self.behind_count -= entries.len();
-                    self.behind_bytes -= object_bytes(&entries);
+                    self.pending_count -= entries.len();
+                    self.pending_bytes -= object_bytes(&entries);
                     applied.generation = self.generation;
                     layout::record(&mut batch, self.generation, &entries, &self.keyring);
-                    layout::forget(&mut batch, self.generation, self.undo_first, log_first);
+                    layout::remove_undo(&mut batch, self.generation, self.undo_first, log_first);
                     self.undo_first = self.undo_first.max(log_first);
-                    layout::mark(&mut batch, &applied);
+                    layout::mark_applied(&mut batch, &applied);
                     if let Some(digest) = &mut self.digest {
                         *digest = entries.iter().map(|entry| entry.digest_delta()).fold(*digest, u64::wrapping_add);
                         layout::mark_digest(&mut batch, applied.revision, *digest);
@@ -301,7 +306,7 @@ impl Thread {
                     }
                     done(result);
                 }
-                // Only state is put behind.
+                // Only state writes are ever pending.
                 Some(Write::Rows { .. } | Write::Purge { .. }) | None => break,
             }
             if batch.bytes >= BATCH_BYTES {
@@ -309,8 +314,8 @@ impl Thread {
             }
         }
         self.state(batch);
-        if self.behind.is_empty() {
-            self.behind_since = None;
+        if self.pending.is_empty() {
+            self.pending_since = None;
         }
     }
 
@@ -319,28 +324,24 @@ impl Thread {
             return;
         }
         self.wait_for_space();
-        // The log still holds it; the next append will meet the same failure and stop Raft.
+        // The log still has these changes. The next append fails with the same error and stops Raft.
         if let Err(error) = self.change(|disk| disk.write(batch)) {
             tracing::error!(%error, "cannot write the state");
         }
     }
 
-    /// sled can do nothing more once the system has refused it a write, so nothing is written without space.
+    /// Blocks until there is free space, because sled fails permanently after one failed write.
     fn wait_for_space(&self) {
-        let mut said = false;
+        let mut logged = false;
         while self.disk.exhausted() && !self.stop.load(Ordering::Relaxed) {
-            if !said {
-                tracing::error!(reason = self.disk.full(), "no space left for the store; waiting");
-                said = true;
+            if !logged {
+                tracing::error!(
+                    reason = self.disk.full(),
+                    "no space left for the store; writes are blocked until disk space is freed"
+                );
+                logged = true;
             }
             std::thread::sleep(SPACE_POLL);
         }
     }
 }
-
-#[cfg(test)]
-#[path = "power_loss.rs"]
-mod power_loss;
-#[cfg(test)]
-#[path = "writer_task.rs"]
-mod writer_task;

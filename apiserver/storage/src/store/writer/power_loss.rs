@@ -1,5 +1,5 @@
-//! The power fails between any two things that the writer does to the disk, and in the middle of what was not synced:
-//! nothing that was acknowledged is lost, and the state is one that there was.
+//! Cuts the power between any two disk operations of the writer, keeping a random prefix of the unsynced writes. No
+//! acknowledged entry may be lost, and the recovered state must be one that existed.
 
 use super::*;
 use crate::state::{Action, Command, Draft, Key, Limits, Op, RequestId, Require, State, Transaction};
@@ -12,19 +12,19 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use uuid::Uuid;
 
-/// Runs, each of which loses power at every one of its moments.
+/// Number of runs. Each is checked with a power failure at every step.
 const SEEDS: u64 = 200;
-/// Things that are asked of the writer in a run.
+/// Writer operations per run.
 const STEPS: usize = 50;
 const LIMITS: Limits = Limits { count: 20, bytes: usize::MAX, age_ms: i64::MAX, floor: 0, answer_age_ms: 0 };
 
-/// What happened to the disk, in order.
+/// A disk operation.
 enum Event {
     Write(BTreeMap<Vec<u8>, Option<Vec<u8>>>),
     Sync,
 }
 
-/// A disk that remembers everything that was done to it.
+/// A disk that records every operation.
 #[derive(Default)]
 struct Recorder {
     disk: MemoryDisk,
@@ -40,7 +40,7 @@ impl Recorder {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// What is on the disk when the power fails after `moment` events: all that was synced, and some of the rest.
+    /// The disk after a power failure at event `moment`: all synced writes and a prefix of the rest.
     fn left_after(&self, moment: usize, random: &mut StdRng) -> MemoryDisk {
         let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = events[..moment].iter().rposition(|event| matches!(event, Event::Sync)).map_or(0, |at| at + 1);
@@ -104,7 +104,7 @@ fn state_at(index: u64) -> State {
     state
 }
 
-/// A run of the writer: log is appended, applied and purged, in batches as they happen to come.
+/// Appends, applies and purges log entries in random batches. Returns each acknowledged index with its moment.
 fn run(disk: &Arc<Recorder>, random: &mut StdRng) -> Vec<(u64, usize)> {
     let (sender, queue) = mpsc::channel(QUEUE_COUNT);
     let mut thread = Thread::new(disk.clone(), Arc::default(), queue, 0, 1, Arc::default());
@@ -166,7 +166,7 @@ fn a_crash_may_part_new_entries_of_the_log_and_nothing_else() {
         let (_sender, queue) = mpsc::channel(QUEUE_COUNT);
         let mut thread = Thread::new(disk.clone(), Arc::default(), queue, 0, 1, Arc::default());
         thread.commit(Write::Rows { rows: rows.clone(), done: Box::new(|result| result.expect("written")) });
-        // The last thing is the sync.
+        // The last event is the sync.
         assert_eq!(disk.moment(), steps + 1, "{rows:?}");
     }
 }
@@ -183,10 +183,14 @@ fn no_moment_of_a_power_cut_loses_what_was_acknowledged() {
             let (state, applied) = layout::load(&left, LIMITS, &Keyring::default()).expect("loads");
             let number = |bytes: &[u8]| bytes.try_into().map_or(0, u64::from_be_bytes);
             let at = number(&applied.raft);
-            assert_eq!(state.image(), state_at(at).image(), "seed {seed}, moment {moment}: no state that there was");
+            assert_eq!(
+                state.snapshot(),
+                state_at(at).snapshot(),
+                "seed {seed}, moment {moment}: no state that there was"
+            );
             let purged = left.get(&layout::meta_key(layout::PURGED)).expect("reads").map_or(0, |row| number(&row));
             assert!(purged <= at, "seed {seed}, moment {moment}: log was purged before its state was there");
-            for (index, _) in acknowledged.iter().filter(|(_, told)| *told <= moment) {
+            for (index, _) in acknowledged.iter().filter(|(_, acknowledged_at)| *acknowledged_at <= moment) {
                 let is_there = left.get(&layout::log_key(*index)).expect("reads").is_some();
                 assert!(is_there || *index <= at, "seed {seed}, moment {moment}: entry {index} is lost");
             }

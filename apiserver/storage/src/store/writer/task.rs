@@ -1,27 +1,30 @@
-//! The writer without a thread, for simulations: a task that takes its time by the runtime's clock.
+//! The writer as a tokio task instead of a thread, so that simulations control its timing.
 
-use super::*;
+use super::{Disk, Keyring, QUEUE_COUNT, STATE_BYTES, STATE_DELAY, Thread, Writer};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
 
-/// How long it sleeps where nothing wakes it.
+/// Timeout while no state is pending.
 const IDLE: Duration = Duration::from_secs(3_600);
 
 impl Writer {
-    /// Starts the task. Each commit takes as long as `pause` says.
-    pub fn start_task(
+    /// Starts the task. Each commit takes as long as `commit_latency` returns.
+    pub(crate) fn start_task(
         disk: Arc<dyn Disk>,
         keyring: Arc<Keyring>,
         generation: u32,
         undo_first: u64,
-        mut pause: impl FnMut() -> Duration + Send + 'static,
+        mut commit_latency: impl FnMut() -> Duration + Send + 'static,
     ) -> Self {
         let (queue, receiver) = mpsc::channel(QUEUE_COUNT);
         let mut thread = Thread::new(disk, keyring, receiver, generation, undo_first, Arc::default());
         tokio::spawn(async move {
             loop {
-                let idle = if thread.behind.is_empty() { IDLE } else { STATE_DELAY };
+                let idle = if thread.pending.is_empty() { IDLE } else { STATE_DELAY };
                 match tokio::time::timeout(idle, thread.queue.recv()).await {
                     Ok(Some(first)) => {
-                        tokio::time::sleep(pause()).await;
+                        tokio::time::sleep(commit_latency()).await;
                         thread.commit(first);
                     }
                     Ok(None) => return,
