@@ -1,178 +1,165 @@
-//! Replicas of a simulation: they start, lose power, come back, join and leave.
+//! The simulated Raft cluster. Its replicas start, lose power, restart, join and leave.
 
 use super::control_plane;
-use super::disk::FrailDisk;
-use super::ledger::Ledger;
-use super::network::{Cable, Network};
+use super::disk::FaultyDisk;
+use super::history::History;
+use super::network::{Link, Network};
 use super::runtime;
-use crate::encryption::Keyring;
-use crate::publish;
-use crate::raft::join::Parts;
-use crate::raft::log::Log;
-use crate::raft::machine::Machine;
-use crate::raft::{Replica, config};
-use crate::server::Desk;
-use crate::state::{Limits, State};
-use crate::store::writer::Writer;
-use crate::store::{Consensus, MemberChange, layout};
-use openraft::{Config, SnapshotPolicy};
+use kubus_apiserver::server::Desk;
+use kubus_storage::raft::Replica;
+use kubus_storage::raft::simulation::{Environment, SimulatedReplica};
+use kubus_storage::state::State;
+use kubus_storage::store::{Consensus, MemberChange};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Log entries after which the log is cut, so that a short run needs snapshots.
+/// Log entries between two snapshots, few enough that a short run needs snapshots.
 const SNAPSHOT_ENTRIES: u64 = 40;
-/// The same where whole apiservers run, which begin with hundreds of objects.
+/// The same with full API servers, which start by creating hundreds of objects.
 const API_SNAPSHOT_ENTRIES: u64 = 400;
-/// Entries kept then.
+/// Log entries kept behind a snapshot.
 const KEPT_ENTRIES: u64 = 10;
-/// Longest time a commit usually takes, in microseconds.
+/// Maximum latency of a normal disk commit, in microseconds.
 const COMMIT_US: u64 = 3_000;
-/// A commit in fifty takes up to so many times as long.
+/// One commit in fifty is slower by this factor.
 const SLOW: u64 = 100;
-/// Pause before something is asked again.
+/// Delay before a retry.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Members that found the group.
-pub const FOUNDERS: [u64; 3] = [1, 2, 3];
+/// The members that bootstrap the cluster.
+pub const INITIAL_MEMBERS: [u64; 3] = [1, 2, 3];
 
-/// One replica that runs.
+/// A running replica.
 #[derive(Clone)]
 pub struct Member {
     pub id: u64,
     pub replica: Arc<Replica>,
+    /// The same replica, with the hooks that only simulations use.
+    pub simulated: SimulatedReplica,
     pub power: CancellationToken,
-    /// Where requests are answered, if this is a whole apiserver.
-    pub desk: Option<Desk>,
-    disk: Arc<FrailDisk>,
+    /// The request dispatcher, if this is a full API server.
+    pub dispatcher: Option<Desk>,
+    disk: Arc<FaultyDisk>,
 }
 
 /// All replicas.
-pub struct Group {
+pub struct Cluster {
     pub network: Arc<Network>,
-    pub ledger: Arc<Ledger>,
+    pub history: Arc<History>,
     running: Mutex<BTreeMap<u64, Member>>,
-    /// Log entries after which the log is cut.
+    /// Log entries between two snapshots.
     snapshot_entries: u64,
     has_apis: bool,
-    /// How long every commit takes at least, in milliseconds.
+    /// Minimum latency of every disk commit, in milliseconds.
     commit_ms: Arc<AtomicU64>,
 }
 
-impl Group {
-    /// Without any replica.
-    pub fn new(network: Arc<Network>, ledger: Arc<Ledger>) -> Arc<Self> {
+impl Cluster {
+    /// An empty cluster of bare replicas.
+    pub fn new(network: Arc<Network>, history: Arc<History>) -> Arc<Self> {
         let (running, snapshot_entries, commit_ms) = (Mutex::default(), SNAPSHOT_ENTRIES, Arc::default());
-        Arc::new(Self { network, ledger, running, snapshot_entries, has_apis: false, commit_ms })
+        Arc::new(Self { network, history, running, snapshot_entries, has_apis: false, commit_ms })
     }
 
-    /// Of whole apiservers, without any.
-    pub fn with_apis(network: Arc<Network>, ledger: Arc<Ledger>) -> Arc<Self> {
+    /// An empty cluster of full API servers.
+    pub fn with_apis(network: Arc<Network>, history: Arc<History>) -> Arc<Self> {
         let (running, snapshot_entries, commit_ms) = (Mutex::default(), API_SNAPSHOT_ENTRIES, Arc::default());
-        Arc::new(Self { network, ledger, running, snapshot_entries, has_apis: true, commit_ms })
+        Arc::new(Self { network, history, running, snapshot_entries, has_apis: true, commit_ms })
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Member>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those that run now.
+    /// The running members.
     pub fn members(&self) -> Vec<Member> {
         self.running().values().filter(|member| !member.power.is_cancelled()).cloned().collect()
     }
 
-    /// One of those of whom `wanted` is true.
+    /// A random running member that matches `wanted`.
     pub fn any(&self, wanted: impl Fn(&Member) -> bool) -> Option<Member> {
         let members: Vec<Member> = self.members().into_iter().filter(wanted).collect();
         let at = runtime::random().checked_rem(members.len() as u64)?;
         members.into_iter().nth(at as usize)
     }
 
-    /// Starts a replica over what its disk holds.
-    pub async fn start(&self, id: u64, disk: FrailDisk) {
+    /// Starts a replica from what its disk holds.
+    pub async fn start(&self, id: u64, disk: FaultyDisk) {
         if let Err(reason) = self.try_start(id, Arc::new(disk)).await {
-            self.ledger.broken(format!("replica {id} does not start: {reason}"));
+            self.history.violation(format!("replica {id} does not start: {reason}"));
         }
     }
 
-    async fn try_start(&self, id: u64, disk: Arc<FrailDisk>) -> Result<(), String> {
-        let keyring: Arc<Keyring> = Arc::default();
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let (state, applied) = layout::load(&*disk, Limits::default(), &keyring).map_err(|e| text(&e))?;
-        layout::remove_other_generations(&*disk, applied.generation).map_err(|e| text(&e))?;
+    async fn try_start(&self, id: u64, disk: Arc<FaultyDisk>) -> Result<(), String> {
         let commit_ms = self.commit_ms.clone();
-        let pause = move || {
+        let commit_latency = move || {
             let usual = runtime::random() % COMMIT_US;
             let usual = if runtime::random().is_multiple_of(50) { usual * SLOW } else { usual };
             Duration::from_millis(commit_ms.load(Ordering::Relaxed)) + Duration::from_micros(usual)
         };
-        let writer = Writer::start_task(disk.clone(), keyring.clone(), applied.generation, state.log_first(), pause);
-        let log = Log::open(disk.clone(), keyring.clone(), writer.clone()).map_err(|e| text(&e))?;
-        let leading = Arc::new(AtomicBool::new(false));
-        let (outbox, inbox) = publish::outbox(leading.clone());
-        let machine = Machine::new(state, &applied.raft, keyring.clone(), writer, outbox).map_err(|e| text(&e))?;
-        let config = Config {
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
-            replication_lag_threshold: self.snapshot_entries,
-            max_in_snapshot_log_to_keep: KEPT_ENTRIES,
-            ..config::config().map_err(|e| text(&e))?
-        };
         let power = disk.power().clone();
-        let carrier = Arc::new(Cable { network: self.network.clone(), host: id, power: power.clone() });
-        let (clock, random) = (runtime::clock as fn() -> i64, runtime::random as fn() -> u64);
-        let parts =
-            Parts { id, config, disk: disk.clone(), keyring, log, machine, inbox, leading, carrier, clock, random };
-        let (replica, server) = parts.join().await?;
-        self.network.serve(id, server, power.clone());
-        let founded = replica.form_group(if FOUNDERS.contains(&id) { &FOUNDERS } else { &[] }).await;
-        let replica = Arc::new(replica);
-        let desk = self.has_apis.then(|| control_plane::open(&replica, &power));
-        let member = Member { id, replica, power: power.clone(), desk, disk };
+        let simulated = SimulatedReplica::start(Environment {
+            id,
+            disk: disk.clone(),
+            transport: Arc::new(Link { network: self.network.clone(), host: id, power: power.clone() }),
+            clock: runtime::clock,
+            commit_latency: Box::new(commit_latency),
+            snapshot_entries: self.snapshot_entries,
+            kept_entries: KEPT_ENTRIES,
+        })
+        .await?;
+        self.network.serve(id, simulated.clone(), power.clone());
+        let bootstrapped =
+            simulated.bootstrap(if INITIAL_MEMBERS.contains(&id) { &INITIAL_MEMBERS } else { &[] }).await;
+        let replica = simulated.replica().clone();
+        let dispatcher = self.has_apis.then(|| control_plane::open(&replica, &power));
+        let member = Member { id, replica, simulated, power: power.clone(), dispatcher, disk };
         self.running().insert(id, member);
-        // Its power may have failed already.
-        if power.is_cancelled() { Ok(()) } else { founded }
+        // Bootstrapping may fail because the power has already been cut.
+        if power.is_cancelled() { Ok(()) } else { bootstrapped }
     }
 
-    /// Ends a replica; gives what the next one finds on its disk. Of what was not synced all is there where only the
-    /// process died, and a beginning where the power failed.
-    pub fn end(&self, id: u64, power_fails: bool) -> Option<FrailDisk> {
+    /// Kills a replica and returns its disk. Unsynced writes all survive a process crash, but only a prefix survives a
+    /// power failure.
+    pub fn end(&self, id: u64, power_fails: bool) -> Option<FaultyDisk> {
         let member = self.running().remove(&id)?;
-        self.ledger.applied(id, &member.replica.state(), 0);
+        self.history.applied(id, &member.replica.state(), 0);
         let kept = |count: usize| if power_fails { runtime::random() as usize % (count + 1) } else { count };
         let left = member.disk.end(kept);
-        // What is left of it can reach nobody.
+        // Its remaining tasks can no longer reach the network or the disk.
         tokio::spawn(async move { member.replica.stop().await });
         Some(left)
     }
 
-    /// Lets the power of a replica fail at one of the next things its disk does.
+    /// Schedules a power failure after `steps` disk operations of a replica.
     pub fn fail_in(&self, id: u64, steps: u32) {
         if let Some(member) = self.running().get(&id) {
             member.disk.fail_in(steps);
         }
     }
 
-    /// Takes all space of a replica's disk, or gives it back.
+    /// Makes a replica's disk full, or frees it.
     pub fn fill(&self, id: u64, is_full: bool) {
         if let Some(member) = self.running().get(&id) {
             member.disk.fill(is_full);
         }
     }
 
-    /// Lets every commit take so long at least, as on a disk that others write to.
+    /// Sets the minimum latency of every commit, as on a disk that other processes keep busy.
     pub fn slow_disks(&self, commit: Duration) {
         self.commit_ms.store(commit.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Whoever takes writes now; for a moment there may be two.
+    /// A member that believes it is the leader. There may briefly be two.
     pub fn leader(&self) -> Option<Member> {
         self.any(|member| member.replica.is_leader())
     }
 
-    /// Asks leaders for a change until one has made it; `false` if none did in time.
-    pub async fn change(&self, change: MemberChange, patience: Duration) -> bool {
+    /// Retries a membership change until it succeeds. Returns `false` on timeout.
+    pub async fn change(&self, change: MemberChange, timeout: Duration) -> bool {
         let ask = async {
             loop {
                 if let Some(leader) = self.leader() {
@@ -184,21 +171,22 @@ impl Group {
                 tokio::time::sleep(RETRY).await;
             }
         };
-        tokio::time::timeout(patience, ask).await.is_ok()
+        tokio::time::timeout(timeout, ask).await.is_ok()
     }
 
-    /// Who has a vote, as the leader knows it.
+    /// The voters, according to the leader.
     pub fn voters(&self) -> Vec<u64> {
         self.leader().map(|leader| leader.replica.status().members).unwrap_or_default()
     }
 
-    /// Waits until every member has applied the same; the state, or who is behind.
-    pub async fn settle(&self, patience: Duration) -> Result<Arc<State>, String> {
-        let deadline = tokio::time::Instant::now() + patience;
+    /// Waits until all voters have applied the same revision, and returns their state. Fails if they differ or time
+    /// out.
+    pub async fn settle(&self, timeout: Duration) -> Result<Arc<State>, String> {
+        let deadline = tokio::time::Instant::now() + timeout;
         let mut voters = self.voters();
         while voters.is_empty() {
             if tokio::time::Instant::now() > deadline {
-                return Err("nobody leads any more".to_owned());
+                return Err("no leader was elected".to_owned());
             }
             tokio::time::sleep(RETRY).await;
             voters = self.voters();
@@ -208,22 +196,21 @@ impl Group {
             for member in self.members().into_iter().filter(|member| voters.contains(&member.id)) {
                 while let Err(error) = member.replica.barrier().await {
                     if tokio::time::Instant::now() > deadline {
-                        return Err(format!("replica {} does not come back: {error}", member.id));
+                        return Err(format!("replica {} did not recover: {error}", member.id));
                     }
                     tokio::time::sleep(RETRY).await;
                 }
                 let state = member.replica.state();
-                self.ledger.applied(member.id, &state, 0);
+                self.history.applied(member.id, &state, 0);
                 states.push((member.id, state));
             }
-            let (_, first) = states.first().ok_or("nobody runs")?;
+            let (_, first) = states.first().ok_or("no voter is running")?;
             if states.iter().all(|(_, state)| state.revision() == first.revision()) {
-                let other = states.iter().find(|(_, state)| state.image() != first.image());
-                return other
-                    .map_or_else(|| Ok(first.clone()), |(id, _)| Err(format!("replica {id} has another state")));
+                let other = states.iter().find(|(_, state)| state.snapshot() != first.snapshot());
+                return other.map_or_else(|| Ok(first.clone()), |(id, _)| Err(format!("replica {id} has diverged")));
             }
             if tokio::time::Instant::now() > deadline {
-                return Err("writes do not end".to_owned());
+                return Err("the replicas never reached the same revision".to_owned());
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -1,29 +1,29 @@
-//! A disk that loses power: what was synced stays, of the rest a beginning.
+//! A disk that can lose power. Synced writes survive, and so does a prefix of the unsynced ones.
 
-use crate::store::disk::{Batch, Disk, DiskError, MemoryDisk, Row, Rows};
+use kubus_storage::store::disk::{Batch, Disk, DiskError, MemoryDisk, Row, Rows};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// A disk of one life of a replica.
+/// A replica's disk from one start until the next crash.
 #[derive(Default)]
-pub struct FrailDisk {
+pub struct FaultyDisk {
     /// What readers see.
-    seen: MemoryDisk,
-    /// What was there at the last sync.
-    safe: MemoryDisk,
+    visible: MemoryDisk,
+    /// The content as of the last sync.
+    durable: MemoryDisk,
     journal: Mutex<Journal>,
     /// Cancelled when the power fails.
     power: CancellationToken,
-    /// Whether it has no space for writes of clients.
+    /// Whether client writes are rejected for lack of space.
     is_full: AtomicBool,
 }
 
 #[derive(Default)]
 struct Journal {
     unsynced: Vec<BTreeMap<Vec<u8>, Option<Vec<u8>>>>,
-    /// After how many more writes and syncs the power fails.
+    /// Number of writes and syncs until the power fails.
     fails_in: Option<u32>,
 }
 
@@ -35,7 +35,7 @@ fn copy(from: &MemoryDisk) -> MemoryDisk {
     copy
 }
 
-impl FrailDisk {
+impl FaultyDisk {
     fn journal(&self) -> MutexGuard<'_, Journal> {
         self.journal.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -45,23 +45,24 @@ impl FrailDisk {
         &self.power
     }
 
-    /// Lets the power fail between two of the next things that are done to the disk, perhaps within one commit.
+    /// Schedules a power failure after `steps` disk operations, possibly in the middle of a commit.
     pub fn fail_in(&self, steps: u32) {
         self.journal().fails_in = Some(steps);
     }
 
-    /// Ends this life. The next one finds what was synced, and of `count` writes that were not as many as `kept` says.
-    pub fn end(&self, kept: impl FnOnce(usize) -> usize) -> FrailDisk {
+    /// Cuts the power and returns the disk for the next start. `kept` maps the number of unsynced writes to the number
+    /// that survive.
+    pub fn end(&self, kept: impl FnOnce(usize) -> usize) -> FaultyDisk {
         self.power.cancel();
-        let (safe, journal) = (copy(&self.safe), self.journal());
+        let (durable, journal) = (copy(&self.durable), self.journal());
         let kept = kept(journal.unsynced.len());
         for writes in journal.unsynced.iter().take(kept) {
-            safe.write(Batch { writes: writes.clone(), ..Batch::default() }).expect("memory takes it");
+            durable.write(Batch { writes: writes.clone(), ..Batch::default() }).expect("memory takes it");
         }
-        FrailDisk { seen: copy(&safe), safe, ..FrailDisk::default() }
+        FaultyDisk { visible: copy(&durable), durable, ..FaultyDisk::default() }
     }
 
-    /// Takes all its space, or gives it back.
+    /// Makes the disk full, or frees it.
     pub fn fill(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
@@ -78,29 +79,29 @@ impl FrailDisk {
     }
 }
 
-impl Disk for FrailDisk {
+impl Disk for FaultyDisk {
     fn write(&self, batch: Batch) -> Result<(), DiskError> {
         self.step()?.unsynced.extend(batch.steps());
-        self.seen.write(batch)
+        self.visible.write(batch)
     }
 
     fn sync(&self) -> Result<(), DiskError> {
         for writes in self.step()?.unsynced.drain(..) {
-            self.safe.write(Batch { writes, ..Batch::default() })?;
+            self.durable.write(Batch { writes, ..Batch::default() })?;
         }
         Ok(())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
-        self.seen.get(key)
+        self.visible.get(key)
     }
 
     fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_> {
-        self.seen.range(start, end)
+        self.visible.range(start, end)
     }
 
     fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError> {
-        self.seen.last(start, end)
+        self.visible.last(start, end)
     }
 
     fn full(&self) -> Option<String> {

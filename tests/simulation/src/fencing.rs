@@ -1,17 +1,17 @@
-//! Fencing: a leader that was replaced and does not know it yet changes nothing any more, and tells nobody that it did.
+//! Fencing: a deposed leader that does not know it yet must not commit or acknowledge anything.
 
-use super::faults::cut_both;
-use super::group::{FOUNDERS, Group, Member};
-use super::{RECOVERY, founded, simulate};
-use crate::state::{Action, Draft, Key, Op, Outcome, RequestId, Require, Transaction};
-use crate::store::{Consensus, StoreError};
+use super::cluster::{Cluster, INITIAL_MEMBERS, Member};
+use super::faults::partition;
+use super::{RECOVERY_TIMEOUT, bootstrapped, simulate};
 use kubus_proto::kinds::config_map;
+use kubus_storage::state::{Action, Draft, Key, Op, Outcome, RequestId, Require, Transaction};
+use kubus_storage::store::{Consensus, StoreError};
 use serde_json::json;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-/// Other seeds have messages and elections take other times.
+/// Each seed has different message and election timings.
 const SEEDS: u64 = 20;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -19,7 +19,7 @@ fn key(name: &str) -> Key {
     Key::new(config_map::ROW.resource_key(), "d", name)
 }
 
-/// Asks a replica, whoever leads, to make an object.
+/// Proposes a write to `member`, whether or not it is the leader.
 fn put(member: &Member, request: u128, name: &str) -> JoinHandle<Result<Vec<Outcome>, StoreError>> {
     let object = json!({"metadata": {"name": name, "namespace": "d", "uid": request.to_string()}, "data": {}});
     let action = Action::Put(Draft::encode(&config_map::ROW, &object).expect("encodes"));
@@ -29,15 +29,15 @@ fn put(member: &Member, request: u128, name: &str) -> JoinHandle<Result<Vec<Outc
     tokio::spawn(async move { replica.propose(vec![transaction]).await })
 }
 
-fn cut_off(group: &Group, host: u64, is_cut: bool) {
-    for other in FOUNDERS.into_iter().filter(|other| *other != host) {
-        cut_both(group, host, other, is_cut);
+fn isolate(cluster: &Cluster, host: u64, is_partitioned: bool) {
+    for other in INITIAL_MEMBERS.into_iter().filter(|other| *other != host) {
+        partition(cluster, host, other, is_partitioned);
     }
 }
 
-async fn successor(group: &Group, old: u64) -> Member {
+async fn successor(cluster: &Cluster, old: u64) -> Member {
     loop {
-        if let Some(new) = group.any(|member| member.id != old && member.replica.is_leader()) {
+        if let Some(new) = cluster.any(|member| member.id != old && member.replica.is_leader()) {
             return new;
         }
         tokio::time::sleep(POLL).await;
@@ -45,27 +45,27 @@ async fn successor(group: &Group, old: u64) -> Member {
 }
 
 async fn replace_a_leader(seed: u64) {
-    let group = founded(seed).await;
-    let old = group.leader().expect("a leader");
-    cut_off(&group, old.id, true);
-    // It leads still, as far as it knows, and takes this into its log.
+    let cluster = bootstrapped(seed).await;
+    let old = cluster.leader().expect("a leader");
+    isolate(&cluster, old.id, true);
+    // It still believes that it is the leader, and appends this to its log.
     let early = put(&old, 1, "early");
-    let new = tokio::time::timeout(RECOVERY, successor(&group, old.id)).await.expect("another leads");
+    let new = tokio::time::timeout(RECOVERY_TIMEOUT, successor(&cluster, old.id)).await.expect("another leads");
     let made = put(&new, 2, "made").await.expect("no panic");
     assert!(matches!(made.as_deref(), Ok([Outcome::Done { .. }])), "{made:?}");
     let late = put(&old, 3, "late");
-    assert!(old.replica.barrier().await.is_err(), "it answered a read without knowing of the last write");
+    assert!(old.replica.barrier().await.is_err(), "the old leader served a stale read");
 
-    // Now it hears of the other, and what it took into its log goes.
-    cut_off(&group, old.id, false);
-    for refused in [early, late] {
-        let answer = refused.await.expect("no panic");
-        assert!(answer.is_err(), "a write that was lost is acknowledged: {answer:?}");
+    // Once it hears from the new leader, its uncommitted entries are truncated.
+    isolate(&cluster, old.id, false);
+    for rejected in [early, late] {
+        let response = rejected.await.expect("no panic");
+        assert!(response.is_err(), "a write that was lost is acknowledged: {response:?}");
     }
-    let state = group.settle(RECOVERY).await.expect("all have the same");
+    let state = cluster.settle(RECOVERY_TIMEOUT).await.expect("all have the same");
     assert!(state.get(&key("made")).is_some());
     assert!(["early", "late"].iter().all(|name| state.get(&key(name)).is_none()), "a late write came into effect");
-    assert_eq!(group.ledger.verdict(), Vec::<String>::new());
+    assert_eq!(cluster.history.violations(), Vec::<String>::new());
 }
 
 #[test]

@@ -1,57 +1,57 @@
-//! What must hold of everything that clients, watchers and replicas saw. Revisions give all writes one order, so that it
-//! is enough to compare them with the times at which calls began and were answered.
+//! The history of what clients, watchers and replicas observed, and its checks. Revisions order all writes, so checking
+//! linearizability only takes comparing them with the start and end times of the calls.
 
-use crate::state::{Entry, RequestId, State};
+use kubus_storage::state::{Entry, RequestId, State};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A call that was answered.
+/// A completed call.
 #[derive(Clone, Copy, Debug)]
 pub struct Call {
-    /// When it was asked first.
+    /// When the first attempt started.
     pub began: Duration,
-    /// When the answer was there.
+    /// When the response arrived.
     pub ended: Duration,
-    /// The revision it made, or that of the state it read.
+    /// The revision that it wrote or read.
     pub revision: u64,
-    /// The request, of a write.
+    /// The request id, for a write.
     pub write: Option<RequestId>,
 }
 
-/// Everything that was seen.
+/// Everything observed in one run.
 #[derive(Default)]
-pub struct Ledger(Mutex<Seen>);
+pub struct History(Mutex<Seen>);
 
 #[derive(Default)]
 struct Seen {
     changes: BTreeMap<u64, Arc<Entry>>,
     calls: Vec<Call>,
-    refused: Vec<RequestId>,
-    broken: Vec<String>,
+    rejected: Vec<RequestId>,
+    violations: Vec<String>,
 }
 
-impl Ledger {
+impl History {
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a promise was broken.
-    pub fn broken(&self, what: impl Into<String>) {
-        self.seen().broken.push(what.into());
+    /// Records a violated invariant.
+    pub fn violation(&self, what: impl Into<String>) {
+        self.seen().violations.push(what.into());
     }
 
-    /// Notes an answer.
-    pub fn answered(&self, call: Call) {
+    /// Records a completed call.
+    pub fn completed(&self, call: Call) {
         self.seen().calls.push(call);
     }
 
-    /// Notes that a write was refused for good.
-    pub fn refused(&self, request: RequestId) {
-        self.seen().refused.push(request);
+    /// Records a write that failed its precondition.
+    pub fn rejected(&self, request: RequestId) {
+        self.seen().rejected.push(request);
     }
 
-    /// Compares what a replica applied after revision `after` with what others did.
+    /// Records what a replica applied after revision `after`, and checks it against the other replicas.
     pub fn applied(&self, replica: u64, state: &State, after: u64) {
         let mut seen = self.seen();
         for revision in after + 1..=state.revision() {
@@ -59,60 +59,61 @@ impl Ledger {
             let known = seen.changes.entry(revision).or_insert_with(|| entry.clone());
             if **known != **entry {
                 let text = format!("replica {replica} has {entry:?} at revision {revision}, another had {known:?}");
-                seen.broken.push(text);
+                seen.violations.push(text);
                 return;
             }
         }
     }
 
-    /// Compares what a watcher was told with what happened.
-    pub fn watched(&self, watcher: u64, resource: &str, told: &[u64]) {
+    /// Checks that a watcher received exactly the committed changes.
+    pub fn watched(&self, watcher: u64, resource: &str, received: &[u64]) {
         let mut seen = self.seen();
         let all: Vec<u64> = seen.changes.values().filter(|e| &*e.resource == resource).map(|e| e.revision).collect();
-        if told != all {
-            let at = told.iter().zip(&all).take_while(|(told, is)| told == is).count();
-            let text = format!("watcher {watcher} was told {:?} where {:?} came", told.get(at), all.get(at));
-            seen.broken.push(text);
+        if received != all {
+            let at = received.iter().zip(&all).take_while(|(received, is)| received == is).count();
+            let text = format!("watcher {watcher} received {:?} instead of {:?}", received.get(at), all.get(at));
+            seen.violations.push(text);
         }
     }
 
-    /// Every change there was, the oldest first.
+    /// All changes, oldest first.
     pub fn changes(&self) -> Vec<Arc<Entry>> {
         self.seen().changes.values().cloned().collect()
     }
 
-    /// How many writes were answered.
+    /// Number of acknowledged writes.
     pub fn writes(&self) -> usize {
         self.seen().calls.iter().filter(|call| call.write.is_some()).count()
     }
 
-    /// Everything that does not hold.
-    pub fn verdict(&self) -> Vec<String> {
+    /// Checks the history and returns all violations.
+    pub fn violations(&self) -> Vec<String> {
         let seen = self.seen();
-        let mut broken = seen.broken.clone();
+        let mut violations = seen.violations.clone();
         let (mut made, mut objects) = (BTreeMap::new(), BTreeMap::new());
         for (revision, entry) in &seen.changes {
             made.insert(entry.request, *revision);
             // One transaction may change several objects, but each of them once.
             if let Some(first) = objects.insert((entry.request, &entry.resource, &entry.name), *revision) {
-                broken.push(format!("{:?} was carried out twice, at {first} and {revision}", entry.request));
+                violations.push(format!("{:?} was applied twice, at {first} and {revision}", entry.request));
             }
         }
         for call in &seen.calls {
             if let Some(request) = call.write
                 && made.get(&request) != Some(&call.revision)
             {
-                broken.push(format!("a write was lost: {call:?}, and the log has {:?}", made.get(&request)));
+                violations.push(format!("a write was lost: {call:?}, and the log has {:?}", made.get(&request)));
             }
         }
-        let late = seen.refused.iter().filter(|request| made.contains_key(request));
-        broken.extend(late.map(|request| format!("{request:?} was refused and carried out all the same")));
-        broken.extend(out_of_order(&seen.calls));
-        broken
+        let late = seen.rejected.iter().filter(|request| made.contains_key(request));
+        violations.extend(late.map(|request| format!("{request:?} was rejected but applied")));
+        violations.extend(out_of_order(&seen.calls));
+        violations
     }
 }
 
-/// Linearizability: whoever asks after an answer was given sees at least what that answer told, and writes behind it.
+/// Checks linearizability: a call that starts after another has ended must read at least its revision, or write a later
+/// one.
 fn out_of_order(calls: &[Call]) -> Option<String> {
     let (mut by_begin, mut by_end) = (calls.to_vec(), calls.to_vec());
     by_begin.sort_by_key(|call| call.began);

@@ -1,10 +1,10 @@
-//! A bus that loses, repeats, delays and reorders, between hosts that can be cut off.
+//! A network that loses, duplicates, delays and reorders messages, between hosts that can be partitioned.
 
-use crate::raft::carrier::Carrier;
-use crate::raft::network::CallError;
-use crate::raft::server::Server;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
+use kubus_storage::raft::CallError;
+use kubus_storage::raft::Transport;
+use kubus_storage::raft::simulation::SimulatedReplica;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,58 +14,58 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// How messages fare.
+/// Probabilities of network faults.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
-    /// Share of messages that are lost.
+pub struct FaultRates {
+    /// Probability that a message is lost.
     pub loss: f64,
-    /// Share that comes twice.
+    /// Probability that it is duplicated.
     pub repeat: f64,
-    /// Share that takes long, and is overtaken by others.
+    /// Probability that it is delayed and overtaken by others.
     pub late: f64,
 }
 
-impl Weather {
-    /// Nothing is lost.
-    pub const CALM: Self = Self { loss: 0.0, repeat: 0.0, late: 0.0 };
+impl FaultRates {
+    /// A reliable network.
+    pub const NONE: Self = Self { loss: 0.0, repeat: 0.0, late: 0.0 };
 }
 
-/// A message takes at most this long, in microseconds.
+/// Maximum latency of a normal message, in microseconds.
 const USUAL_US: u64 = 2_000;
-/// One that is late takes at most this long.
+/// Maximum latency of a delayed message.
 const LATE_US: u64 = 900_000;
 
-/// A message that was published: its subject and what is in it.
+/// A published message: subject and payload.
 pub type Published = (String, Bytes);
 
-/// The bus and all cables.
+/// The network between all hosts.
 pub struct Network {
     state: Mutex<State>,
 }
 
 struct State {
     random: StdRng,
-    weather: Weather,
-    /// From whom to whom nothing comes.
-    cut: BTreeSet<(u64, u64)>,
-    /// Hosts that nothing comes from or to.
-    alone: BTreeSet<u64>,
-    servers: BTreeMap<u64, (Arc<Server>, CancellationToken)>,
+    rates: FaultRates,
+    /// Partitioned pairs of sender and receiver.
+    partitions: BTreeSet<(u64, u64)>,
+    /// Hosts that can neither send nor receive.
+    isolated: BTreeSet<u64>,
+    servers: BTreeMap<u64, (SimulatedReplica, CancellationToken)>,
     listeners: Vec<(u64, mpsc::UnboundedSender<Published>)>,
-    /// The next request of this name is lost.
+    /// The next RPC with this name is dropped.
     lost: Option<String>,
-    /// Of everything that travelled: equal when two runs were.
+    /// A hash of all deliveries, equal for identical runs.
     trace: DefaultHasher,
 }
 
 impl Network {
-    /// A calm one.
+    /// Creates a network without faults.
     pub fn new(seed: u64) -> Arc<Self> {
         let state = State {
             random: StdRng::seed_from_u64(seed),
-            weather: Weather::CALM,
-            cut: BTreeSet::new(),
-            alone: BTreeSet::new(),
+            rates: FaultRates::NONE,
+            partitions: BTreeSet::new(),
+            isolated: BTreeSet::new(),
             servers: BTreeMap::new(),
             listeners: Vec::new(),
             lost: None,
@@ -78,127 +78,127 @@ impl Network {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets how messages fare from now on.
-    pub fn set_weather(&self, weather: Weather) {
-        self.state().weather = weather;
+    /// Sets the fault probabilities.
+    pub fn set_fault_rates(&self, rates: FaultRates) {
+        self.state().rates = rates;
     }
 
-    /// Cuts or mends the way from one host to another.
-    pub fn set_cut(&self, from: u64, to: u64, is_cut: bool) {
+    /// Blocks or unblocks messages from one host to another.
+    pub fn set_partitioned(&self, from: u64, to: u64, is_partitioned: bool) {
         let mut state = self.state();
-        if is_cut {
-            state.cut.insert((from, to))
+        if is_partitioned {
+            state.partitions.insert((from, to))
         } else {
-            state.cut.remove(&(from, to))
+            state.partitions.remove(&(from, to))
         };
     }
 
-    /// Cuts a host off from everybody, or mends that.
-    pub fn set_alone(&self, host: u64, is_alone: bool) {
+    /// Isolates a host from all others, or reconnects it.
+    pub fn set_isolated(&self, host: u64, is_isolated: bool) {
         let mut state = self.state();
-        if is_alone {
-            state.alone.insert(host)
+        if is_isolated {
+            state.isolated.insert(host)
         } else {
-            state.alone.remove(&host)
+            state.isolated.remove(&host)
         };
     }
 
-    /// Mends every way.
-    pub fn mend(&self) {
+    /// Heals all partitions.
+    pub fn heal(&self) {
         let mut state = self.state();
-        state.cut.clear();
-        state.alone.clear();
+        state.partitions.clear();
+        state.isolated.clear();
     }
 
-    /// Loses the next request of a name, whoever sends it.
+    /// Drops the next RPC named `rpc`, from any sender.
     pub fn lose(&self, rpc: &str) {
         self.state().lost = Some(rpc.to_owned());
     }
 
-    /// Whether it was lost since.
+    /// Whether that RPC has been dropped.
     pub fn has_lost(&self) -> bool {
         self.state().lost.is_none()
     }
 
-    /// Lets a replica be asked for as long as it has `power`.
-    pub fn serve(&self, id: u64, server: Arc<Server>, power: CancellationToken) {
+    /// Delivers RPCs to a replica until `power` is cancelled.
+    pub fn serve(&self, id: u64, server: SimulatedReplica, power: CancellationToken) {
         self.state().servers.insert(id, (server, power));
     }
 
-    /// Everything that is published, as it comes to `host`.
+    /// Subscribes `host` to all published messages.
     pub fn listen(&self, host: u64) -> mpsc::UnboundedReceiver<Published> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.state().listeners.push((host, sender));
         receiver
     }
 
-    /// A number that is the same for two runs in which the same messages travelled at the same times.
+    /// A hash that is equal for two runs that delivered the same messages at the same times.
     pub fn trace(&self) -> u64 {
         self.state().trace.finish()
     }
 
-    /// Returns when a message has come from one host to another; `false` if it is lost.
-    pub async fn pass(&self, from: u64, to: u64) -> bool {
+    /// Waits while a message travels from one host to another. Returns `false` if it is lost.
+    pub async fn transmit(&self, from: u64, to: u64) -> bool {
         let delay = {
             let mut state = self.state();
-            let weather = state.weather;
-            let most_us = if state.random.random_bool(weather.late) { LATE_US } else { USUAL_US };
+            let rates = state.rates;
+            let most_us = if state.random.random_bool(rates.late) { LATE_US } else { USUAL_US };
             let delay = Duration::from_micros(state.random.random_range(50..most_us));
-            (!state.random.random_bool(weather.loss)).then_some(delay)
+            (!state.random.random_bool(rates.loss)).then_some(delay)
         };
         let Some(delay) = delay else { return false };
         tokio::time::sleep(delay).await;
         let mut state = self.state();
         (from, to, super::runtime::elapsed()).hash(&mut state.trace);
-        tracing::trace!(from, to, "a message comes");
-        !state.cut.contains(&(from, to)) && !state.alone.contains(&from) && !state.alone.contains(&to)
+        tracing::trace!(from, to, "message delivered");
+        !state.partitions.contains(&(from, to)) && !state.isolated.contains(&from) && !state.isolated.contains(&to)
     }
 
-    /// Whether the next message comes twice.
+    /// Whether to duplicate the next message.
     pub fn repeats(&self) -> bool {
         let mut state = self.state();
-        let repeat = state.weather.repeat;
+        let repeat = state.rates.repeat;
         state.random.random_bool(repeat)
     }
 
-    async fn carry(
+    async fn deliver_rpc(
         self: Arc<Self>,
         from: u64,
         to: u64,
         rpc: String,
         frame: Bytes,
-        told: Option<oneshot::Sender<Result<Bytes, CallError>>>,
+        responder: Option<oneshot::Sender<Result<Bytes, CallError>>>,
     ) {
         let is_lost = self.state().lost.take_if(|lost| **lost == rpc).is_some();
-        if is_lost || !self.pass(from, to).await {
+        if is_lost || !self.transmit(from, to).await {
             return;
         }
         let server = self.state().servers.get(&to).cloned();
-        let answer = match server.filter(|(_, power)| !power.is_cancelled()) {
-            Some((server, power)) => match power.run_until_cancelled(server.answer(&rpc, &frame)).await {
-                Some(answer) => Ok(answer),
+        let response = match server.filter(|(_, power)| !power.is_cancelled()) {
+            Some((server, power)) => match power.run_until_cancelled(server.handle_frame(&rpc, &frame)).await {
+                Some(response) => Ok(response),
                 None => return,
             },
             None => Err(CallError::Absent(to)),
         };
-        if let Some(told) = told
-            && self.pass(to, from).await
+        if let Some(responder) = responder
+            && self.transmit(to, from).await
         {
-            // Whoever asked may have given up.
-            _ = told.send(answer);
+            // The caller may have timed out.
+            _ = responder.send(response);
         }
     }
 }
 
-/// One replica's connection.
-pub struct Cable {
+/// One host's link to the network.
+pub struct Link {
     pub network: Arc<Network>,
     pub host: u64,
-    /// Whoever has no power says nothing.
+    /// Cancelled when the host loses power, after which it sends nothing.
     pub power: CancellationToken,
 }
 
-impl Carrier for Cable {
+impl Transport for Link {
     fn ask(
         &self,
         target: u64,
@@ -206,17 +206,20 @@ impl Carrier for Cable {
         frame: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         if !self.power.is_cancelled() {
-            let carry = |told| self.network.clone().carry(self.host, target, rpc.to_owned(), frame.clone(), told);
+            let deliver_rpc = |responder| {
+                self.network.clone().deliver_rpc(self.host, target, rpc.to_owned(), frame.clone(), responder)
+            };
             if self.network.repeats() {
-                tokio::spawn(carry(None));
+                tokio::spawn(deliver_rpc(None));
             }
-            tokio::spawn(carry(Some(sender)));
+            tokio::spawn(deliver_rpc(Some(sender)));
         }
         async move {
-            let answer = async { if let Ok(answer) = answer.await { answer } else { std::future::pending().await } };
-            tokio::time::timeout(timeout, answer).await.unwrap_or(Err(CallError::Timeout(target)))
+            let response =
+                async { if let Ok(response) = response.await { response } else { std::future::pending().await } };
+            tokio::time::timeout(timeout, response).await.unwrap_or(Err(CallError::Timeout(target)))
         }
         .boxed()
     }
@@ -233,8 +236,8 @@ impl Carrier for Cable {
                     let (network, from, listener) = (self.network.clone(), self.host, listener.clone());
                     let message = (subject.clone(), message.clone());
                     tokio::spawn(async move {
-                        if network.pass(from, host).await {
-                            // Nobody listens any more at the end.
+                        if network.transmit(from, host).await {
+                            // The subscriber may be gone at the end of a run.
                             _ = listener.send(message);
                         }
                     });

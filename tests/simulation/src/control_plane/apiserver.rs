@@ -1,14 +1,14 @@
-//! What an apiserver has beside its replica: the pipeline, and what the leader looks after.
+//! The rest of an API server: the request pipeline and the leader's background tasks.
 
-use crate::pipeline::{Api, OpenStreams};
-use crate::raft::Replica;
-use crate::server::Desk;
-use crate::store::Consensus;
-use crate::{bootstrap, custom, event_ttl, quota_status};
 use futures::future::{BoxFuture, FutureExt};
+use kubus_apiserver::pipeline::{Api, OpenStreams};
+use kubus_apiserver::server::Desk;
+use kubus_apiserver::{bootstrap, custom, event_ttl, quota_status};
 use kubus_client::metrics::Registry;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::{ApiError, Reason};
+use kubus_storage::raft::Replica;
+use kubus_storage::store::Consensus;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// How long events are kept.
 const EVENT_TTL: Duration = Duration::from_secs(3_600);
 
-/// Nobody looks into a pod here.
+/// The simulation has no exec, attach or log streams.
 struct NoStreams;
 
 impl OpenStreams for NoStreams {
@@ -25,18 +25,18 @@ impl OpenStreams for NoStreams {
     }
 }
 
-/// Opens an apiserver over `replica`, for as long as that has `power`.
+/// Starts an API server on `replica`. It runs until `power` is cancelled.
 pub fn open(replica: &Arc<Replica>, power: &CancellationToken) -> Desk {
     let api = Api::new(replica.clone(), Arc::new(NoStreams));
-    let duties = [
+    let tasks = [
         bootstrap::run(api.clone(), replica.leadership(), None).boxed(),
         custom::keeper::run(api.clone(), replica.leadership()).boxed(),
         quota_status::run(api.clone(), replica.leadership()).boxed(),
         event_ttl::run(api.clone(), replica.leadership(), EVENT_TTL).boxed(),
     ];
-    for duty in duties {
+    for task in tasks {
         let power = power.clone();
-        tokio::spawn(async move { power.run_until_cancelled(duty).await });
+        tokio::spawn(async move { power.run_until_cancelled(task).await });
     }
     Desk::new(api, &mut Registry::default())
 }

@@ -1,9 +1,7 @@
-//! A process' connection to the bus: its requests find an apiserver, and what is published finds whoever listens.
+//! A process's simulated NATS connection. It routes requests to an API server and published messages to subscribers.
 
-use crate::raft::carrier::Carrier;
-use crate::raft::simulation::group::{Group, Member};
-use crate::raft::simulation::network::Cable;
-use crate::store::Consensus;
+use crate::cluster::{Cluster, Member};
+use crate::network::Link;
 use async_nats::{Message, StatusCode, Subject};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -11,20 +9,22 @@ use futures::future::{BoxFuture, FutureExt};
 use kubus_client::bus::medium::{Medium, Subscription};
 use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, chunk};
+use kubus_storage::raft::Transport;
+use kubus_storage::store::Consensus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 type Subscriptions = Arc<Mutex<Vec<(String, mpsc::UnboundedSender<Message>)>>>;
 
-/// See the module.
+/// One process's connection.
 #[derive(Clone)]
 pub struct Connection {
-    group: Arc<Group>,
+    cluster: Arc<Cluster>,
     host: u64,
-    /// Whoever has no power says and hears nothing.
+    /// Cancelled when the process dies, after which it sends and receives nothing.
     power: CancellationToken,
-    /// Whether what is sent stays in the process for now, as that of one that is frozen.
+    /// Whether outgoing messages are held back, as if the process were frozen.
     holds: watch::Sender<bool>,
     subscriptions: Subscriptions,
 }
@@ -34,8 +34,8 @@ fn message(subject: Subject, payload: Bytes, status: Option<StatusCode>) -> Mess
     Message { subject, reply: None, payload, headers: None, status, description: None, length }
 }
 
-/// Whether one who subscribed to `pattern` hears `subject`.
-fn hears(pattern: &str, subject: &str) -> bool {
+/// Whether the subscription `pattern` matches `subject`.
+fn matches(pattern: &str, subject: &str) -> bool {
     let mut tokens = subject.split('.');
     for wanted in pattern.split('.') {
         match (wanted, tokens.next()) {
@@ -49,10 +49,10 @@ fn hears(pattern: &str, subject: &str) -> bool {
 }
 
 impl Connection {
-    /// Of a process on `host`, for as long as that has `power`.
-    pub fn new(group: Arc<Group>, host: u64, power: CancellationToken) -> Self {
-        let mut published = group.network.listen(host);
-        let connection = Self { group, host, power, holds: watch::Sender::new(false), subscriptions: Arc::default() };
+    /// Connects a process on `host` until `power` is cancelled.
+    pub fn new(cluster: Arc<Cluster>, host: u64, power: CancellationToken) -> Self {
+        let mut published = cluster.network.listen(host);
+        let connection = Self { cluster, host, power, holds: watch::Sender::new(false), subscriptions: Arc::default() };
         let (subscriptions, power) = (connection.subscriptions.clone(), connection.power.clone());
         tokio::spawn(async move {
             while let Some(Some((subject, payload))) = power.run_until_cancelled(published.recv()).await {
@@ -62,60 +62,62 @@ impl Connection {
         connection
     }
 
-    /// Keeps back what is sent from now on, or sends it now.
+    /// Holds back outgoing messages, or releases them.
     pub fn hold(&self, holds: bool) {
         self.holds.send_replace(holds);
     }
 
     async fn released(&self) {
-        // The sender is here.
+        // This cannot fail: `self` owns the sender.
         _ = self.holds.subscribe().wait_for(|holds| !holds).await;
     }
 
-    /// Carries one request to those who hear it, and their answers back.
-    async fn ask(self, subject: Subject, reply: Subject, payload: Bytes) {
+    /// Delivers a request to the API servers that subscribe to it, and their responses to this connection.
+    async fn request(self, subject: Subject, reply: Subject, payload: Bytes) {
         self.released().await;
         let route = if subject.ends_with(".write") { Route::Write } else { Route::Read };
         let members = match route {
-            Route::Write => self.group.members().into_iter().filter(|member| member.replica.is_leader()).collect(),
-            Route::Read => Vec::from_iter(self.group.any(|_| true)),
+            Route::Write => self.cluster.members().into_iter().filter(|member| member.replica.is_leader()).collect(),
+            Route::Read => Vec::from_iter(self.cluster.any(|_| true)),
         };
-        if members.is_empty() && self.group.network.pass(self.host, self.host).await {
-            self.hear(&message(reply.clone(), Bytes::new(), Some(StatusCode::NO_RESPONDERS)));
+        if members.is_empty() && self.cluster.network.transmit(self.host, self.host).await {
+            self.receive(&message(reply.clone(), Bytes::new(), Some(StatusCode::NO_RESPONDERS)));
         }
         for member in members {
             let (connection, subject, reply) = (self.clone(), subject.clone(), reply.clone());
-            tokio::spawn(connection.ask_one(member, route, subject, reply, payload.clone()));
+            tokio::spawn(connection.request_member(member, route, subject, reply, payload.clone()));
         }
     }
 
-    async fn ask_one(self, member: Member, route: Route, subject: Subject, reply: Subject, payload: Bytes) {
-        let (network, host) = (&self.group.network, self.host);
-        let Some((identity, desk)) = subject::api_identity(&subject).zip(member.desk.as_ref()) else { return };
-        if !network.pass(host, member.id).await {
+    async fn request_member(self, member: Member, route: Route, subject: Subject, reply: Subject, payload: Bytes) {
+        let (network, host) = (&self.cluster.network, self.host);
+        let Some((identity, dispatcher)) = subject::api_identity(&subject).zip(member.dispatcher.as_ref()) else {
+            return;
+        };
+        if !network.transmit(host, member.id).await {
             return;
         }
-        if !names_its_lease(&identity, &payload) {
-            self.group.ledger.broken(format!("{identity} writes without naming its lease"));
+        if !has_fencing_token(&identity, &payload) {
+            self.cluster.history.violation(format!("{identity} writes without a fencing token"));
         }
-        // What was begun goes on, whether or not anybody still waits.
-        let answer = member.power.run_until_cancelled(desk.take(identity, payload, route)).await;
-        for part in answer.and_then(|answer| chunk::split_response(&answer).ok()).into_iter().flatten() {
-            if network.pass(member.id, host).await {
-                self.hear(&message(reply.clone(), part, None));
+        // The request continues even if the client times out.
+        let response = member.power.run_until_cancelled(dispatcher.take(identity, payload, route)).await;
+        for part in response.and_then(|response| chunk::split_response(&response).ok()).into_iter().flatten() {
+            if network.transmit(member.id, host).await {
+                self.receive(&message(reply.clone(), part, None));
             }
         }
     }
 
-    fn hear(&self, message: &Message) {
+    fn receive(&self, message: &Message) {
         if !self.power.is_cancelled() {
             deliver(&self.subscriptions, message);
         }
     }
 }
 
-/// Whether a write says which lease it relies on, where its sender acts only while it leads.
-fn names_its_lease(identity: &str, payload: &Bytes) -> bool {
+/// Checks that writes from leader-elected components carry a fencing token.
+fn has_fencing_token(identity: &str, payload: &Bytes) -> bool {
     let Ok(request) = ApiRequest::decode(payload) else { return false };
     let acts_alone = ["scheduler-", "controllers-"].iter().any(|part| identity.starts_with(part));
     let needs_none = ["/leases", "/events"].iter().any(|kind| request.path.contains(kind));
@@ -124,8 +126,8 @@ fn names_its_lease(identity: &str, payload: &Bytes) -> bool {
 
 fn deliver(subscriptions: &Subscriptions, message: &Message) {
     let mut all = subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
-    // Who has hung up is forgotten.
-    all.retain(|(pattern, heard)| !hears(pattern, &message.subject) || heard.send(message.clone()).is_ok());
+    // Closed subscriptions are removed.
+    all.retain(|(pattern, subscriber)| !matches(pattern, &message.subject) || subscriber.send(message.clone()).is_ok());
 }
 
 impl Medium for Connection {
@@ -137,16 +139,16 @@ impl Medium for Connection {
         let connection = self.clone();
         match reply {
             Some(reply) => {
-                for _ in 0..1 + usize::from(self.group.network.repeats()) {
-                    tokio::spawn(connection.clone().ask(subject.clone(), reply.clone(), payload.clone()));
+                for _ in 0..1 + usize::from(self.cluster.network.repeats()) {
+                    tokio::spawn(connection.clone().request(subject.clone(), reply.clone(), payload.clone()));
                 }
             }
             None => {
                 tokio::spawn(async move {
                     connection.released().await;
-                    let Connection { group, host, power, .. } = connection;
-                    let cable = Cable { network: group.network.clone(), host, power };
-                    cable.publish(subject.to_string(), payload).await
+                    let Connection { cluster, host, power, .. } = connection;
+                    let link = Link { network: cluster.network.clone(), host, power };
+                    link.publish(subject.to_string(), payload).await
                 });
             }
         }

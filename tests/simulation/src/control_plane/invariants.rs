@@ -1,11 +1,11 @@
-//! What must hold of a cluster: at every revision, and when everything is well again.
+//! The cluster's invariants: safety at every revision, and convergence once all faults are healed.
 
 use super::node::CPU_MILLI;
 use super::users::NAMESPACE;
-use crate::state::{Entry, Key, Object, State};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{daemon_set, deployment, job, pod, replica_set, stateful_set};
 use kubus_proto::quantity::Quantity;
+use kubus_storage::state::{Entry, Key, Object, State};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ fn decoded(object: &Option<Arc<Object>>) -> Value {
     object.as_ref().map_or(Value::Null, |object| object.decode().expect("decodes"))
 }
 
-/// Processors that a pod asks for, in thousandths; none once it is over.
+/// A pod's CPU request in millicores; 0 once it has terminated.
 fn cpu_milli(pod: &Value) -> i64 {
     if matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed")) {
         return 0;
@@ -25,29 +25,30 @@ fn cpu_milli(pod: &Value) -> i64 {
     asked.map(|amount| amount.milli_value()).sum()
 }
 
-/// What was broken on the way: a pod that changed its node, or a node with more pods than it has room for.
-pub fn broken_on_the_way(changes: &[Arc<Entry>]) -> Vec<String> {
-    let (mut broken, mut taken) = (Vec::new(), BTreeMap::<String, i64>::new());
+/// Finds pods that changed their node, and nodes that were overcommitted.
+pub fn safety_violations(changes: &[Arc<Entry>]) -> Vec<String> {
+    let (mut violations, mut taken) = (Vec::new(), BTreeMap::<String, i64>::new());
     for entry in changes.iter().filter(|entry| *entry.resource == *pod::ROW.resource_key()) {
         let (before, after) = (decoded(&entry.before), decoded(&entry.after));
         let node = |pod: &Value| pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned();
         let (old, new) = (node(&before), node(&after));
         if !old.is_empty() && !after.is_null() && old != new && before["metadata"]["uid"] == after["metadata"]["uid"] {
-            broken.push(format!("{} went from {old} to {new} at revision {}", entry.name.name, entry.revision));
+            violations.push(format!("{} went from {old} to {new} at revision {}", entry.name.name, entry.revision));
         }
         *taken.entry(old).or_default() -= cpu_milli(&before);
         let now = taken.entry(new.clone()).or_default();
         *now += cpu_milli(&after);
-        // Only what comes to a node can be too much for it.
+        // Only a binding can overcommit a node.
         if node(&before).is_empty() && !new.is_empty() && cpu_milli(&after) > 0 && *now > CPU_MILLI {
-            broken.push(format!("{new} has pods for {now}m at revision {}, with {}", entry.revision, entry.name.name));
+            violations
+                .push(format!("{new} has pods for {now}m at revision {}, with {}", entry.revision, entry.name.name));
         }
     }
-    broken
+    violations
 }
 
-/// What is not yet as it should be, of everything that users have made.
-pub fn unfinished(state: &State, nodes: i64) -> Vec<String> {
+/// Describes every workload that has not converged.
+pub fn unconverged(state: &State, nodes: i64) -> Vec<String> {
     let all = |row: &KindRow| -> Vec<Value> {
         let objects = state.list(&row.resource_key(), None, None);
         objects.map(|(_, object)| object.decode().expect("decodes")).collect()

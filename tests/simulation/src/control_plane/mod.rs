@@ -1,141 +1,148 @@
-//! The whole control plane in one process on a virtual clock: apiservers over their replicas, schedulers, controller managers
-//! and node agents, each on a host of its own, talk over a bus that loses, repeats and delays, while any of them loses power,
-//! freezes or is cut off and users change what runs. Nothing but containers, the bus and the disks is a stand-in.
+//! Scenarios for the whole control plane.
 //!
-//! `KUBUS_SEEDS=200` tries more seeds, `KUBUS_SEED=17` repeats one, `KUBUS_LOG=info` shows what happened in it.
+//! API servers, schedulers, controller managers and node agents each run on their own host, over a network that loses,
+//! duplicates and delays messages. Any of them may lose power, freeze or be partitioned while users change their
+//! workloads. Only the nodes, the network and the disks are simulated.
 
 mod apiserver;
 mod connection;
+mod invariants;
 mod node;
 mod process;
-mod promises;
 mod users;
 
 pub use apiserver::open;
 
-use super::disk::FrailDisk;
-use super::group::{FOUNDERS, Group};
-use super::ledger::Ledger;
-use super::network::{Network, Weather};
+use super::cluster::{Cluster, INITIAL_MEMBERS};
+use super::disk::FaultyDisk;
+use super::history::History;
+use super::network::{FaultRates, Network};
 use super::{Report, explore, faults, runtime, simulate};
-use crate::store::Consensus;
 use kubus_client::Bus;
-use node::Machines;
-use process::{Part, Process};
+use kubus_storage::store::Consensus;
+use node::Containers;
+use process::{Component, Process};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Seeds that every run of the tests tries.
+/// Default number of seeds.
 const SEEDS: u64 = 6;
-/// How long things go wrong, on the virtual clock.
-const TROUBLE: Duration = Duration::from_secs(25);
-/// How long a cluster may take to be as it should be afterwards: nodes come back, pods that waited are tried again.
-const RECOVERY: Duration = Duration::from_secs(120);
-/// How often replicas are asked what they have applied; they do not keep it for ever.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// Nodes of the cluster.
+/// How long faults are injected, in virtual time.
+const FAULT_PERIOD: Duration = Duration::from_secs(25);
+/// How long the cluster may take to converge afterwards, including node recovery and scheduling backoff.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval between polls of the replicas. It must be short, because they trim their change logs.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of nodes.
 const NODES: u64 = 4;
 /// Host of the users.
 const USERS: u64 = 200;
 
-/// What runs beside the apiservers, by host.
+/// The processes other than API servers, each on its own host.
 fn processes() -> Vec<Process> {
-    let hosts = |first: u64, count: u64, part| (first..first + count).map(move |host| Process::new(part, host));
-    hosts(110, 2, Part::Scheduler)
-        .chain(hosts(120, 2, Part::Controllers))
-        .chain(hosts(130, NODES, Part::Node))
+    let hosts =
+        |first: u64, count: u64, component| (first..first + count).map(move |host| Process::new(component, host));
+    hosts(110, 2, Component::Scheduler)
+        .chain(hosts(120, 2, Component::Controllers))
+        .chain(hosts(130, NODES, Component::Node))
         .collect()
 }
 
-async fn live(group: &Arc<Group>) -> Result<(), String> {
-    for id in FOUNDERS {
-        group.start(id, FrailDisk::default()).await;
+async fn scenario(cluster: &Arc<Cluster>) -> Result<(), String> {
+    for id in INITIAL_MEMBERS {
+        cluster.start(id, FaultyDisk::default()).await;
     }
-    let machines = Arc::new(Machines::default());
+    let containers = Arc::new(Containers::default());
     let processes: Arc<Vec<Process>> = Arc::new(processes());
-    processes.iter().for_each(|process| process.start(group, &machines));
+    processes.iter().for_each(|process| process.start(cluster, &containers));
     let (quiet, stop) = (CancellationToken::new(), CancellationToken::new());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(note(group.clone())));
-    let connection = connection::Connection::new(group.clone(), USERS, stop.clone());
+    tokio::spawn(stop.clone().run_until_cancelled_owned(record_applied(cluster.clone())));
+    let connection = connection::Connection::new(cluster.clone(), USERS, stop.clone());
     let bus = Bus::on(Arc::new(connection), "admin").await.map_err(|error| error.to_string())?;
-    let began = tokio::time::timeout(RECOVERY, users::begin(&bus)).await;
-    began.map_err(|_| "nothing can be made".to_owned())?;
+    let began = tokio::time::timeout(RECOVERY_TIMEOUT, users::begin(&bus)).await;
+    began.map_err(|_| "timed out creating the workloads".to_owned())?;
     let changing = tokio::spawn(users::change(bus, quiet.clone()));
 
-    let until = runtime::elapsed() + TROUBLE;
-    let mut trouble = tokio::task::JoinSet::new();
-    let striking = group.clone();
-    trouble.spawn(async move {
+    let until = runtime::elapsed() + FAULT_PERIOD;
+    let mut injectors = tokio::task::JoinSet::new();
+    let target = cluster.clone();
+    injectors.spawn(async move {
         while runtime::elapsed() < until {
-            faults::strike(striking.clone()).await;
+            faults::inject_fault(target.clone()).await;
         }
     });
     for are_nodes in [false, true] {
-        let (striking, struck, on) = (group.clone(), processes.clone(), machines.clone());
-        trouble.spawn(async move {
-            let struck: Vec<&Process> = struck.iter().filter(|process| process.is_node() == are_nodes).collect();
+        let (target, victims, on) = (cluster.clone(), processes.clone(), containers.clone());
+        injectors.spawn(async move {
+            let victims: Vec<&Process> = victims.iter().filter(|process| process.is_node() == are_nodes).collect();
             while runtime::elapsed() < until {
-                struck[runtime::random() as usize % struck.len()].strike(&striking, &on).await;
+                victims[runtime::random() as usize % victims.len()].inject_fault(&target, &on).await;
             }
         });
     }
-    while let Some(ended) = trouble.join_next().await {
+    while let Some(ended) = injectors.join_next().await {
         ended.map_err(|error| error.to_string())?;
     }
 
-    group.network.mend();
-    group.network.set_weather(Weather::CALM);
+    cluster.network.heal();
+    cluster.network.set_fault_rates(FaultRates::NONE);
     quiet.cancel();
     changing.await.map_err(|error| error.to_string())?;
-    let settled = settle(group).await;
+    let settled = settle(cluster).await;
     stop.cancel();
-    processes.iter().for_each(|process| process.end(&machines));
+    processes.iter().for_each(|process| process.end(&containers));
     settled?;
-    group.settle(RECOVERY).await?;
-    promises::broken_on_the_way(&group.ledger.changes()).into_iter().for_each(|broken| group.ledger.broken(broken));
+    cluster.settle(RECOVERY_TIMEOUT).await?;
+    invariants::safety_violations(&cluster.history.changes())
+        .into_iter()
+        .for_each(|violation| cluster.history.violation(violation));
     Ok(())
 }
 
-/// Notes what replicas apply, before they forget it.
-async fn note(group: Arc<Group>) {
+/// Records applied changes before the replicas trim them.
+async fn record_applied(cluster: Arc<Cluster>) {
     let mut after = 0;
     loop {
-        tokio::time::sleep(LOOK_PAUSE).await;
-        if let Some(member) = group.any(|_| true) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(member) = cluster.any(|_| true) {
             let state = member.replica.state();
-            group.ledger.applied(member.id, &state, after);
+            cluster.history.applied(member.id, &state, after);
             after = after.max(state.revision());
         }
     }
 }
 
-/// Waits until everything is as users want it.
-async fn settle(group: &Arc<Group>) -> Result<(), String> {
-    let deadline = runtime::elapsed() + RECOVERY;
-    let mut left = vec!["nobody leads".to_owned()];
+/// Waits until all workloads have converged.
+async fn settle(cluster: &Arc<Cluster>) -> Result<(), String> {
+    let deadline = runtime::elapsed() + RECOVERY_TIMEOUT;
+    let mut left = vec!["there is no leader".to_owned()];
     while runtime::elapsed() < deadline {
-        if let Some(leader) = group.leader()
+        if let Some(leader) = cluster.leader()
             && leader.replica.barrier().await.is_ok()
         {
-            left = promises::unfinished(&leader.replica.state(), NODES as i64);
+            left = invariants::unconverged(&leader.replica.state(), NODES as i64);
             if left.is_empty() {
                 return Ok(());
             }
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(format!("this is not as it should be: {left:#?}"))
+    Err(format!("the cluster did not converge: {left:#?}"))
 }
 
 fn run(seed: u64) -> Report {
     simulate(seed, async {
         let network = Network::new(seed);
-        let group = Group::with_apis(network.clone(), Arc::new(Ledger::default()));
-        if let Err(broken) = live(&group).await {
-            group.ledger.broken(broken);
+        let cluster = Cluster::with_apis(network.clone(), Arc::new(History::default()));
+        if let Err(violation) = scenario(&cluster).await {
+            cluster.history.violation(violation);
         }
-        Report { broken: group.ledger.verdict(), writes: group.ledger.changes().len(), trace: network.trace() }
+        Report {
+            violations: cluster.history.violations(),
+            writes: cluster.history.changes().len(),
+            trace: network.trace(),
+        }
     })
 }
 

@@ -1,8 +1,8 @@
-//! Nodes: an agent starts and ends pods as they are bound and deleted, and says so. What runs where is written down, since no
-//! pod may run on two nodes, nor two pods of a StatefulSet under one name.
+//! Simulated node agents, which start and stop pods and report their status. They check that no pod runs on two nodes
+//! and that no two pods of a StatefulSet run under one name.
 
-use crate::raft::simulation::ledger::Ledger;
-use crate::raft::simulation::runtime::random;
+use crate::history::History;
+use crate::runtime::random;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
@@ -19,18 +19,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Processors of each node, in thousandths.
+/// CPU capacity of each node, in millicores.
 pub const CPU_MILLI: i64 = 2_000;
-/// Longest time that starting or ending a pod takes, in milliseconds.
+/// Maximum time to start or stop a pod, in milliseconds.
 const WORK_MS: u64 = 600;
-/// Pause before the API is asked again.
+/// Delay before an API request is retried.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What runs, by node and uid: namespace and name, and whether the name may run once only.
+/// The running pods by node and uid: their namespace and name, and whether that name must be unique.
 #[derive(Default)]
-pub struct Machines(Mutex<BTreeMap<(String, String), (String, bool)>>);
+pub struct Containers(Mutex<BTreeMap<(String, String), (String, bool)>>);
 
-impl Machines {
+impl Containers {
     fn running(&self) -> MutexGuard<'_, BTreeMap<(String, String), (String, bool)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -39,15 +39,16 @@ impl Machines {
         self.running().contains_key(&(node.to_owned(), uid.to_owned()))
     }
 
-    fn start(&self, node: &str, pod: &Pod, ledger: &Ledger) {
+    fn start(&self, node: &str, pod: &Pod, history: &History) {
         let uid = pod.uid().unwrap_or_default();
         let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
         let is_unique = pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet");
         let mut running = self.running();
         for ((elsewhere, other), (its_name, _)) in running.iter() {
             if *other == uid || is_unique && *its_name == name {
-                ledger
-                    .broken(format!("{name} ({uid}) starts on {node} while {its_name} ({other}) runs on {elsewhere}"));
+                history.violation(format!(
+                    "{name} ({uid}) starts on {node} while {its_name} ({other}) runs on {elsewhere}"
+                ));
             }
         }
         running.insert((node.to_owned(), uid), (name, is_unique));
@@ -64,22 +65,22 @@ impl Machines {
 }
 
 /// Runs the agent of `node`.
-pub async fn run(bus: Bus, node: String, machines: Arc<Machines>, ledger: Arc<Ledger>) {
-    tokio::join!(beat(&bus, &node), register(&bus, &node), tend(&bus, &node, &machines, &ledger));
+pub async fn run(bus: Bus, node: String, containers: Arc<Containers>, history: Arc<History>) {
+    tokio::join!(send_heartbeats(&bus, &node), register(&bus, &node), sync_pods(&bus, &node, &containers, &history));
 }
 
-async fn beat(bus: &Bus, node: &str) {
+async fn send_heartbeats(bus: &Bus, node: &str) {
     let boot_id = chance::uuid();
     for sequence in 0.. {
-        let sign =
+        let message =
             Heartbeat { node: node.to_owned(), boot_id, sequence, ready: true, message: String::new(), leaving: false };
-        // The next one follows soon.
-        _ = heartbeat::publish(bus, &sign).await;
+        // The next heartbeat replaces a lost one.
+        _ = heartbeat::publish(bus, &message).await;
         tokio::time::sleep(Duration::from_millis(HEARTBEAT_INTERVAL_MS)).await;
     }
 }
 
-/// Sees that the node is there and says that it is ready.
+/// Keeps the Node registered and Ready.
 async fn register(bus: &Bus, node: &str) {
     let nodes: Api<Node> = Api::all(bus.kube());
     loop {
@@ -116,8 +117,8 @@ fn is_ready_pod(pod: &Pod) -> bool {
     conditions.into_iter().any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// Brings pods to where they should be, one step at a time.
-async fn tend(bus: &Bus, node: &str, machines: &Machines, ledger: &Ledger) {
+/// Watches the node's pods and syncs them one step at a time.
+async fn sync_pods(bus: &Bus, node: &str, containers: &Containers, history: &History) {
     let client = bus.kube();
     let own = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
     let events = watcher(Api::<Pod>::all(client.clone()), own).backoff(Waits::default());
@@ -138,10 +139,10 @@ async fn tend(bus: &Bus, node: &str, machines: &Machines, ledger: &Ledger) {
                     due.entry(uid.clone()).or_insert_with(soon);
                     pods.insert(uid, pod);
                 }
-                Some(Ok(Event::Delete(pod))) => forget(node, &pod.uid().unwrap_or_default(), &mut pods, machines),
+                Some(Ok(Event::Delete(pod))) => forget(node, &pod.uid().unwrap_or_default(), &mut pods, containers),
                 Some(Ok(Event::InitDone)) => {
                     let gone: Vec<String> = pods.keys().filter(|uid| !listed.contains(*uid)).cloned().collect();
-                    gone.iter().for_each(|uid| forget(node, uid, &mut pods, machines));
+                    gone.iter().for_each(|uid| forget(node, uid, &mut pods, containers));
                 }
                 Some(Err(_)) => {}
                 None => return,
@@ -151,7 +152,7 @@ async fn tend(bus: &Bus, node: &str, machines: &Machines, ledger: &Ledger) {
                 due.remove(&uid);
                 let Some(pod) = pods.get(&uid) else { continue };
                 let api = Api::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
-                match step(&api, node, pod, machines, ledger).await {
+                match step(&api, node, pod, containers, history).await {
                     Ok(true) => _ = due.insert(uid, soon()),
                     Ok(false) => {}
                     Err(_) => _ = due.insert(uid, Instant::now() + RETRY),
@@ -161,24 +162,24 @@ async fn tend(bus: &Bus, node: &str, machines: &Machines, ledger: &Ledger) {
     }
 }
 
-fn forget(node: &str, uid: &str, pods: &mut BTreeMap<String, Pod>, machines: &Machines) {
+fn forget(node: &str, uid: &str, pods: &mut BTreeMap<String, Pod>, containers: &Containers) {
     pods.remove(uid);
-    machines.end(node, uid);
+    containers.end(node, uid);
 }
 
-/// Does the next thing for a pod; whether more is to be done.
+/// Takes the next step for a pod. Returns whether another step is needed.
 async fn step(
     api: &Api<Pod>,
     node: &str,
     pod: &Pod,
-    machines: &Machines,
-    ledger: &Ledger,
+    containers: &Containers,
+    history: &History,
 ) -> Result<bool, kube::Error> {
     let (uid, name) = (pod.uid().unwrap_or_default(), pod.name_any());
     let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default();
     let is_over = matches!(phase, "Succeeded" | "Failed");
     if pod.metadata.deletion_timestamp.is_some() {
-        machines.end(node, &uid);
+        containers.end(node, &uid);
         let preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
         let how = DeleteParams { grace_period_seconds: Some(0), preconditions, ..DeleteParams::default() };
         return match api.delete(&name, &how).await {
@@ -190,24 +191,24 @@ async fn step(
         return Ok(false);
     }
     let ends = pod.labels().contains_key("job-name");
-    if !machines.runs(node, &uid) {
-        machines.start(node, pod, ledger);
-        tell(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
+    if !containers.runs(node, &uid) {
+        containers.start(node, pod, history);
+        report_status(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
         return Ok(ends);
     }
     if ends {
         let now = chance::now().to_string();
         let ended = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now, "finishedAt": now}});
-        tell(api, pod, "Succeeded", ended).await?;
-        machines.end(node, &uid);
+        report_status(api, pod, "Succeeded", ended).await?;
+        containers.end(node, &uid);
     } else if phase != "Running" || !is_ready_pod(pod) {
-        // What it said of its start was lost, or the node counted as lost for a while.
-        tell(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
+        // The status update was lost, or the pod was marked not ready while the node was unreachable.
+        report_status(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
     }
     Ok(false)
 }
 
-async fn tell(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> Result<(), kube::Error> {
+async fn report_status(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> Result<(), kube::Error> {
     let (now, is_ready) = (chance::now().to_string(), phase == "Running");
     let condition = |kind: &str, holds: bool| json!({"type": kind, "status": if holds { "True" } else { "False" }, "lastTransitionTime": now});
     let status = json!({

@@ -1,6 +1,6 @@
-//! What users of a simulated cluster run, and how they change it while things go wrong.
+//! The workloads of a simulated cluster, and the changes that users make to them during faults.
 
-use crate::raft::simulation::runtime::random;
+use crate::runtime::random;
 use kubus_client::Bus;
 use kubus_proto::kinds::{daemon_set, deployment, job, pod, stateful_set};
 use kubus_proto::path::ResourcePath;
@@ -10,19 +10,19 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Where everything is.
+/// The namespace of all workloads.
 pub const NAMESPACE: &str = "default";
-/// Most replicas of the Deployment; with everything else they fill the nodes.
-const MOST_REPLICAS: u64 = 9;
+/// Maximum replicas of the Deployment. With the other workloads they fill the nodes.
+const MAX_REPLICAS: u64 = 9;
 /// Longest pause between two changes, in milliseconds.
 const PAUSE_MS: u64 = 3_000;
 /// How long one write may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const MERGE_PATCH: &str = "application/merge-patch+json";
 
 fn template(labels: &Value, cpu_milli: u64, restart: &str) -> Value {
     let requests = json!({"cpu": format!("{cpu_milli}m")});
-    // Pods leave a bad node soon.
+    // Short tolerations get pods evicted quickly from a failed node.
     let leave = |key: &str| json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 2});
     json!({"metadata": {"labels": labels}, "spec": {
         "restartPolicy": restart,
@@ -38,7 +38,7 @@ fn workload(row: &KindRow, name: &str, cpu_milli: u64, more: Value) -> Value {
     json!({"kind": row.kind, "apiVersion": row.api_version(), "metadata": {"name": name}, "spec": spec})
 }
 
-/// What is there from the beginning. The pods that every node must have fit wherever others are already.
+/// The initial workloads. DaemonSet pods request no CPU, so they fit on full nodes.
 fn workloads() -> [(&'static KindRow, Value); 4] {
     let batch = json!({"kind": "Job", "apiVersion": "batch/v1", "metadata": {"name": "batch"},
         "spec": {"completions": 5, "parallelism": 2, "template": template(&json!({}), 200, "Never")}});
@@ -56,11 +56,11 @@ async fn write(bus: &Bus, method: Method, path: String, body: &Value) -> bool {
     if method == Method::Patch {
         request.content_type = MERGE_PATCH.to_owned();
     }
-    let answer = bus.with_deadline(PATIENCE).request(request).await;
-    answer.is_ok_and(|answer| matches!(answer.code, 200 | 201 | 409))
+    let response = bus.with_deadline(WRITE_TIMEOUT).request(request).await;
+    response.is_ok_and(|response| matches!(response.code, 200 | 201 | 409))
 }
 
-/// Makes everything, however long that takes.
+/// Creates the workloads, retrying until that succeeds.
 pub async fn begin(bus: &Bus) {
     for (row, object) in workloads() {
         while !write(bus, Method::Post, ResourcePath::of(row, NAMESPACE, "", ""), &object).await {
@@ -69,7 +69,7 @@ pub async fn begin(bus: &Bus) {
     }
 }
 
-/// Scales, rolls out and deletes until it is told to stop.
+/// Scales, rolls out and deletes pods until `stop`.
 pub async fn change(bus: Bus, stop: CancellationToken) {
     let of = |row, name: &str| ResourcePath::of(row, NAMESPACE, name, "");
     while !stop.is_cancelled() {
@@ -77,7 +77,7 @@ pub async fn change(bus: Bus, stop: CancellationToken) {
         let number = random();
         match number % 4 {
             0 => {
-                let scaled = json!({"spec": {"replicas": random() % (MOST_REPLICAS + 1)}});
+                let scaled = json!({"spec": {"replicas": random() % (MAX_REPLICAS + 1)}});
                 write(&bus, Method::Patch, of(&deployment::ROW, "web"), &scaled).await;
             }
             1 => {
