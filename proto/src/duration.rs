@@ -1,6 +1,38 @@
-//! Ages the way kubectl prints them (`5m49s`, `6h18m`, `20d`), after apimachinery's `HumanDuration`.
+//! Durations: parsed as Go parses them, and printed as kubectl prints ages (`5m49s`, `6h18m`, `20d`).
 
-/// Text of a duration in seconds; `<invalid>` for the future, beyond two seconds of clock skew.
+/// Nanoseconds per unit.
+const UNITS: [(&str, f64); 8] =
+    [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 60e9), ("h", 3_600e9)];
+
+/// Parses a duration such as `-1.5h` or `1m30s` into nanoseconds, like Go's `time.ParseDuration`. Returns `None` if it
+/// is malformed or overflows.
+pub fn parse(text: &str) -> Option<i64> {
+    let (sign, mut rest) = match text.strip_prefix(['-', '+']) {
+        Some(rest) if text.starts_with('-') => (-1.0, rest),
+        Some(rest) => (1.0, rest),
+        None => (1.0, text),
+    };
+    if rest == "0" {
+        return Some(0);
+    }
+    let mut total = 0.0;
+    if rest.is_empty() {
+        return None;
+    }
+    while !rest.is_empty() {
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let number: f64 = rest[..digits].parse().ok()?;
+        let unit_end = rest[digits..].find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len() - digits);
+        let unit = &rest[digits..digits + unit_end];
+        let (_, nanoseconds) = UNITS.iter().find(|(name, _)| *name == unit)?;
+        total += number * nanoseconds;
+        rest = &rest[digits + unit_end..];
+    }
+    const LIMIT: f64 = 9.2e18;
+    (total < LIMIT).then_some((sign * total) as i64)
+}
+
+/// Formats an age like apimachinery's `HumanDuration`. The future, beyond two seconds of clock skew, is `<invalid>`.
 pub fn human(seconds: i64) -> String {
     if seconds < -1 {
         return "<invalid>".to_owned();
@@ -66,6 +98,24 @@ mod tests {
             (63_072_000, "2y"),
         ] {
             assert_eq!(human(seconds), text, "{seconds}");
+        }
+    }
+
+    #[test]
+    fn durations_are_parsed_as_in_go() {
+        for (text, expected) in [
+            ("0", Some(0)),
+            ("1h30m", Some(5_400_000_000_000)),
+            ("-1.5s", Some(-1_500_000_000)),
+            ("300ms", Some(300_000_000)),
+            ("2us", Some(2_000)),
+            ("", None),
+            ("5", None),
+            ("1 h", None),
+            ("1d", None),
+            ("99999999h", None),
+        ] {
+            assert_eq!(super::parse(text), expected, "{text}");
         }
     }
 }

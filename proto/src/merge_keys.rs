@@ -1,140 +1,95 @@
-//! How the lists and maps of Kubernetes' types merge in a strategic merge patch: the contract between the client that
-//! computes a patch and the server that applies it.
+//! How the fields of a kind merge in a strategic merge patch, for clients that compute or apply one. The rules come from
+//! the same table as the API server's, [`MergeMarkers`].
 //! <https://kubernetes.io/docs/tasks/manage-kubernetes-objects/update-api-object-kubectl-patch/>
+
+use crate::KIND_TABLE;
+use crate::go_types::{Form, MergeMarkers, Table};
+use std::collections::HashMap;
+use std::sync::LazyLock;
 
 /// How one field merges.
 #[derive(Clone, Copy, Debug)]
 pub enum Rule {
     /// A map that merges field by field.
     Map(&'static MergeType),
-    /// A map whose fields must be those of the patch (`$retainKeys`), such as a Deployment's strategy.
+    /// A map that keeps only the fields of the patch (`$retainKeys`), such as a Deployment's strategy.
     RetainedMap(&'static MergeType),
-    /// A list of maps whose items are told apart by a key.
+    /// A list of maps whose items are identified by a merge key.
     List {
-        /// Field that tells items apart.
+        /// The merge key.
         key: &'static str,
-        /// What the items are.
+        /// The type of the items.
         item: &'static MergeType,
-        /// Whether the fields of an item must be those of the patch (`$retainKeys`), such as a volume's.
+        /// Whether an item keeps only the fields of the patch (`$retainKeys`), as a volume does.
         retain_keys: bool,
     },
-    /// A list of plain values that merges as a set.
+    /// A list of scalars that merges as a set.
     Set,
     /// Replaced as a whole.
     Atomic,
 }
 
-/// A type with the rules of those of its fields that do not merge as any field does (maps merge, lists are replaced).
+/// A Go type, as far as merging needs it.
 #[derive(Debug)]
 pub struct MergeType {
-    fields: &'static [(&'static str, Rule)],
-}
-
-impl MergeType {
-    /// Rule of a field; `is_map` says what kind of value it holds.
-    pub fn rule(&self, field: &str, is_map: bool) -> Rule {
-        match self.fields.iter().find(|(name, _)| *name == field) {
-            Some((_, rule)) => *rule,
-            None if is_map => Rule::Map(&PLAIN),
-            None => Rule::Atomic,
-        }
-    }
-}
-
-/// The merge type of a kind's objects; kinds without rules of their own merge by those of their metadata.
-pub fn of_kind(group: &str, kind: &str) -> &'static MergeType {
-    match (group, kind) {
-        ("", "Pod") => &POD,
-        ("", "Node") => &NODE,
-        ("", "Service") => &SERVICE,
-        ("", "ServiceAccount") => &SERVICE_ACCOUNT,
-        ("", "PodTemplate") => &POD_TEMPLATE_OBJECT,
-        ("apps", "Deployment" | "DaemonSet" | "StatefulSet" | "ReplicaSet") | ("", "ReplicationController") => {
-            &WORKLOAD
-        }
-        ("batch", "Job") => &WORKLOAD,
-        ("batch", "CronJob") => &CRON_JOB,
-        _ => &OBJECT,
-    }
-}
-
-const fn list(key: &'static str, item: &'static MergeType) -> Rule {
-    Rule::List { key, item, retain_keys: false }
+    /// Its name in [`Table`].
+    message: &'static str,
 }
 
 /// Maps merge and lists are replaced, as in a merge patch (RFC 7386).
-pub static PLAIN: MergeType = MergeType { fields: &[] };
-static METADATA: MergeType =
-    MergeType { fields: &[("finalizers", Rule::Set), ("ownerReferences", list("uid", &PLAIN))] };
-static CONDITIONS: MergeType = MergeType { fields: &[("conditions", list("type", &PLAIN))] };
-static OBJECT: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("status", Rule::Map(&CONDITIONS))] };
-static CONTAINER: MergeType = MergeType {
-    fields: &[
-        ("env", list("name", &PLAIN)),
-        ("ports", list("containerPort", &PLAIN)),
-        ("volumeDevices", list("devicePath", &PLAIN)),
-        ("volumeMounts", list("mountPath", &PLAIN)),
-    ],
-};
-static POD_SPEC: MergeType = MergeType {
-    fields: &[
-        ("containers", list("name", &CONTAINER)),
-        ("ephemeralContainers", list("name", &CONTAINER)),
-        ("hostAliases", list("ip", &PLAIN)),
-        ("imagePullSecrets", list("name", &PLAIN)),
-        ("initContainers", list("name", &CONTAINER)),
-        ("resourceClaims", Rule::List { key: "name", item: &PLAIN, retain_keys: true }),
-        ("schedulingGates", list("name", &PLAIN)),
-        ("topologySpreadConstraints", list("topologyKey", &PLAIN)),
-        ("volumes", Rule::List { key: "name", item: &PLAIN, retain_keys: true }),
-    ],
-};
-static POD_STATUS: MergeType = MergeType {
-    fields: &[
-        ("conditions", list("type", &PLAIN)),
-        ("hostIPs", list("ip", &PLAIN)),
-        ("podIPs", list("ip", &PLAIN)),
-        ("resourceClaimStatuses", Rule::List { key: "name", item: &PLAIN, retain_keys: true }),
-    ],
-};
-static POD: MergeType = MergeType {
-    fields: &[("metadata", Rule::Map(&METADATA)), ("spec", Rule::Map(&POD_SPEC)), ("status", Rule::Map(&POD_STATUS))],
-};
-static POD_TEMPLATE: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("spec", Rule::Map(&POD_SPEC))] };
-static POD_TEMPLATE_OBJECT: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("template", Rule::Map(&POD_TEMPLATE))] };
-static WORKLOAD_SPEC: MergeType =
-    MergeType { fields: &[("template", Rule::Map(&POD_TEMPLATE)), ("strategy", Rule::RetainedMap(&PLAIN))] };
-static WORKLOAD: MergeType = MergeType {
-    fields: &[
-        ("metadata", Rule::Map(&METADATA)),
-        ("spec", Rule::Map(&WORKLOAD_SPEC)),
-        ("status", Rule::Map(&CONDITIONS)),
-    ],
-};
-static JOB_TEMPLATE: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("spec", Rule::Map(&WORKLOAD_SPEC))] };
-static CRON_JOB_SPEC: MergeType = MergeType { fields: &[("jobTemplate", Rule::Map(&JOB_TEMPLATE))] };
-static CRON_JOB: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("spec", Rule::Map(&CRON_JOB_SPEC))] };
-static NODE_SPEC: MergeType = MergeType { fields: &[("podCIDRs", Rule::Set)] };
-static NODE_STATUS: MergeType =
-    MergeType { fields: &[("addresses", list("type", &PLAIN)), ("conditions", list("type", &PLAIN))] };
-static NODE: MergeType = MergeType {
-    fields: &[("metadata", Rule::Map(&METADATA)), ("spec", Rule::Map(&NODE_SPEC)), ("status", Rule::Map(&NODE_STATUS))],
-};
-static SERVICE_SPEC: MergeType = MergeType { fields: &[("ports", list("port", &PLAIN))] };
-static SERVICE: MergeType = MergeType {
-    fields: &[
-        ("metadata", Rule::Map(&METADATA)),
-        ("spec", Rule::Map(&SERVICE_SPEC)),
-        ("status", Rule::Map(&CONDITIONS)),
-    ],
-};
-static SERVICE_ACCOUNT: MergeType =
-    MergeType { fields: &[("metadata", Rule::Map(&METADATA)), ("secrets", list("name", &PLAIN))] };
+pub static PLAIN: MergeType = MergeType { message: "" };
+/// For kinds that are not built in. Like a Namespace they have object metadata and conditions, and no other merged list.
+static ANY_OBJECT: MergeType = MergeType { message: "api.core.v1.Namespace" };
+
+impl MergeType {
+    /// The rule of a field. `is_map` says whether the field holds a map.
+    pub fn rule(&self, field: &str, is_map: bool) -> Rule {
+        let Some((message, form)) = find_field(self.message, field) else { return default_rule(&PLAIN, is_map) };
+        let inner = of_form(form);
+        let Some(markers) = MergeMarkers::of(marker_name(message), field) else { return default_rule(inner, is_map) };
+        let (merges, retain_keys) = (markers.has_strategy("merge"), markers.has_strategy("retainKeys"));
+        match (form, markers.patch_merge_key) {
+            (Form::List(_), "") if merges => Rule::Set,
+            (Form::List(item), key) if merges => Rule::List { key, item: of_form(item), retain_keys },
+            _ if markers.has_strategy("replace") => Rule::Atomic,
+            _ if retain_keys => Rule::RetainedMap(inner),
+            _ => default_rule(inner, is_map),
+        }
+    }
+}
+
+/// The merge type of a kind's objects.
+pub fn of_kind(group: &str, kind: &str) -> &'static MergeType {
+    let row = KIND_TABLE.iter().find(|row| row.group == group && row.kind == kind);
+    row.and_then(|row| Table::whole().of_kind(&row.api_version(), kind)).map_or(&ANY_OBJECT, of_message)
+}
+
+fn default_rule(inner: &'static MergeType, is_map: bool) -> Rule {
+    if is_map { Rule::Map(inner) } else { Rule::Atomic }
+}
+
+/// Finds a field in a message or in the messages it embeds. Returns the message that declares it.
+fn find_field(message: &'static str, name: &str) -> Option<(&'static str, &'static Form)> {
+    Table::whole().fields(message).iter().find_map(|field| match field.form {
+        Form::Inline(embedded) => find_field(embedded, name),
+        _ => (field.name == name).then_some((message, &field.form)),
+    })
+}
+
+/// `api.core.v1.PodSpec` is `core.v1.PodSpec` in the table of markers.
+fn marker_name(message: &str) -> &str {
+    message.rmatch_indices('.').nth(2).map_or(message, |(dot, _)| &message[dot + 1..])
+}
+
+fn of_form(form: &Form) -> &'static MergeType {
+    if let Form::Message(message) = form { of_message(message) } else { &PLAIN }
+}
+
+fn of_message(message: &str) -> &'static MergeType {
+    static TYPES: LazyLock<HashMap<&str, MergeType>> =
+        LazyLock::new(|| Table::whole().messages().map(|message| (message, MergeType { message })).collect());
+    TYPES.get(message).unwrap_or(&PLAIN)
+}
 
 #[cfg(test)]
 mod tests {

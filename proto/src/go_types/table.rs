@@ -106,6 +106,11 @@ impl Table {
         self.fields(message).iter().find(|field| field.number == number)
     }
 
+    /// The names of all messages.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = &'static str> {
+        self.0.keys().copied()
+    }
+
     /// The fields of a message.
     pub fn fields(&self, message: &str) -> &[Field] {
         self.0.get(message).map_or(&[], Vec::as_slice)

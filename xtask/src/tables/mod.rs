@@ -48,7 +48,7 @@ pub fn run(sources: &Path) -> anyhow::Result<()> {
         types.read_package(sources, &path).with_context(|| format!("cannot read {}", sources.join(path).display()))?;
     }
     std::fs::write(root().join("proto/src/go_types/fields.tsv"), fields_table(&types)?)?;
-    Ok(std::fs::write(root().join("apiserver/src/schema/merge_keys.tsv"), merge_table(&types)?)?)
+    Ok(std::fs::write(root().join("proto/src/go_types/merge_keys.tsv"), merge_table(&types)?)?)
 }
 
 fn special_form(name: &str) -> Option<&'static str> {
