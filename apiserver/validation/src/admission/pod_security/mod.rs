@@ -1,0 +1,306 @@
+//! PodSecurity: the levels a namespace's labels ask for, enforced or warned of.
+//! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
+
+mod checks;
+
+use kubus_proto::status::Cause;
+use kubus_proto::{ApiError, KindRow};
+use kubus_schema::causes;
+use serde_json::Value;
+
+/// Prefix of the labels.
+const LABELS: &str = "pod-security.kubernetes.io";
+/// What may be done about pods below a level: they are refused, noted or warned of.
+const MODES: [&str; 3] = ["enforce", "audit", "warn"];
+/// The minor version whose checks count where a namespace does not name one.
+const LATEST: u32 = u32::MAX;
+
+/// A level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// Everything is allowed.
+    Privileged,
+    /// No known way out of the container.
+    Baseline,
+    /// As tight as is good practice.
+    Restricted,
+}
+
+impl Level {
+    fn parse(text: &str) -> Option<Self> {
+        let all = [Level::Privileged, Level::Baseline, Level::Restricted];
+        all.into_iter().find(|level| level.as_str() == text)
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Level::Privileged => "privileged",
+            Level::Baseline => "baseline",
+            Level::Restricted => "restricted",
+        }
+    }
+}
+
+/// Reads `latest` or `v1.<minor>`.
+fn minor_version(text: &str) -> Option<u32> {
+    if text == "latest" {
+        return Some(LATEST);
+    }
+    let minor = text.strip_prefix("v1.")?;
+    let is_plain = minor.bytes().all(|b| b.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
+    minor.parse().ok().filter(|_| is_plain)
+}
+
+/// The level a namespace asks for in a mode, and the minor version of Kubernetes whose checks it means.
+fn wanted(namespace: &Value, mode: &str) -> (Level, u32) {
+    let label = |key: String| namespace["metadata"]["labels"][key].as_str();
+    let level = match label(format!("{LABELS}/{mode}")) {
+        None => Level::Privileged,
+        Some(text) => Level::parse(text).unwrap_or(match mode {
+            // A misspelt level protects no less than the one that was meant.
+            "enforce" => Level::Restricted,
+            _ => Level::Privileged,
+        }),
+    };
+    (level, label(format!("{LABELS}/{mode}-version")).and_then(minor_version).unwrap_or(LATEST))
+}
+
+/// What is wrong with the labels by which a namespace asks for levels.
+pub fn label_problems(namespace: &Value) -> Vec<Cause> {
+    let labels = &namespace["metadata"]["labels"];
+    let mut problems = Vec::new();
+    let mut demand = |label: String, is_good: fn(&str) -> bool, detail: &str| {
+        if let Some(text) = labels[&label].as_str().filter(|text| !is_good(text)) {
+            problems.push(causes::invalid(format!("metadata.labels[{label}]"), text, detail));
+        }
+    };
+    for mode in MODES {
+        let levels = "must be one of privileged, baseline, restricted";
+        demand(format!("{LABELS}/{mode}"), |text| Level::parse(text).is_some(), levels);
+        let versions = "must be \"latest\" or \"v1.x\"";
+        demand(format!("{LABELS}/{mode}-version"), |text| minor_version(text).is_some(), versions);
+    }
+    problems
+}
+
+/// Whether an update has to be held against the level of its namespace: where a pod gets containers that it did not have,
+/// or other images. Nothing else that the checks look at can change in a pod.
+pub fn is_touched(row: &KindRow, new: &Value, old: &Value) -> bool {
+    (row.group, row.plural) == ("", "pods") && !images(new).eq(images(old))
+}
+
+fn images(pod: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    checks::containers(pod).map(|container| (&container["name"], &container["image"]))
+}
+
+/// Refuses a pod below its namespace's level; gives the warnings for pods and for templates of pods.
+pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<String>, ApiError> {
+    let (pod, is_template) = match (row.group, row.plural) {
+        ("", "pods") => (object, false),
+        ("", "replicationcontrollers") | ("apps", _) | ("batch", "jobs") => (&object["spec"]["template"], true),
+        ("batch", "cronjobs") => (&object["spec"]["jobTemplate"]["spec"]["template"], true),
+        _ => return Ok(Vec::new()),
+    };
+    if !pod["spec"].is_object() {
+        return Ok(Vec::new());
+    }
+    let violated = |mode: &str| {
+        let (level, minor) = wanted(namespace, mode);
+        let wrong = checks::violations(level, minor, pod);
+        let version = if minor == LATEST { "latest".to_owned() } else { format!("v1.{minor}") };
+        (!wrong.is_empty()).then(|| format!("\"{}:{version}\": {}", level.as_str(), wrong.join(", ")))
+    };
+    if let (false, Some(text)) = (is_template, violated("enforce")) {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        return Err(ApiError::forbidden("", "pods", name, &format!("violates PodSecurity {text}")));
+    }
+    Ok(violated("warn").map(|text| format!("would violate PodSecurity {text}")).into_iter().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_proto::kinds::{deployment, pod};
+    use serde_json::json;
+
+    fn namespace(mode: &str, level: &str) -> Value {
+        json!({"metadata": {"labels": {format!("{LABELS}/{mode}"): level}}})
+    }
+
+    #[test]
+    fn a_level_lets_pass_what_it_should() {
+        let plain = json!({"containers": [{"name": "c"}]});
+        let privileged = json!({"containers": [{"name": "c", "securityContext": {"privileged": true}}]});
+        let tight = json!({
+            "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
+            "containers": [{"name": "c", "securityContext":
+                {"allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}}}]});
+        for (level, spec, message) in [
+            ("privileged", &privileged, ""),
+            ("baseline", &plain, ""),
+            (
+                "baseline",
+                &privileged,
+                "violates PodSecurity \"baseline:latest\": privileged (container \"c\" must not set \
+                 securityContext.privileged=true)",
+            ),
+            (
+                "baseline",
+                &json!({"hostNetwork": true, "hostPID": true, "containers": [{"name": "c"}]}),
+                "violates PodSecurity \"baseline:latest\": host namespaces (hostNetwork=true, hostPID=true)",
+            ),
+            (
+                "baseline",
+                &json!({"volumes": [{"name": "v", "hostPath": {"path": "/"}}], "containers": [{"name": "c"}]}),
+                "violates PodSecurity \"baseline:latest\": hostPath volumes (volume \"v\")",
+            ),
+            ("restricted", &tight, ""),
+            (
+                "restricted",
+                &plain,
+                "violates PodSecurity \"restricted:latest\": allowPrivilegeEscalation != false (container \"c\" must \
+                 set securityContext.allowPrivilegeEscalation=false), unrestricted capabilities (container \"c\" must \
+                 set securityContext.capabilities.drop=[\"ALL\"]), runAsNonRoot != true (pod or container \"c\" must \
+                 set securityContext.runAsNonRoot=true), seccompProfile (pod or container \"c\" must set \
+                 securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\")",
+            ),
+        ] {
+            let object = json!({"metadata": {"name": "p"}, "spec": spec});
+            let answer = check(&pod::ROW, &object, &namespace("enforce", level));
+            let said = answer.err().map_or_else(String::new, |error| error.message);
+            let expected =
+                if message.is_empty() { String::new() } else { format!("pods \"p\" is forbidden: {message}") };
+            assert_eq!(said, expected, "{level} {spec}");
+        }
+    }
+
+    #[test]
+    fn every_check_tells_who_is_wrong() {
+        let container = |name: &str, context: Value| json!({"name": name, "securityContext": context});
+        let loose = |kind: &str| json!({"type": kind});
+        for (level, mut object, expected) in [
+            (
+                "baseline",
+                json!({"spec": {"securityContext": {"appArmorProfile": loose("Unconfined")},
+                    "containers": [{"name": "a"}]}}),
+                "forbidden AppArmor profile (pod must not set AppArmor profile type to \"Unconfined\")",
+            ),
+            (
+                "baseline",
+                json!({"metadata": {"annotations": {"container.apparmor.security.beta.kubernetes.io/a": "unconfined",
+                        "container.apparmor.security.beta.kubernetes.io/b": "runtime/default"}},
+                    "spec": {"containers": [{"name": "a"}, {"name": "b"}]}}),
+                "forbidden AppArmor profile (annotation must not set AppArmor profile type to \
+                 \"container.apparmor.security.beta.kubernetes.io/a=\"unconfined\"\")",
+            ),
+            (
+                "baseline",
+                json!({"spec": {"securityContext": {"seLinuxOptions": {"type": "spc_t", "user": "u"}},
+                    "containers": [container("a", json!({"seLinuxOptions": {"role": "r"}})),
+                        container("b", json!({"seLinuxOptions": {"type": "container_engine_t", "level": "s0"}}))]}}),
+                "seLinuxOptions (pod and container \"a\" set forbidden securityContext.seLinuxOptions: type \"spc_t\"; \
+                 user may not be set; role may not be set)",
+            ),
+            (
+                "baseline",
+                json!({"spec": {"containers": [container("a", json!({"windowsOptions": {"hostProcess": true}}))]}}),
+                "hostProcess (container \"a\" must not set securityContext.windowsOptions.hostProcess=true)",
+            ),
+            (
+                "baseline",
+                json!({"spec": {"containers": [
+                    {"name": "a", "livenessProbe": {"httpGet": {"host": "10.0.0.1"}}, "ports": [{"hostPort": 80}]},
+                    {"name": "b", "lifecycle": {"preStop": {"httpGet": {"host": "node"}}}}]}}),
+                "hostPort (container \"a\" uses hostPort 80), probe or lifecycle host (containers \"a\", \"b\" use \
+                 probe or lifecycle hosts \"10.0.0.1\", \"node\")",
+            ),
+            (
+                "baseline",
+                json!({"spec": {"containers": [{"name": "a"}],
+                    "ephemeralContainers": [container("debugger", json!({"privileged": true}))]}}),
+                "privileged (container \"debugger\" must not set securityContext.privileged=true)",
+            ),
+            (
+                "restricted",
+                json!({"spec": {
+                    "securityContext": {"runAsNonRoot": false, "seccompProfile": loose("Unconfined")},
+                    "volumes": [{"name": "v", "hostPath": {}}, {"name": "w", "nfs": {}}, {"name": "x", "image": {}}],
+                    "containers": [container("a", json!({"allowPrivilegeEscalation": false,
+                        "capabilities": {"drop": ["ALL"], "add": ["NET_RAW"]}}))]}}),
+                "unrestricted capabilities (container \"a\" must not include \"NET_RAW\" in \
+                 securityContext.capabilities.add), restricted volume types (volumes \"v\", \"w\" use restricted volume \
+                 types \"hostPath\", \"nfs\"), runAsNonRoot != true (pod must not set \
+                 securityContext.runAsNonRoot=false), seccompProfile (pod must not set \
+                 securityContext.seccompProfile.type to \"Unconfined\")",
+            ),
+        ] {
+            object["metadata"]["name"] = json!("p");
+            let refusal = check(&pod::ROW, &object, &namespace("enforce", level)).expect_err(expected);
+            let expected = format!("pods \"p\" is forbidden: violates PodSecurity \"{level}:latest\": {expected}");
+            assert_eq!(refusal.message, expected);
+        }
+    }
+
+    #[test]
+    fn labels_that_nobody_understands_protect_and_are_told() {
+        let plain = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}});
+        let refusal = check(&pod::ROW, &plain, &namespace("enforce", "Restricted")).expect_err("counts as restricted");
+        assert!(refusal.message.contains("violates PodSecurity \"restricted:latest\""), "{refusal}");
+        assert_eq!(check(&pod::ROW, &plain, &namespace("warn", "Restricted")), Ok(Vec::new()));
+        for (mode, text, detail) in [
+            ("enforce", "baseline", ""),
+            ("enforce", "Restricted", "must be one of privileged, baseline, restricted"),
+            ("audit", "", "must be one of privileged, baseline, restricted"),
+            ("warn-version", "latest", ""),
+            ("warn-version", "v1.30", ""),
+            ("enforce-version", "1.30", "must be \"latest\" or \"v1.x\""),
+            ("enforce-version", "v1.030", "must be \"latest\" or \"v1.x\""),
+        ] {
+            let found: Vec<(String, String)> =
+                label_problems(&namespace(mode, text)).into_iter().map(|cause| (cause.field, cause.message)).collect();
+            let told = (format!("metadata.labels[{LABELS}/{mode}]"), format!("Invalid value: {text:?}: {detail}"));
+            let expected = if detail.is_empty() { Vec::new() } else { vec![told] };
+            assert_eq!(found, expected, "{mode}={text}");
+        }
+    }
+
+    #[test]
+    fn a_namespace_may_keep_to_the_checks_of_an_older_version() {
+        let probe = json!({"tcpSocket": {"host": "10.0.0.1", "port": 80}});
+        let object =
+            json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "readinessProbe": probe}]}});
+        for (version, is_allowed) in [("v1.33", true), ("v1.34", false), ("latest", false), ("v1.99", false)] {
+            let mut namespace = namespace("enforce", "baseline");
+            namespace["metadata"]["labels"][format!("{LABELS}/enforce-version")] = json!(version);
+            let answer = check(&pod::ROW, &object, &namespace);
+            assert_eq!(answer.is_ok(), is_allowed, "{version}: {answer:?}");
+        }
+    }
+
+    #[test]
+    fn only_other_containers_and_images_make_an_update_worth_a_look() {
+        let old = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "a"}]}});
+        for (path, value, expected) in [
+            ("/metadata/name", json!("q"), false),
+            ("/spec/containers/0/image", json!("b"), true),
+            (
+                "/spec",
+                json!({"containers": [{"name": "c", "image": "a"}], "ephemeralContainers": [{"name": "d"}]}),
+                true,
+            ),
+        ] {
+            let mut new = old.clone();
+            *new.pointer_mut(path).expect("a field") = value;
+            assert_eq!(is_touched(&pod::ROW, &new, &old), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn templates_are_warned_of() {
+        let object = json!({"metadata": {"name": "d"}, "spec": {"template": {"spec":
+            {"hostIPC": true, "containers": [{"name": "c"}]}}}});
+        let warnings = check(&deployment::ROW, &object, &namespace("warn", "baseline")).expect("allowed");
+        assert_eq!(warnings, ["would violate PodSecurity \"baseline:latest\": host namespaces (hostIPC=true)"]);
+        assert_eq!(check(&deployment::ROW, &object, &namespace("enforce", "baseline")), Ok(Vec::new()));
+    }
+}

@@ -1,0 +1,17 @@
+//! The rules of each kind: defaulting, validation, version conversion, CRD schemas, CEL, and the decisions of the built-in
+//! admission plugins. Everything here is a pure function of its arguments: this crate reads no state and does no I/O.
+
+pub mod admission;
+pub mod authorization;
+pub mod ca_bundle;
+pub mod cel;
+mod compat;
+pub mod convert;
+pub mod custom;
+mod go_regex;
+mod resource;
+pub mod strategy;
+
+#[doc(hidden)]
+pub use compat::root::*;
+pub use resource::ResourceStrategy;

@@ -1,0 +1,9 @@
+//! Binding on its way to its pod. Nothing of it is stored.
+//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/binding-v1/>
+
+use super::{PLAIN, Strategy, schema_of};
+use k8s_openapi::api::core::v1::Binding;
+
+/// Strategy of Binding.
+pub static STRATEGY: Strategy =
+    Strategy { row: &kubus_proto::kinds::binding::ROW, schema: schema_of!(Binding), ..PLAIN };
