@@ -1,23 +1,24 @@
 //! `kubus-apiserver`: one replica of the API server.
 
-use crate::aggregation::{self, Aggregation};
+use crate::aggregation::Aggregation;
 use crate::audit::policy::Policy;
 use crate::audit::{Auditor, FileLimits};
 use crate::authenticate::jws::SigningKey;
 use crate::authenticate::tokens::Tokens;
 use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
-use crate::encryption::Keyring;
-use crate::pipeline::{Api, Doorkeeper};
-use crate::raft::{self, RaftOptions, Safeguards};
+use crate::pipeline::{Api, JoinHandler};
 use crate::server::{BusStreams, Server};
-use crate::store::{Consensus, Place};
+use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status};
 use crate::usage::{self, UsageBoard};
-use crate::{bootstrap, custom, event_ttl, monitor, quota_status};
+use crate::{bootstrap, monitor};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
+use kubus_storage::encryption::Keyring;
+use kubus_storage::raft::{self, RaftOptions, Safeguards};
+use kubus_storage::store::{Consensus, Place};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,14 +152,14 @@ async fn run() -> anyhow::Result<()> {
         api = api.with_tokens(Tokens::new(key, credentials.certificate_authority.clone()));
     }
     if let Some(file) = &arguments.bus_authority {
-        let mut doorkeeper = Doorkeeper::load(file)?;
-        doorkeeper.lifetime = Duration::from_secs(arguments.credential_lifetime);
+        let mut join_handler = JoinHandler::load(file)?;
+        join_handler.lifetime = Duration::from_secs(arguments.credential_lifetime);
         // Without it other servers of the API cannot know that it is the API that asks.
-        match doorkeeper.front_proxy() {
+        match join_handler.front_proxy() {
             Ok(own) => api = api.with_aggregation(Aggregation::showing(own)),
             Err(error) => tracing::warn!(%error, "other servers of the API will not believe this one"),
         }
-        api = api.with_doorkeeper(doorkeeper);
+        api = api.with_join_handler(join_handler);
     }
     let mut tasks = tokio::task::JoinSet::new();
     let board = Arc::new(UsageBoard::default());
@@ -175,8 +176,8 @@ async fn run() -> anyhow::Result<()> {
         arguments.service_cidr,
         arguments.service_ipv6_cidr,
     ));
-    tasks.spawn(custom::keeper::run(api.clone(), store.leadership()));
-    tasks.spawn(aggregation::keeper::run(api.clone(), store.leadership()));
+    tasks.spawn(crd_finalizer::run(api.clone(), store.leadership()));
+    tasks.spawn(api_service_availability::run(api.clone(), store.leadership()));
     tasks.spawn(quota_status::run(api.clone(), store.leadership()));
     tasks.spawn(api.clone().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);

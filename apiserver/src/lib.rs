@@ -1,4 +1,5 @@
-//! The API server: pipeline, kinds, patch, Raft, store, event publishing. It dials no node.
+//! The API server: the request pipeline with authentication, authorization and admission, and discovery, OpenAPI and
+//! aggregation. The rules of each kind are in `kubus-validation`, and the replicated store is `kubus-storage`.
 
 pub mod admission;
 pub mod aggregation;
@@ -6,27 +7,22 @@ pub mod audit;
 pub mod authenticate;
 pub mod authorize;
 mod backup;
-pub mod behaviour;
 pub mod bootstrap;
-pub mod cel;
 mod command;
-pub mod convert;
-pub mod custom;
+mod compat;
+pub mod crd;
 pub mod discovery;
-pub mod dynamic;
-pub mod event_ttl;
+mod error;
 mod flow_control;
-mod go_regex;
-pub mod managed_fields;
 mod monitor;
+mod objects;
 pub mod openapi;
-pub mod patch;
 pub mod pipeline;
-pub mod quota_status;
-pub mod schema;
 pub mod server;
+pub mod tasks;
 pub mod usage;
 pub mod webhook;
 
 pub use command::main;
-pub use kubus_storage::{encryption, publish, raft, state, store};
+#[doc(hidden)]
+pub use compat::root::*;

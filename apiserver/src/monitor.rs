@@ -1,8 +1,8 @@
 //! Checks the members periodically, logs divergence, and exports what `kubus status` shows as metrics.
 
-use crate::store::{Consensus, Place};
 use kubus_client::{backups, certificate};
 use kubus_proto::server_status::{Health, Member};
+use kubus_storage::store::{Consensus, Place};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

@@ -4,15 +4,16 @@
 
 mod documents;
 mod identity;
-pub mod keeper;
-mod passage;
-mod remote;
+mod proxy;
+pub(crate) mod remote;
 mod wanted;
 mod watches;
 
+#[doc(hidden)]
+pub use crate::compat::aggregation::*;
 pub use documents::{extend, without_watch};
 pub use identity::{FRONT_PROXY, trust_of_others};
-pub use passage::Sent;
+pub use proxy::Sent;
 pub use remote::{Remote, find};
 pub use wanted::Wanted;
 
@@ -68,5 +69,10 @@ impl Aggregation {
     /// All there are, as they were seen last.
     pub fn known(&self) -> Arc<Vec<Known>> {
         self.known.load_full()
+    }
+
+    /// Replaces the result of the last availability check.
+    pub(crate) fn set_known(&self, known: Vec<Known>) {
+        self.known.store(Arc::new(known));
     }
 }

@@ -1,8 +1,8 @@
 //! Reads APIServices that name a Service.
 
-use crate::state::{Key, State};
 use crate::webhook::{Endpoint, Place};
 use kubus_proto::kinds::api_service;
+use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
 /// A server that serves a version of a group.

@@ -4,11 +4,11 @@
 use super::notes::Annotations;
 use super::policy::{Level, Stage, Terms};
 use crate::authenticate::Caller;
-use crate::managed_fields;
 use bytes::Bytes;
 use jiff::Timestamp;
 use kubus_proto::codec;
 use kubus_proto::user::UserInfo;
+use kubus_schema::managed_fields;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 
 use super::tokens::{TokenError, authenticated, same, secret_text};
-use crate::state::{Key, State};
 use jiff::Timestamp;
 use kubus_proto::kinds::secret;
 use kubus_proto::user::UserInfo;
+use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
 const NAMESPACE: &str = "kube-system";

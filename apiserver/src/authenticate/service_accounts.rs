@@ -4,11 +4,11 @@
 
 use super::AUTHENTICATED;
 use super::tokens::TokenError;
-use crate::state::{Key, Object, State};
 use jiff::Timestamp;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{node, pod, secret, service_account};
 use kubus_proto::user::UserInfo;
+use kubus_storage::state::{Key, Object, State};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -214,7 +214,7 @@ fn check_legacy(claims: &Value, token: &str, state: &State, now: Timestamp) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Action, Command, Draft, Op, RequestId, Require, Transaction};
+    use kubus_storage::state::{Action, Command, Draft, Op, RequestId, Require, Transaction};
 
     /// A state with one account and one pod, which has been on its way out since second 0 if `leaving`.
     fn state(leaving: bool) -> State {

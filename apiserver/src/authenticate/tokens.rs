@@ -3,11 +3,11 @@
 use super::jws::{JwsError, KeyError, SigningKey};
 use super::service_accounts::{self, ISSUER, Issue};
 use super::{AUTHENTICATED, bootstrap_tokens};
-use crate::state::State;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use kubus_proto::user::UserInfo;
+use kubus_storage::state::State;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 use std::collections::HashMap;

@@ -2,8 +2,8 @@
 
 use super::Sight;
 use super::rbac::Index;
-use crate::state::State;
 use arc_swap::ArcSwap;
+use kubus_storage::state::State;
 use std::sync::Arc;
 
 /// Rights of users, as the newest state that was asked about has them.

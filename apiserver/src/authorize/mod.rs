@@ -2,52 +2,27 @@
 
 pub mod access;
 pub mod components;
-pub mod guards;
 pub mod rbac;
+mod relations;
 
+#[doc(hidden)]
+pub use crate::compat::authorize::*;
 pub use access::Access;
+pub use kubus_validation::authorization::{Attributes, Decision};
 
 use crate::authenticate::Caller;
 use components::{Role, Verdict};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
 use kubus_proto::server_status::{IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::user::UserInfo;
-use kubus_proto::{ApiError, Reason};
+use kubus_proto::{ApiError, Reason, Verb};
 use rbac::{Answer, Index};
 use std::sync::Arc;
 
 /// Whoever is in this group may do everything.
 pub const MASTERS: &str = "system:masters";
-
-/// What a request wants, in the words of authorization.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Attributes<'a> {
-    /// `get`, `list`, `create`, …
-    pub verb: &'a str,
-    /// API group, empty for core.
-    pub group: &'a str,
-    /// Plural of the kind.
-    pub resource: &'a str,
-    /// Subresource, empty for the object itself.
-    pub subresource: &'a str,
-    /// Namespace, empty for cluster-wide objects and over all namespaces.
-    pub namespace: &'a str,
-    /// Name in the path, empty for collections.
-    pub name: &'a str,
-    /// Name in the body, of an object that is to be created. Rules about names do not see it, as in Kubernetes.
-    pub new_name: Option<&'a str>,
-    /// What a list's or watch's field selector demands of `spec.nodeName`.
-    pub selected_node: Option<&'a str>,
-    /// What a list's or watch's field selector demands of `metadata.name`.
-    pub selected_name: Option<&'a str>,
-}
-
-impl Attributes<'_> {
-    /// The one object that a request is about, empty where it is about several or a new one.
-    pub fn name(&self) -> &str {
-        if self.name.is_empty() { self.selected_name.unwrap_or_default() } else { self.name }
-    }
-}
 
 /// What ties parts of Kubus to objects, looked up in the state the request is decided on.
 pub trait Relations {
@@ -66,15 +41,6 @@ pub struct Sight<'a> {
     pub relations: &'a dyn Relations,
     /// Roles and bindings, made only where they are asked for.
     pub rules: &'a dyn Fn() -> Arc<Index>,
-}
-
-/// Whether something may be done, and why.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
-    /// Whether.
-    pub allowed: bool,
-    /// Why, or why not; often empty.
-    pub reason: String,
 }
 
 /// Decides about a resource. `part` is the part of Kubus that asks for itself, none for a user.
@@ -191,4 +157,18 @@ pub fn in_group(user: &UserInfo, group: &str) -> bool {
 pub fn node_of(user: &UserInfo) -> Option<&str> {
     let node = user.name.strip_prefix(NODE_PREFIX).filter(|node| !node.is_empty())?;
     in_group(user, NODES).then_some(node)
+}
+
+/// What a method does with the objects of a path.
+pub fn verb_of(method: Method, path: &ResourcePath, watches: bool) -> Verb {
+    match (method, path.name.is_empty()) {
+        (Method::Get, false) => Verb::Get,
+        (Method::Get, true) if watches => Verb::Watch,
+        (Method::Get, true) => Verb::List,
+        (Method::Post, _) => Verb::Create,
+        (Method::Put, _) => Verb::Update,
+        (Method::Patch, _) => Verb::Patch,
+        (Method::Delete, false) => Verb::Delete,
+        (Method::Delete, true) => Verb::DeleteCollection,
+    }
 }

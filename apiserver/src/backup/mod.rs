@@ -1,5 +1,4 @@
 //! Backup files: their format, their schedule, and the commands that work without a running cluster.
 
-pub(crate) mod file;
 pub(crate) mod offline;
 pub(crate) mod schedule;

@@ -1,10 +1,10 @@
 //! `kubus-apiserver backup`: verifies a backup, or creates one from a store's files. The CLI calls it.
 
-use crate::encryption::Keyring;
-use crate::raft::{Mark, backup, guarded};
-use crate::store::{Place, SledDisk};
 use anyhow::Context;
 use bytes::Bytes;
+use kubus_storage::encryption::Keyring;
+use kubus_storage::raft::{Mark, backup, guarded};
+use kubus_storage::store::{Place, SledDisk};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

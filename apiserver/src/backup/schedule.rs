@@ -1,10 +1,10 @@
 //! Periodic backups with retention. API servers that share a directory take turns.
 
-use crate::store::{Consensus, Space};
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_client::backups;
 use kubus_client::credentials::write_private;
+use kubus_storage::store::{Consensus, Space};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 
 use super::default_roles::Step;
 use crate::discovery;
-use crate::state::State;
 use kubus_proto::kinds::api_service;
+use kubus_storage::state::State;
 use serde_json::{Value, json};
 
 /// Says who keeps these objects.
@@ -40,7 +40,7 @@ fn objects() -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::behaviour;
+    use kubus_validation::strategy;
 
     #[test]
     fn every_version_has_its_object() {
@@ -48,7 +48,7 @@ mod tests {
         for name in ["v1.", "v1.apps", "v1beta1.extensions", "v2.autoscaling", "v1.events.k8s.io"] {
             assert!(all.iter().any(|object| object["metadata"]["name"] == name), "{name}");
         }
-        let behaviour = behaviour::of(&api_service::ROW);
+        let behaviour = strategy::of(&api_service::ROW);
         for mut object in all {
             behaviour.default(&mut object);
             assert_eq!(behaviour.validate(&object), [], "{object}");

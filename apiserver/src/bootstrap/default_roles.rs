@@ -3,11 +3,11 @@
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>
 
 use crate::authorize::rbac::{PolicyRule, cover};
-use crate::state::{Key, State};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, role, role_binding};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
+use kubus_storage::state::{Key, State};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 

@@ -9,10 +9,11 @@ mod tests;
 
 pub use served::{Group, Version, served};
 
-use crate::custom::{CustomKind, registry};
-use crate::state::State;
+use crate::crd::registry;
 use aggregated::Form;
 use kubus_proto::{KIND_TABLE, KindRow};
+use kubus_storage::state::State;
+use kubus_validation::custom::CustomKind;
 use serde_json::Value;
 use std::sync::Arc;
 

@@ -2,13 +2,13 @@
 
 use super::dispatcher::Limits;
 use crate::authorize::Attributes;
-use crate::state::State;
 use k8s_openapi::api::flowcontrol::v1::{
     FlowSchemaSpec, PolicyRulesWithSubjects, PriorityLevelConfigurationSpec, Subject,
 };
 use kubus_proto::kinds::{flow_schema, priority_level_configuration};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{KindRow, names};
+use kubus_storage::state::State;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,11 +9,11 @@ mod dispatcher;
 pub use config::Request;
 pub use defaults::objects as default_objects;
 
-use crate::state::State;
 use config::Config;
 use dispatcher::{Arrival, Dispatcher, Ticket};
 use kubus_proto::status::{Cause, FLOW_CONTROL};
 use kubus_proto::{ApiError, Reason};
+use kubus_storage::state::State;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;

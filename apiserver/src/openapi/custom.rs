@@ -1,10 +1,10 @@
 //! The types of custom kinds, from the schemas of their definitions.
 
 use super::definitions::{COMPONENTS, OBJECT_META};
-use crate::custom::registry;
-use crate::state::State;
+use crate::crd::registry;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kubus_proto::KindRow;
+use kubus_storage::state::State;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;

@@ -1,23 +1,9 @@
 //! What documents say about the fields of the Kubernetes types beyond what the types themselves say.
 
 use super::enums;
-use crate::schema::{is_atomic, key_default};
+use kubus_proto::go_types::MergeMarkers;
+use kubus_schema::{is_atomic, key_default};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
-
-/// Columns: type, field, patch strategy, patch merge key, list type, list map keys, map type.
-static MERGES: &str = include_str!("../schema/merge_keys.tsv");
-
-static RULES: LazyLock<BTreeMap<(&'static str, &'static str), [&'static str; 5]>> = LazyLock::new(|| {
-    let rows = MERGES.lines().filter(|line| !line.starts_with('#')).skip(1);
-    let row = |line: &'static str| {
-        let columns: Vec<&str> = line.split('\t').collect();
-        let [type_name, field, strategy, merge_key, list, keys, map] = columns.as_slice() else { return None };
-        Some(((*type_name, *field), [*strategy, *merge_key, *list, *keys, *map]))
-    };
-    rows.filter_map(row).collect()
-});
 
 /// Adds to the schema of a type (`io.k8s.api.core.v1.PodSpec`) and of its fields how they merge and which values they
 /// know.
@@ -29,19 +15,19 @@ pub fn extend(name: &str, schema: &mut Value) {
     }
     let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) else { return };
     for (field, schema) in properties {
-        if let Some([strategy, merge_key, list, keys, map]) = RULES.get(&(short, field.as_str())) {
+        if let Some(markers) = MergeMarkers::of(short, field) {
             for (key, value) in [
-                ("x-kubernetes-patch-strategy", strategy),
-                ("x-kubernetes-patch-merge-key", merge_key),
-                ("x-kubernetes-list-type", list),
-                ("x-kubernetes-map-type", map),
+                ("x-kubernetes-patch-strategy", markers.patch_strategy),
+                ("x-kubernetes-patch-merge-key", markers.patch_merge_key),
+                ("x-kubernetes-list-type", markers.list_type),
+                ("x-kubernetes-map-type", markers.map_type),
             ] {
                 if !value.is_empty() {
                     schema[key] = json!(value);
                 }
             }
-            if !keys.is_empty() {
-                schema["x-kubernetes-list-map-keys"] = json!(keys.split(',').collect::<Vec<_>>());
+            if !markers.list_map_keys.is_empty() {
+                schema["x-kubernetes-list-map-keys"] = json!(markers.list_map_keys.split(',').collect::<Vec<_>>());
             }
         }
         if let Some(values) = enums::values(short, field) {
@@ -63,7 +49,7 @@ fn short_name(name: &str) -> &str {
 /// Every field this page knows something of, for tests.
 #[cfg(test)]
 pub fn fields() -> impl Iterator<Item = (&'static str, &'static str)> {
-    RULES.keys().copied().chain(enums::fields())
+    MergeMarkers::all().map(|(type_name, field, _)| (type_name, field)).chain(enums::fields())
 }
 
 #[cfg(test)]

@@ -14,10 +14,10 @@ mod v2_protobuf;
 mod v3;
 
 use crate::discovery::{self, Group, Version, served, version_path};
-use crate::state::State;
 use bytes::Bytes;
 use definitions::{Definitions, KindName};
 use kubus_proto::{KindRow, VERSION, kinds};
+use kubus_storage::state::State;
 use operations::PathItem;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};

@@ -1,8 +1,8 @@
 //! The documents hold together: references lead somewhere, every kind is there, and what is known of fields is said.
 
 use super::*;
-use crate::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_proto::KIND_TABLE;
+use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use std::collections::BTreeMap;
 
 fn state() -> Arc<State> {

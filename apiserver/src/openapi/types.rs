@@ -1,6 +1,5 @@
 //! The Kubernetes type of every built-in kind, as far as documents need it: its name and how its schema is generated.
 
-use crate::behaviour::metrics;
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
     admissionregistration, apps, authentication, authorization, autoscaling, batch, certificates, coordination, core,
@@ -8,6 +7,7 @@ use k8s_openapi::api::{
 };
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
+use kubus_validation::strategy::metrics;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
 //! Requests for what another server of the API serves: authorized here, answered there.
 
 use super::call::{PathCall, decode};
-use super::{Api, answer, internal};
+use super::{Api, internal, response};
 use crate::aggregation::{Remote, Sent, Wanted};
 use crate::authorize;
 use kubus_client::watch::aggregated::{OPEN, POLL_PATH};
@@ -21,12 +21,12 @@ impl Api {
             request.method = kubus_proto::request::Method::Get;
             return crate::aggregation::find(&self.store.state(), &request.path)
                 .is_none()
-                .then(|| answer::error(&super::call::not_allowed()));
+                .then(|| response::error(&super::call::not_allowed()));
         }
         let position = request.path.strip_prefix(POLL_PATH).filter(|_| request.on_behalf.is_none())?;
         Some(match self.aggregation.watches.poll(position).await {
-            Some(line) => answer::bytes(200, line),
-            None => answer::error(&ApiError::new(Reason::Gone, "the watch has ended")),
+            Some(line) => response::bytes(200, line),
+            None => response::error(&ApiError::new(Reason::Gone, "the watch has ended")),
         })
     }
 
@@ -58,7 +58,7 @@ impl Api {
         let state = self.store.state();
         let forwarded = if call.content_type == OPEN {
             match self.aggregation.watch(remote, sent, &state).await {
-                Ok(Ok(stream)) => return Ok(answer::bytes(200, self.aggregation.watches.add(stream)?.into())),
+                Ok(Ok(stream)) => return Ok(response::bytes(200, self.aggregation.watches.add(stream)?.into())),
                 Ok(Err(refusal)) => Ok(refusal),
                 Err(error) => Err(error),
             }
@@ -71,7 +71,7 @@ impl Api {
                 tracing::warn!(%error, server = remote.name(), "a request cannot be passed on");
                 let error =
                     ApiError::new(Reason::ServiceUnavailable, "the server is currently unable to handle the request");
-                return Ok(answer::failure(BAD_GATEWAY, &error.to_status()));
+                return Ok(response::failure(BAD_GATEWAY, &error.to_status()));
             }
         };
         let code = answer.status().as_u16();
@@ -81,8 +81,8 @@ impl Api {
         if content_type.starts_with(JSON)
             && let Ok(value) = serde_json::from_slice::<Value>(answer.body())
         {
-            return answer::value(code, &value);
+            return response::value(code, &value);
         }
-        Ok(ApiResponse { content_type, ..answer::bytes(code, answer.into_body()) })
+        Ok(ApiResponse { content_type, ..response::bytes(code, answer.into_body()) })
     }
 }

@@ -2,10 +2,11 @@
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
 use super::call::Call;
+use super::field_manager::{New, Owners, Ownership};
 use super::metadata::MODIFIED;
-use super::ownership::{New, Owners, Ownership};
-use super::revise::Part;
-use super::{Api, answer};
+use super::strategy::Part;
+use super::update::UpdateOptions;
+use super::{Api, response};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use serde_json::{Value, json};
 
@@ -15,7 +16,7 @@ const ATTEMPTS: usize = 5;
 impl Api {
     /// Applies `config` to a part of an object; one that is not there is created.
     pub(super) async fn apply(&self, call: &Call, part: Part, mut config: Value) -> Result<ApiResponse, ApiError> {
-        let revision = call.revision(part, true)?;
+        let options = UpdateOptions::parse(call, part, true)?;
         let force = call.query.flag("force");
         check_kind(call, &config)?;
         if let Some(served) = call.path.served {
@@ -24,15 +25,15 @@ impl Api {
         for attempt in 1..=ATTEMPTS {
             let may_be_new = part == Part::Whole && attempt < ATTEMPTS;
             let make =
-                |old: &Value, stored: &Value| Ok(applied(call, &revision.ownership, (old, stored), &config, force)?);
-            match self.revise(call, &revision, make).await {
+                |old: &Value, stored: &Value| Ok(applied(call, &options.ownership, (old, stored), &config, force)?);
+            match self.update_object(call, &options, make).await {
                 Err(error) if error.reason == Reason::NotFound && may_be_new => {}
                 Err(error) => return Err(error),
-                Ok((written, warnings)) => return Ok(ApiResponse { warnings, ..answer::bytes(200, written) }),
+                Ok((written, warnings)) => return Ok(ApiResponse { warnings, ..response::bytes(200, written) }),
             }
             refuse_conditions(call, &config)?;
-            let new = applied(call, &revision.ownership, (&json!({}), &Value::Null), &config, force)?;
-            match self.create_as(call, new, &revision.ownership).await {
+            let new = applied(call, &options.ownership, (&json!({}), &Value::Null), &config, force)?;
+            match self.create_object(call, new, &options.ownership).await {
                 // Somebody else created it just now.
                 Err(error) if error.reason == Reason::AlreadyExists && attempt < ATTEMPTS => {}
                 done => return done,

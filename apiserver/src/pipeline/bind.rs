@@ -1,19 +1,18 @@
 //! binding: a pod gets its node, one at a time or many in one message.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/binding-v1/>
 
-use super::aside::aside;
+use super::blocking::run_blocking;
 use super::call::{Call, PathCall, decode};
 use super::commit::Decision;
-use super::create::{encode, tried};
-use super::delete::stored;
 use super::metadata::{self, timestamp};
-use super::{Api, answer, store_error};
-use crate::behaviour::causes;
-use crate::state::{Action, Key, Object, Op, Outcome, RequestId, Require, State, Transaction};
+use super::{Api, response, store_error};
+use crate::objects::{decode_stored, encode_for_response, encode_for_store};
 use jiff::Timestamp;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::kinds::pod;
 use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_schema::causes;
+use kubus_storage::state::{Action, Key, Object, Op, Outcome, RequestId, Require, State, Transaction};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -53,7 +52,7 @@ fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Va
 }
 
 fn put(key: &Key, current: &Object, pod: &Value) -> Result<Op, ApiError> {
-    let draft = encode(&pod::ROW, pod)?;
+    let draft = encode_for_store(&pod::ROW, pod)?;
     Ok(Op { key: key.clone(), require: Require::revision(current.revision), action: Action::Put(draft) })
 }
 
@@ -82,16 +81,16 @@ impl Api {
             return Err(ApiError::new(Reason::BadRequest, "name in URL does not match name in Binding object"));
         }
         let key = call.key();
-        self.change(call, |_, current, old| {
+        self.commit_update(call, |_, current, old| {
             metadata::preconditions(call.row(), &call.path.name, &uid, &version, old)?;
             let pod = bound(old.clone(), &node, &body["metadata"]["annotations"], chance::now())?;
             if dry {
-                return Ok(Decision::Tried(tried(&pod)?));
+                return Ok(Decision::DryRun(encode_for_response(&pod)?));
             }
             Ok(Decision::Write(vec![put(&key, current, &pod)?]))
         })
         .await?;
-        answer::value(201, &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"}))
+        response::value(201, &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"}))
     }
 
     /// Binds the pod that a Binding in the collection names.
@@ -121,7 +120,7 @@ impl Api {
         for _ in 0..ROUNDS {
             let (state, all, id) = (self.store.state(), bindings.clone(), call.id);
             // A thousand pods take their time, and the threads that carry messages have none.
-            let round = aside("a batch of bindings failed", move || decide_all(&state, id, &all, left));
+            let round = run_blocking("a batch of bindings failed", move || decide_all(&state, id, &all, left));
             let Round { proposed, transactions, refused } = round.await?;
             let outcomes = self.propose(transactions).await?;
             left = proposed
@@ -144,7 +143,7 @@ impl Api {
         for i in left {
             errors[i] = Some(ApiError::conflict("", "pods/binding", &bindings[i].name, metadata::MODIFIED));
         }
-        answer::value(200, &BindingResults { errors })
+        response::value(200, &BindingResults { errors })
     }
 }
 
@@ -185,6 +184,6 @@ fn decide(state: &State, id: &RequestId, binding: &PodBinding, now: Timestamp) -
     if current.scope == binding.node && !binding.node.is_empty() {
         return Ok(None);
     }
-    let pod = bound(stored(current)?, &binding.node, &Value::Null, now)?;
+    let pod = bound(decode_stored(current)?, &binding.node, &Value::Null, now)?;
     Ok(Some(put(&key, current, &pod)?))
 }

@@ -1,23 +1,25 @@
 //! A request as it is read: verb, resource, parameters, and whether its sender may.
 
-use super::answer::Accept;
-use super::commit::Decision;
-use super::conduct::Conduct;
-use super::consult::Memo;
 use super::options::Query;
+use super::response::Accept;
+use crate::admission::Request;
+use crate::admission::dynamic::Operation;
 use crate::aggregation;
 use crate::audit::policy::Target;
 use crate::authenticate::Caller;
-use crate::authorize::{self, Access, Attributes, Sight, guards};
-use crate::behaviour::{self, FieldValidation};
-use crate::custom::{Custom, registry};
-use crate::state::{Key, RequestId, State};
+use crate::authorize::{self, Access, Attributes, verb_of};
+use crate::crd::registry;
+use crate::webhook::memo::Memo;
 use bytes::Bytes;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::selector::FieldSelector;
 use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, Verb, codec};
+use kubus_storage::state::{Key, RequestId, State};
+use kubus_validation::ResourceStrategy;
+use kubus_validation::custom::Custom;
+use kubus_validation::strategy::{self, FieldValidation};
 use serde_json::Value;
 use std::sync::Arc;
 
@@ -82,20 +84,6 @@ pub struct Call {
     duplicates: Vec<String>,
     selected_node: Option<String>,
     selected_name: Option<String>,
-}
-
-/// What a method does with the objects of a path.
-pub fn verb_of(method: Method, path: &ResourcePath, watches: bool) -> Verb {
-    match (method, path.name.is_empty()) {
-        (Method::Get, false) => Verb::Get,
-        (Method::Get, true) if watches => Verb::Watch,
-        (Method::Get, true) => Verb::List,
-        (Method::Post, _) => Verb::Create,
-        (Method::Put, _) => Verb::Update,
-        (Method::Patch, _) => Verb::Patch,
-        (Method::Delete, false) => Verb::Delete,
-        (Method::Delete, true) => Verb::DeleteCollection,
-    }
 }
 
 /// What a batch of bindings needs the right to.
@@ -222,10 +210,10 @@ impl Call {
     }
 
     /// What is done to objects of the kind.
-    pub fn conduct(&self) -> Conduct<'_> {
+    pub fn strategy(&self) -> ResourceStrategy<'_> {
         match &self.custom {
-            Some(custom) => Conduct::Custom(custom),
-            None => Conduct::BuiltIn(behaviour::of(self.path.row)),
+            Some(custom) => ResourceStrategy::Custom(custom),
+            None => ResourceStrategy::BuiltIn(strategy::of(self.path.row)),
         }
     }
 
@@ -250,7 +238,7 @@ impl Call {
     }
 
     /// Decodes an object that was sent and returns the warnings. Strict validation names unknown and duplicate fields together.
-    pub fn receive(
+    pub fn decode_object(
         &self,
         path: &ResourcePath,
         verb: Verb,
@@ -258,9 +246,9 @@ impl Call {
         validation: FieldValidation,
     ) -> Result<Vec<String>, ApiError> {
         if self.duplicates.is_empty() || self.query.field_validation()? != FieldValidation::Strict {
-            return self.conduct().receive(path, verb, object, validation);
+            return self.strategy().decode(path, verb, object, validation);
         }
-        let unknown = self.conduct().receive(path, verb, object, FieldValidation::Warn)?;
+        let unknown = self.strategy().decode(path, verb, object, FieldValidation::Warn)?;
         let (kind, version) = (self.row().kind, &self.path.version);
         let found = [unknown, duplicate_warnings(&self.duplicates)].concat().join(", ");
         Err(ApiError::new(
@@ -294,21 +282,30 @@ impl Call {
         self.access.see(state, |sight| authorize::authorize(&self.caller, &wanted, sight))
     }
 
-    /// Whether a write that the sender may make may also make of the object what it is about to.
-    pub fn guard(&self, state: &State, old: Option<&Value>, new: &Value) -> Result<(), ApiError> {
-        let write = |sight: &Sight<'_>| {
-            guards::check(&guards::Write { caller: &self.caller, wanted: self.attributes(), sight, old, new })
-        };
-        self.access.see(state, write)
-    }
-
-    /// The same for what a decision writes.
-    pub fn guard_decision(&self, state: &State, old: &Value, decision: &Decision) -> Result<(), ApiError> {
-        if !guards::is_guarded(self.row(), &self.path.subresource) {
-            return Ok(());
+    /// The request as admission sees it on `state`. `old` is the stored object, or null.
+    pub fn admission<'a>(
+        &'a self,
+        operation: Operation,
+        old: &'a Value,
+        dry_run: bool,
+        state: &'a State,
+    ) -> Request<'a> {
+        Request {
+            id: self.id,
+            operation,
+            verb: self.verb,
+            path: &self.path,
+            strategy: self.strategy(),
+            caller: &self.caller,
+            attributes: self.attributes(),
+            access: &self.access,
+            memo: &self.memo,
+            dry_run,
+            parameters: ["fieldManager", "fieldValidation"].map(|name| (name, self.query.text(name))),
+            old,
+            state,
+            seed: 0,
         }
-        let Some(bytes) = decision.bytes() else { return Ok(()) };
-        self.guard(state, Some(old), &decode(bytes)?)
     }
 
     /// What is wanted, in the words of authorization.

@@ -1,12 +1,12 @@
 //! Carries out a write: decided on a state, proposed with what it relied on, decided again when that has changed.
 
-use super::consult::{Inquiry, ROUNDS_LIMIT, Stop};
 use super::{Api, internal, store_error};
-use crate::state::{Action, Entry, Key, Object, Op, Outcome, RequestId, State, Transaction};
-use crate::store::fenced;
+use crate::webhook::memo::{Inquiry, ROUNDS_LIMIT, Stop};
 use bytes::Bytes;
 use futures::future::join_all;
 use kubus_proto::{ApiError, Reason};
+use kubus_storage::state::{Action, Entry, Key, Object, Op, Outcome, RequestId, State, Transaction};
+use kubus_storage::store::fenced;
 use std::sync::Arc;
 
 /// How often a write is decided anew because the object changed meanwhile. Writers of one object line up, so only
@@ -20,14 +20,14 @@ pub enum Decision {
     /// The object is as it should be.
     Keep(Arc<Object>),
     /// What it would come to, if it were not only tried out.
-    Tried(Bytes),
+    DryRun(Bytes),
 }
 
 impl Decision {
     /// The object as it would be, where it would be written.
     pub fn bytes(&self) -> Option<&Bytes> {
         match self {
-            Decision::Tried(bytes) => Some(bytes),
+            Decision::DryRun(bytes) => Some(bytes),
             Decision::Write(ops) => match ops.last().map(|op| &op.action) {
                 Some(Action::Put(draft)) => Some(&draft.bytes),
                 Some(Action::Check | Action::Delete) | None => None,
@@ -62,22 +62,22 @@ impl Written {
 
 impl Api {
     /// Carries out what `decide` decides, exactly once for all retries of the request: one that was answered before
-    /// is answered again. `lines` are the objects whose writers must wait for each other; a quota comes last.
+    /// is answered again. `locks` are the objects whose writers must wait for each other; a quota comes last.
     ///
     /// A state that may be behind is good enough to propose from, since the operations say what they rely on, but not
     /// to refuse anything: before an error is given, or nothing is done, the newest state is looked at.
     pub(super) async fn commit(
         &self,
         id: RequestId,
-        lines: &[Key],
+        locks: &[Key],
         mut decide: impl FnMut(&State) -> Result<Decision, Stop> + Send,
     ) -> Result<Written, ApiError> {
-        let mut turns = Vec::new();
+        let mut guards = Vec::new();
         let mut newest = false;
         let (mut attempts, mut rounds) = (0, 0);
         while attempts < ATTEMPTS && rounds < ROUNDS_LIMIT {
-            for key in &lines[turns.len()..] {
-                turns.push(self.lines.turn(key).await);
+            for key in &locks[guards.len()..] {
+                guards.push(self.write_locks.lock(key).await);
             }
             let state = self.store.state();
             if let Some(changes) = state.answered(&id) {
@@ -86,7 +86,7 @@ impl Api {
             let decision = match decide(&state) {
                 Err(Stop::Ask(inquiry)) => {
                     // A webhook may take its time, and may itself write the object.
-                    turns.clear();
+                    guards.clear();
                     self.inquire(inquiry, &state).await;
                     rounds += 1;
                     continue;
@@ -105,7 +105,7 @@ impl Api {
             let ops = match decision? {
                 Decision::Write(ops) => ops,
                 Decision::Keep(object) => return Ok(Written::Kept(object.bytes.clone())),
-                Decision::Tried(bytes) => return Ok(Written::Kept(bytes)),
+                Decision::DryRun(bytes) => return Ok(Written::Kept(bytes)),
             };
             let outcomes = self.propose(vec![Transaction { id, ops }]).await?;
             match outcomes.into_iter().next() {
@@ -120,8 +120,25 @@ impl Api {
         Err(ApiError { retry_after_seconds: Some(1), ..ApiError::new(Reason::TooManyRequests, message) })
     }
 
-    /// Asks webhooks what a decision needs to know, all at once.
-    pub(super) async fn inquire(&self, inquiry: Inquiry, state: &State) {
+    /// Runs `decide` on the current state until it has the response of every webhook that it needs.
+    pub(super) async fn with_webhooks<T>(
+        &self,
+        mut decide: impl FnMut(&State) -> Result<T, Stop> + Send,
+    ) -> Result<T, ApiError> {
+        for _ in 0..ROUNDS_LIMIT {
+            let state = self.store.state();
+            let inquiry = match decide(&state) {
+                Ok(decided) => return Ok(decided),
+                Err(Stop::Refused(error)) => return Err(error),
+                Err(Stop::Ask(inquiry)) => inquiry,
+            };
+            self.inquire(inquiry, &state).await;
+        }
+        Err(internal("the request needs too many webhook calls", &ROUNDS_LIMIT))
+    }
+
+    /// Calls webhooks concurrently and records their responses.
+    async fn inquire(&self, inquiry: Inquiry, state: &State) {
         let Inquiry { questions, memo } = inquiry;
         let answers = join_all(questions.iter().map(|question| self.webhooks.ask(question, state))).await;
         questions.into_iter().zip(answers).for_each(|(question, answer)| memo.keep(question, answer));

@@ -1,10 +1,10 @@
 //! ComponentStatuses: whether each part of the control plane is well.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/component-status-v1/>
 
-use crate::state::{Key, State};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::kinds::lease;
 use kubus_proto::server_status::ServerStatus;
+use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 
 /// Where the leases of leaders are.
@@ -50,7 +50,7 @@ fn status(part: &str, health: Result<(), String>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Action, Command, Draft, Op, RequestId, Require, Transaction};
+    use kubus_storage::state::{Action, Command, Draft, Op, RequestId, Require, Transaction};
 
     fn server(leader: Option<u64>, read_only: &str) -> ServerStatus {
         ServerStatus {

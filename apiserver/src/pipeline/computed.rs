@@ -1,9 +1,9 @@
 //! get and list of kinds that are nowhere stored: their objects are made when they are asked for.
 
-use super::answer::{self, Accept};
 use super::call::Call;
 use super::options::{Freshness, ListOptions};
-use super::{Api, component_status, create, metrics, table};
+use super::response::{self, Accept};
+use super::{Api, component_status, metrics, table};
 use bytes::Bytes;
 use kubus_proto::kinds::{component_status as components, node_metrics, pod_metrics};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Verb, chance};
@@ -38,15 +38,15 @@ impl Api {
                 options.labels.matches(&seen.labels) && options.fields.matches(&seen.fields)
             });
         }
-        let items = all.iter().map(create::tried).collect::<Result<Vec<Bytes>, ApiError>>()?;
+        let items = all.iter().map(crate::objects::encode_for_response).collect::<Result<Vec<Bytes>, ApiError>>()?;
         let metadata = json!({"resourceVersion": state.revision().to_string()});
         match (call.accept, items.first().filter(|_| one)) {
             (_, None) if one => Err(missing(call)),
             (Accept::Table(include), _) => table::table(row, &items, &metadata, include, now),
             (Accept::Metadata, Some(item)) => table::partial_one(item),
             (Accept::Metadata, None) => table::partial_list(&items, &metadata),
-            (_, Some(item)) => Ok(answer::bytes(200, item.clone())),
-            (_, None) => answer::list(row, &metadata, &items),
+            (_, Some(item)) => Ok(response::bytes(200, item.clone())),
+            (_, None) => response::list(row, &metadata, &items),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! The `continue` token of a list: which revision it shows and where the next page begins.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>
 
-use crate::state::State;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kubus_proto::{ApiError, Reason};
+use kubus_storage::state::State;
 use serde::{Deserialize, Serialize};
 
 const VERSION: &str = "meta.k8s.io/v1";
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_token_expires_while_the_change_log_still_has_its_revision() {
-        use crate::state::{Image, Key, RequestId, Undo};
+        use kubus_storage::state::{Image, Key, RequestId, Undo};
         let (request, key) = (RequestId { request: uuid::Uuid::nil(), part: 0 }, Key::new("/nodes", "", "a"));
         let undo = Undo { revision: 8, previous: 0, previous_in_scope: 0, request, at_ms: 0, key, before: None };
         for (revision, now_ms, expected) in

@@ -1,228 +1,122 @@
-//! create: a new object, decoded, defaulted, admitted, validated, named.
+//! The path of a create, top to bottom. [`Api::handle`] has authenticated the request.
 
 use super::call::{Call, refuse_terminating};
 use super::commit::Decision;
-use super::consult::{ROUNDS_LIMIT, Stop};
-use super::custom_kinds::{definitions_line, is_definition};
-use super::ownership::{New, Owners, Ownership};
-use super::revise::Part;
-use super::{Api, admission, allocation, answer, internal, metadata, surroundings};
-use crate::behaviour::certificate_signing_request;
-use crate::custom::definition::settle;
-use crate::dynamic::{Objects, Operation};
-use crate::managed_fields;
-use crate::state::{Action, Draft, Key, Op, Require, State};
-use bytes::Bytes;
-use kubus_proto::kinds::{mutating_webhook_configuration, namespace, validating_webhook_configuration};
-use kubus_proto::request::OBJECT_LIMIT_BYTES;
+use super::field_manager::{New, Ownership};
+use super::strategy::{Part, StorageStrategy};
+use super::{Api, metadata, response};
+use crate::admission::dynamic::Operation;
+use crate::admission::{self, Request};
+use crate::objects::{encode_for_response, encode_for_store, key_of, name_of};
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance, codec, names};
+use kubus_proto::{ApiError, ApiResponse, KindRow, chance, names};
+use kubus_schema::managed_fields;
+use kubus_storage::state::{Action, Key, Op, Require, State};
 use serde_json::{Value, json};
 
-/// Group of requests for certificates.
-const CERTIFICATES: &str = "certificates.k8s.io";
-/// How many names are made where those before are taken, as in Kubernetes.
+/// How many names `generateName` tries, as in Kubernetes.
 const NAME_ATTEMPTS: usize = 8;
 
 impl Api {
-    /// Stores the object that is sent and answers with it.
+    /// Serves a POST to a collection.
     pub(super) async fn create(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let ownership = call.ownership(Part::Whole, false)?;
-        self.create_as(call, New::sent(call.value()?), &ownership).await
+        self.create_object(call, New::sent(call.value()?), &ownership).await
     }
 
-    /// Stores a new object and answers with it.
-    pub(super) async fn create_as(
+    /// Stores a new object, from a POST or a server-side apply, and responds with it.
+    pub(super) async fn create_object(
         &self,
         call: &Call,
-        new: New,
+        New { object: mut sent, owners }: New,
         ownership: &Ownership,
     ) -> Result<ApiResponse, ApiError> {
-        let dry = call.query.dry_run(call.options_kind())?;
-        let New { mut object, owners } = new;
-        let row = call.row();
-        // An apply creates, too, though its verb is another.
+        let (row, strategy, storage) = (call.row(), call.strategy(), StorageStrategy::of(call.row()));
+        let dry_run = call.query.dry_run(call.options_kind())?;
         refuse_terminating(call.custom.as_ref())?;
-        metadata::address(&call.path, &mut object)?;
-        let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-        // Nothing is said about the object, nor done for it, before its sender may create one.
+        metadata::address(&call.path, &mut sent)?;
+        let name = name_of(&sent).to_owned();
+
+        // 1. Authorize, before any error can tell the caller something about the object.
         self.authorized(|state| call.authorize_named(state, &name)).await?;
-        let validation = call.query.field_validation()?;
-        let mut warnings = call.receive(&call.path, call.verb, &mut object, validation)?;
-        let (mut object, advice) = self.prepare(call, object, owners, ownership, dry).await?;
-        let line = if is_definition(row) {
-            Some(definitions_line())
-        } else {
-            surroundings::line(row, &object, &self.store.state())
-        };
-        warnings.extend(advice);
-        warnings.extend(call.conduct().warnings(&object));
-        let mut draft = None;
-        let mut advice = Vec::new();
-        let written = self.commit(call.request_id(), line.as_slice(), |state| {
-            let mut around: Vec<Op> = home(row, &object, state)?.into_iter().chain(call.definition(state)?).collect();
-            advice = surroundings::secure(row, &object, state)?;
-            call.guard(state, None, &object)?;
+
+        // 2. Decode.
+        let mut warnings = call.decode_object(&call.path, call.verb, &mut sent, call.query.field_validation()?)?;
+
+        // Steps 3 to 5 start over after each webhook call, with the same uid, time and generated name.
+        let birth = metadata::Birth { now: chance::now(), uid: chance::uuid(), seed: chance::random() };
+        let admitted = self.with_webhooks(|state| {
+            let mut object = if admission::has_dynamic_plugin(state) { sent.clone() } else { sent.take() };
+            let request =
+                Request { seed: birth.seed, ..call.admission(Operation::Create, &Value::Null, dry_run, state) };
+
+            // 3. Default. The caller owns the defaults, but not what admission adds.
+            strategy.default(&mut object);
+            let managed = ownership.created(&object, owners.clone());
+            metadata::prepare_create(&mut object, &birth)?;
+
+            // 4. Mutate.
+            let mut warnings = admission::mutate(&request, &mut object)?;
+            strategy.prepare_create(&mut object);
+            (storage.set_requester)(&mut object, &call.caller.user);
+            strategy.canonicalize(&mut object);
+
+            // 5. Validate.
+            refuse_invalid(row, &object, strategy.validate(&object))?;
+            warnings.extend(admission::validate(&request, &object)?);
+            warnings.extend(strategy.warnings(&object));
+            managed_fields::put(&mut object, managed);
+            Ok((object, warnings))
+        });
+        let (mut object, admission_warnings) = admitted.await?;
+        warnings.extend(admission_warnings);
+
+        // 6. Commit. This step starts over if the transaction conflicts with another one.
+        let lock =
+            storage.shared_lock(row).or_else(|| admission::quota_lock(Operation::Create, &call.path, &self.current()));
+        let mut commit_warnings = Vec::new();
+        let written = self.commit(call.request_id(), lock.as_slice(), |state| {
+            if name.is_empty() {
+                regenerate_taken_name(row, &mut object, state)?;
+            }
+            let mut ops = Vec::from_iter(call.require_crd(state)?);
+            let request = call.admission(Operation::Create, &Value::Null, dry_run, state);
+            let (admission_ops, warnings) = admission::commit(&request, &object)?;
+            ops.extend(admission_ops);
+            commit_warnings = warnings;
             let key = key_of(row, &object);
             if state.get(&key).is_some() {
-                if !name.is_empty() {
-                    return Err(ApiError::already_exists(row.group, row.plural, &name).into());
-                }
-                let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
-                let is_taken = |name: &str| state.get(&Key::new(&*key.resource, &*key.namespace, name)).is_some();
-                let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, chance::random, is_taken);
-                let free = free.map_err(|taken| ApiError::no_free_name(row.group, row.plural, &taken))?;
-                object["metadata"]["name"] = json!(free);
-                draft = None;
+                return Err(ApiError::already_exists(row.group, row.plural, &name).into());
             }
-            if self.fill_token_secret(row, state, &mut object)? {
-                draft = None;
+            let completed = storage.complete.map_or(Ok(None), |complete| complete(self, state, &object))?;
+            let object = completed.as_ref().unwrap_or(&object);
+            let draft = encode_for_store(row, &*call.to_storage_version(object)?)?;
+            if dry_run {
+                return Ok(Decision::DryRun(encode_for_response(object)?));
             }
-            if is_definition(row) {
-                settle(&mut object, state, chance::now());
-                draft = None;
-            }
-            around.extend(surroundings::charge(row, &object, state)?);
-            let draft = match &draft {
-                Some(draft) => draft,
-                None => draft.insert(encode(row, &*call.stored(&object)?)?),
-            };
-            if dry {
-                return Ok(allocation::allocate(row, state, Decision::Tried(tried(&object)?))?);
-            }
-            let put = Op { key: key_of(row, &object), require: Require::absent(), action: Action::Put(draft.clone()) };
-            Ok(allocation::allocate(row, state, Decision::Write(around.into_iter().chain([put]).collect()))?)
+            ops.push(Op { key, require: Require::absent(), action: Action::Put(draft) });
+            Ok(Decision::Write(ops))
         });
-        let written = written.await?;
-        warnings.extend(advice);
-        Ok(ApiResponse { warnings, ..answer::bytes(201, self.without_token(call, written.bytes())?) })
+        let written = (storage.redact)(self, call, written.await?.bytes())?;
+        warnings.extend(commit_warnings);
+        Ok(ApiResponse { warnings, ..response::bytes(201, written) })
     }
 }
 
-impl Api {
-    /// Everything that happens to a new object before it meets the state, and what is said about it. It is made anew from
-    /// what was sent whenever a webhook had to be asked, with the same name and time.
-    async fn prepare(
-        &self,
-        call: &Call,
-        mut sent: Value,
-        owners: Owners,
-        ownership: &Ownership,
-        dry_run: bool,
-    ) -> Result<(Value, Vec<String>), ApiError> {
-        let birth = metadata::Birth { now: chance::now(), uid: chance::uuid(), seed: chance::random() };
-        for _ in 0..ROUNDS_LIMIT {
-            let state = self.store.state();
-            let asks = may_ask(call, &state);
-            let mut object = if asks { sent.clone() } else { std::mem::take(&mut sent) };
-            match prepare(call, &mut object, owners.clone(), ownership, &birth, dry_run, &state) {
-                Ok(warnings) => return Ok((object, warnings)),
-                Err(Stop::Refused(error)) => return Err(error),
-                Err(Stop::Ask(inquiry)) if asks => self.inquire(inquiry, &state).await,
-                Err(Stop::Ask(_)) => return Err(internal("there is no webhook to ask", &call.path.row.plural)),
-            }
-        }
-        Err(internal("webhooks were asked without end", &call.path.row.plural))
-    }
+/// Fails with 422 if there are causes.
+pub(super) fn refuse_invalid(row: &KindRow, object: &Value, causes: Vec<Cause>) -> Result<(), ApiError> {
+    if causes.is_empty() { Ok(()) } else { Err(ApiError::invalid(row.group, row.kind, name_of(object), causes)) }
 }
 
-/// Whether a decision on this state may have to wait for a webhook: one that admits, or one that converts a custom kind.
-fn may_ask(call: &Call, state: &State) -> bool {
-    let configurations = [&mutating_webhook_configuration::ROW, &validating_webhook_configuration::ROW];
-    call.custom.is_some()
-        || configurations.iter().any(|row| state.list(&row.resource_key(), None, None).next().is_some())
-}
-
-/// What happens to a new object on one state; gives warnings.
-fn prepare(
-    call: &Call,
-    object: &mut Value,
-    owners: Owners,
-    ownership: &Ownership,
-    birth: &metadata::Birth,
-    dry_run: bool,
-    state: &State,
-) -> Result<Vec<String>, Stop> {
-    let (row, conduct) = (call.row(), call.conduct());
-    conduct.default(object);
-    let managed = ownership.created(object, owners);
-    metadata::prepare_create(object, birth)?;
-    let admit = |object: &mut Value| {
-        let account = surroundings::account(row, object, state)?;
-        admission::admit_create(row, object, birth.seed, &account)?;
-        surroundings::fill(row, object, state)
-    };
-    admit(object)?;
-    let remarks = call.mutate(Operation::Create, object, &Value::Null, dry_run, state)?;
-    if remarks.changed {
-        // A container that a webhook adds gets its token and its limits, too.
-        admit(object)?;
+/// Generates another name from `generateName` if the object's is taken.
+fn regenerate_taken_name(row: &KindRow, object: &mut Value, state: &State) -> Result<(), ApiError> {
+    let key = key_of(row, object);
+    if state.get(&key).is_some() {
+        let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
+        let is_taken = |name: &str| state.get(&Key::new(&*key.resource, &*key.namespace, name)).is_some();
+        let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, chance::random, is_taken);
+        object["metadata"]["name"] =
+            json!(free.map_err(|taken| ApiError::no_free_name(row.group, row.plural, &taken))?);
     }
-    let mut warnings = remarks.warnings;
-    conduct.prepare_create(object);
-    if row.group == CERTIFICATES && row.plural == "certificatesigningrequests" {
-        certificate_signing_request::ask_as(object, &call.caller.user);
-    }
-    conduct.canonicalize(object);
-    refuse(row, object, conduct.validate(object))?;
-    surroundings::measure(row, object, state)?;
-    let objects = Objects { new: object, old: &Value::Null };
-    warnings.extend(call.review(Operation::Create, objects, dry_run, state)?.warnings);
-    managed_fields::put(object, managed);
-    Ok(warnings)
-}
-
-/// 422 where there are causes.
-pub(super) fn refuse(row: &KindRow, object: &Value, causes: Vec<Cause>) -> Result<(), ApiError> {
-    if causes.is_empty() {
-        return Ok(());
-    }
-    let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    Err(ApiError::invalid(row.group, row.kind, name, causes))
-}
-
-/// What a tried-out object looks like.
-pub(super) fn tried(object: &Value) -> Result<Bytes, ApiError> {
-    Ok(codec::encode(object).map_err(|e| internal("an object cannot be encoded", &e))?.into())
-}
-
-/// The object as it is stored; 413 where it is too large. Managed fields are left out before an object is refused for
-/// what the server itself adds to it.
-pub(super) fn encode(row: &KindRow, object: &Value) -> Result<Draft, ApiError> {
-    let draft = Draft::encode(row, object).map_err(|e| ApiError::new(Reason::BadRequest, e.to_string()))?;
-    if draft.bytes.len() > OBJECT_LIMIT_BYTES {
-        let mut bare = object.clone();
-        if !managed_fields::take(&mut bare).is_null() {
-            return encode(row, &bare);
-        }
-        let message = format!("Request entity too large: limit is {OBJECT_LIMIT_BYTES}");
-        return Err(ApiError::new(Reason::RequestEntityTooLarge, message));
-    }
-    Ok(draft)
-}
-
-fn key_of(row: &KindRow, object: &Value) -> Key {
-    let text = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
-    Key::new(row.resource_key(), text("namespace"), text("name"))
-}
-
-/// The namespace of a new object must be there and stay: the check of it is part of the transaction.
-fn home(row: &KindRow, object: &Value, state: &State) -> Result<Option<Op>, ApiError> {
-    if !row.namespaced {
-        return Ok(None);
-    }
-    let name = object["metadata"]["namespace"].as_str().unwrap_or_default();
-    let key = Key::new(namespace::ROW.resource_key(), "", name);
-    let home = state.get(&key).ok_or_else(|| ApiError::not_found("", "namespaces", name))?;
-    if home.selectable().fields.get("status.phase").is_some_and(|phase| phase == "Terminating") {
-        let own = object["metadata"]["name"].as_str().unwrap_or_default();
-        let why = format!("unable to create new content in namespace {name} because it is being terminated");
-        let cause = Cause {
-            reason: "NamespaceTerminating".to_owned(),
-            message: format!("namespace {name} is being terminated"),
-            field: "metadata.namespace".to_owned(),
-        };
-        return Err(ApiError { causes: vec![cause], ..ApiError::forbidden(row.group, row.plural, own, &why) });
-    }
-    Ok(Some(Op { key, require: Require::revision(home.revision), action: Action::Check }))
+    Ok(())
 }

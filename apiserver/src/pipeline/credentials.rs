@@ -2,8 +2,7 @@
 
 use super::call::{self, PathCall};
 use super::members::{ATTEMPTS, read};
-use super::{Api, answer, internal, store_error};
-use crate::state::{Key, State};
+use super::{Api, internal, response, store_error};
 use kubus_client::bus_token;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{Owner, RENEWER, Registration, Registry, Renewed};
@@ -11,6 +10,7 @@ use kubus_proto::kinds::{config_map, node};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, subject};
+use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Api {
             Method::Get => _ = self.store.barrier().await,
             _ => return Err(call::not_allowed()),
         }
-        answer::value(200, &stored(&self.current())?.0)
+        response::value(200, &stored(&self.current())?.0)
     }
 
     pub(super) async fn register(&self, registration: &Registration) -> Result<(), ApiError> {
@@ -64,7 +64,7 @@ impl Api {
     /// Issues new tokens for the calling node's key.
     pub(super) async fn renew(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
         let (identity, token): (_, String) = (&call.caller.identity, call::decode(&call.body)?);
-        let issuer = self.doorkeeper.as_ref().filter(|issuer| issuer.authority.has_signed(&token));
+        let issuer = self.join_handler.as_ref().filter(|issuer| issuer.authority.has_signed(&token));
         let node = subject::node_of(identity).or(identity.strip_prefix(RENEWER));
         let key = bus_token::public_key(&token).filter(|_| bus_token::identity(&token).as_ref() == Some(identity));
         let (Some(issuer), Some(node), Some(key)) = (issuer, node, key) else {
@@ -88,7 +88,7 @@ impl Api {
                 .map_err(|error| internal("a token cannot be signed", &error))
         };
         let token = sign(subject::node_identity(node), Role::Node(node.to_owned()), Some(issuer.lifetime))?;
-        answer::value(200, &Renewed { token, renewal_token: sign(format!("{RENEWER}{node}"), Role::Joining, None)? })
+        response::value(200, &Renewed { token, renewal_token: sign(format!("{RENEWER}{node}"), Role::Joining, None)? })
     }
 
     /// Stops the agent of a deleted worker from registering it again in the seconds before NATS disconnects the agent.

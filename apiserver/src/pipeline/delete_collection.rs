@@ -1,14 +1,16 @@
 //! deletecollection: every object that selectors take, each decided alone.
 
-use super::aside::aside;
+use super::blocking::run_blocking;
 use super::call::Call;
 use super::commit::{Decision, entry};
-use super::consult::{ROUNDS_LIMIT, Stop};
 use super::options::{DeleteOptions, Freshness, ListOptions};
-use super::{Api, answer, delete, internal, list};
-use crate::state::{Key, Outcome, RequestId, State, Transaction};
+use super::{Api, delete, list, response};
+use crate::admission;
+use crate::admission::dynamic::Operation;
+use crate::objects::decode_stored;
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance};
+use kubus_storage::state::{Key, Outcome, RequestId, State, Transaction};
 use serde_json::json;
 
 /// How often objects that changed meanwhile are tried again.
@@ -62,7 +64,7 @@ impl Api {
                 warnings.extend(warned);
                 let (state, batch, deletion) = (self.store.state(), batch.to_vec(), deletion.clone());
                 let work = move || decide_all(row, &state, batch, &deletion);
-                let batch = aside("a deletion failed", work).await??;
+                let batch = run_blocking("a deletion failed", work).await??;
                 items.extend(batch.kept);
                 let outcomes = self.propose(batch.transactions).await?;
                 let state = self.store.state();
@@ -83,7 +85,7 @@ impl Api {
             }
             if again.is_empty() {
                 let revision = self.store.state().revision().to_string();
-                let list = answer::list(row, &json!({"resourceVersion": revision}), &items)?;
+                let list = response::list(row, &json!({"resourceVersion": revision}), &items)?;
                 return Ok(ApiResponse { warnings, ..list });
             }
             left = again;
@@ -96,28 +98,18 @@ impl Api {
     /// Asks webhooks and policies about every deletion of a batch, where there are any; gives the warnings.
     async fn review_all(&self, call: &Call, batch: &[Chosen], dry_run: bool) -> Result<Vec<String>, ApiError> {
         let mut warnings = Vec::new();
-        if !delete::is_watched_over(&self.store.state()) {
+        if !admission::has_delete_hook(&call.path, &self.store.state()) {
             return Ok(warnings);
         }
         for chosen in batch {
-            let mut rounds = 0;
-            loop {
-                let state = self.store.state();
-                let Some(object) = state.get(&chosen.key).filter(|object| object.uid == chosen.uid) else { break };
-                let old = delete::stored(object)?;
-                match call.seen(old).and_then(|old| call.review_deletion(&old, dry_run, &state)) {
-                    Ok(said) => {
-                        warnings.extend(said);
-                        break;
-                    }
-                    Err(Stop::Ask(inquiry)) if rounds < ROUNDS_LIMIT => self.inquire(inquiry, &state).await,
-                    Err(Stop::Ask(_)) => {
-                        return Err(internal("webhooks were asked without end", &call.path.row.plural));
-                    }
-                    Err(Stop::Refused(error)) => return Err(error),
-                }
-                rounds += 1;
-            }
+            let reviewed = self.with_webhooks(|state| {
+                let Some(object) = state.get(&chosen.key).filter(|object| object.uid == chosen.uid) else {
+                    return Ok(Vec::new());
+                };
+                let old = call.to_request_version(decode_stored(object)?)?;
+                admission::review_delete(&call.admission(Operation::Delete, &old, dry_run, state))
+            });
+            warnings.extend(reviewed.await?);
         }
         Ok(warnings)
     }
@@ -162,7 +154,7 @@ fn decide_all(row: &KindRow, state: &State, all: Vec<Chosen>, options: &DeleteOp
         let Some(current) = state.get(&chosen.key).filter(|object| object.uid == chosen.uid) else { continue };
         match delete::decide(row, &chosen.key, current, options, now)? {
             Decision::Keep(object) => batch.kept.push(object.bytes.clone()),
-            Decision::Tried(bytes) => batch.kept.push(bytes),
+            Decision::DryRun(bytes) => batch.kept.push(bytes),
             Decision::Write(ops) => {
                 batch.transactions.push(Transaction { id: chosen.id, ops });
                 batch.chosen.push(chosen);

@@ -3,13 +3,12 @@
 
 use super::call::{Call, decode};
 use super::commit::Decision;
-use super::create::encode;
-use super::delete::{self, stored};
 use super::metadata::timestamp;
 use super::options::{DeleteOptions, Query};
-use super::{Api, answer};
-use crate::dynamic::Operation;
-use crate::state::{Action, Key, Object, Op, Require, State};
+use super::{Api, delete, response};
+use crate::admission;
+use crate::admission::dynamic::Operation;
+use crate::objects::{decode_stored, encode_for_store};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kubus_proto::kinds::pod_disruption_budget;
@@ -17,6 +16,7 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::selector::Selector;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,13 +42,14 @@ impl Api {
         let key = call.key();
         let state = self.store.state();
         let pod = state.get(&key).and_then(|pod| pod.decode().ok()).unwrap_or_default();
-        let lines = budgets(&state, &pod).into_iter().map(|(key, ..)| key);
-        let lines: Vec<Key> = [key.clone()].into_iter().chain(lines).collect();
+        let locks = budgets(&state, &pod).into_iter().map(|(key, ..)| key);
+        let locks: Vec<Key> = [key.clone()].into_iter().chain(locks).collect();
         let decide = |state: &State| {
             call.authorize(state)?;
             let current = state.get(&key).ok_or_else(|| call.not_found())?;
-            let pod = stored(current)?;
-            warnings = call.review_sent(Operation::Create, &eviction, options.dry_run, state)?;
+            let pod = decode_stored(current)?;
+            let request = call.admission(Operation::Create, &Value::Null, options.dry_run, state);
+            warnings = admission::review_subresource(&request, &eviction)?;
             let now = chance::now();
             let charged = charge(&budgets(state, &pod), &pod, now)?;
             let Decision::Write(mut ops) = delete::decide(call.row(), &key, current, &options, now)? else {
@@ -57,17 +58,17 @@ impl Api {
             if let Some(Op { action: Action::Put(draft), .. }) = ops.last_mut() {
                 let mut marked: Value = decode(&draft.bytes)?;
                 note_disruption(&mut marked, now);
-                *draft = encode(call.row(), &marked)?;
+                *draft = encode_for_store(call.row(), &marked)?;
             }
             if let Some((key, current, budget)) = charged {
-                let action = Action::Put(encode(&pod_disruption_budget::ROW, &budget)?);
+                let action = Action::Put(encode_for_store(&pod_disruption_budget::ROW, &budget)?);
                 ops.insert(0, Op { key, require: Require::revision(current.revision), action });
             }
             Ok(Decision::Write(ops))
         };
-        self.commit(call.request_id(), &lines, decide).await?;
+        self.commit(call.request_id(), &locks, decide).await?;
         let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"});
-        Ok(ApiResponse { warnings, ..answer::value(201, &done)? })
+        Ok(ApiResponse { warnings, ..response::value(201, &done)? })
     }
 }
 

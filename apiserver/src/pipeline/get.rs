@@ -1,12 +1,12 @@
 //! get: one object.
 
-use super::answer::{self, Accept};
 use super::call::Call;
 use super::options::Freshness;
+use super::response::{self, Accept};
 use super::{Api, RETRY_AFTER_SECONDS, store_error, table};
-use crate::state::State;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_storage::state::State;
 use serde_json::json;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Api {
         let items = self.shown(call, vec![object.bytes.clone()], object.revision).await?;
         let Some(bytes) = items.first() else { return Err(call.not_found()) };
         match call.accept {
-            Accept::Objects | Accept::Stream => Ok(answer::bytes(200, bytes.clone())),
+            Accept::Objects | Accept::Stream => Ok(response::bytes(200, bytes.clone())),
             Accept::Metadata => table::partial_one(bytes),
             Accept::Table(include) => {
                 let metadata = json!({"resourceVersion": object.revision.to_string()});

@@ -1,7 +1,7 @@
 //! Hosts that want to be let into the cluster: with a token of the bus that is good for nothing else.
 
-use super::call::PathCall;
-use super::{Api, answer, call, internal};
+use super::call::{self, PathCall};
+use super::{Api, internal, response};
 use crate::webhook::trust::OwnCertificate;
 use kubus_client::bus_token::Authority;
 use kubus_client::identity::Role;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// What lets others in: the bus' authority, and the folder with what all control planes share.
-pub struct Doorkeeper {
+pub struct JoinHandler {
     pub(super) authority: Authority,
     /// How long renewed tokens are valid.
     pub(crate) lifetime: Duration,
@@ -24,7 +24,7 @@ pub struct Doorkeeper {
 
 /// The bus' authority cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum DoorkeeperError {
+pub enum JoinHandlerError {
     /// No such file, or no right to read it.
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, std::io::Error),
@@ -36,12 +36,12 @@ pub enum DoorkeeperError {
     Sign(#[from] rcgen::Error),
 }
 
-impl Doorkeeper {
+impl JoinHandler {
     /// Reads the authority; the other files are beside it.
-    pub fn load(file: &Path) -> Result<Self, DoorkeeperError> {
-        let text = std::fs::read(file).map_err(|error| DoorkeeperError::Read(file.to_owned(), error))?;
+    pub fn load(file: &Path) -> Result<Self, JoinHandlerError> {
+        let text = std::fs::read(file).map_err(|error| JoinHandlerError::Read(file.to_owned(), error))?;
         let authority =
-            serde_json::from_slice(&text).map_err(|error| DoorkeeperError::Parse(file.to_owned(), error))?;
+            serde_json::from_slice(&text).map_err(|error| JoinHandlerError::Parse(file.to_owned(), error))?;
         Ok(Self {
             authority,
             lifetime: Duration::from_secs(LIFETIME_S),
@@ -50,10 +50,10 @@ impl Doorkeeper {
     }
 
     /// A certificate by which other servers of the API know this one.
-    pub fn front_proxy(&self) -> Result<OwnCertificate, DoorkeeperError> {
+    pub fn front_proxy(&self) -> Result<OwnCertificate, JoinHandlerError> {
         let read = |name: &str| {
             let path = self.folder.join(name);
-            std::fs::read_to_string(&path).map_err(|error| DoorkeeperError::Read(path, error))
+            std::fs::read_to_string(&path).map_err(|error| JoinHandlerError::Read(path, error))
         };
         Ok(OwnCertificate::front_proxy(&read("ca.crt")?, &read("ca.key")?)?)
     }
@@ -73,7 +73,7 @@ impl Api {
             let text = format!("forbidden: {identity:?} is no joining host; make a token with: kubus token create");
             return Err(ApiError::new(Reason::Forbidden, text));
         }
-        let Some(doorkeeper) = &self.doorkeeper else {
+        let Some(join_handler) = &self.join_handler else {
             return Err(ApiError::new(Reason::BadRequest, "this apiserver was started without --bus-authority"));
         };
         self.refuse_deleted_token(identity)?;
@@ -95,16 +95,17 @@ impl Api {
             .await?;
             let (name, role) = (subject::node_identity(&node.name), Role::Node(node.name.clone()));
             // It does not expire, because older releases cannot renew. Newer ones exchange it at once.
-            let token = doorkeeper.authority.vouch(&name, &role, &node.public_key, None);
+            let token = join_handler.authority.vouch(&name, &role, &node.public_key, None);
             answer.node_token = token.map_err(|error| internal("a token cannot be signed", &error))?;
         }
         if let Some(address) = request.control_plane {
-            answer.files = doorkeeper.files().map_err(|error| internal("the cluster's keys cannot be read", &error))?;
+            answer.files =
+                join_handler.files().map_err(|error| internal("the cluster's keys cannot be read", &error))?;
             answer.id = Some(self.add_control_plane(address).await?);
         }
         answer.control_planes = self.control_planes().await?;
         tracing::info!(identity, id = answer.id, node = request.node.map(|node| node.name), "a host joins");
-        answer::value(200, &answer)
+        response::value(200, &answer)
     }
 
     /// A node that lives must not be taken for another one.
@@ -117,7 +118,7 @@ impl Api {
             ));
         }
         let state = self.store.state();
-        let key = crate::state::Key::new(node::ROW.resource_key(), "", name.as_str());
+        let key = kubus_storage::state::Key::new(node::ROW.resource_key(), "", name.as_str());
         let Some(found) = state.get(&key) else { return Ok(()) };
         if node::is_ready(&call::decode(&found.bytes)?) == Some(true) {
             let text = format!(

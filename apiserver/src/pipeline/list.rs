@@ -1,15 +1,15 @@
 //! list: the objects of a resource at one revision, in pages where that is asked for.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>
 
-use super::answer::{self, Accept};
-use super::aside::aside;
+use super::blocking::run_blocking;
 use super::call::Call;
 use super::continuation::Continuation;
 use super::options::{Freshness, ListOptions};
+use super::response::{self, Accept};
 use super::{Api, table};
-use crate::state::{Name, Object, State, View};
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance};
+use kubus_storage::state::{Name, Object, State, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl Api {
             Some(page) => answer(row, accept, &page),
             None => Ok(expired(place)),
         };
-        aside("a list failed", work).await?
+        run_blocking("a list failed", work).await?
     }
 
     /// The same for a custom kind, whose objects may have to be made those of another version first.
@@ -76,7 +76,7 @@ impl Api {
         }
         let (row, accept) = (call.row(), call.accept);
         let work = move || answer(row, accept, &Page { items, metadata, oldest });
-        aside("a list failed", work).await?
+        run_blocking("a list failed", work).await?
     }
 }
 
@@ -101,7 +101,7 @@ fn chosen(
 
 fn answer(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, ApiError> {
     match accept {
-        Accept::Objects | Accept::Stream => answer::list(row, &page.metadata, &page.items),
+        Accept::Objects | Accept::Stream => response::list(row, &page.metadata, &page.items),
         Accept::Metadata => table::partial_list(&page.items, &page.metadata),
         Accept::Table(include) => table::table(row, &page.items, &page.metadata, include, chance::now()),
     }
@@ -114,7 +114,7 @@ fn expired(place: Option<Continuation>) -> ApiResponse {
     if let Some(place) = place {
         status["metadata"]["continue"] = json!(Continuation::new(None, &place.namespace, &place.name).to_token());
     }
-    answer::failure(Reason::Expired.code(), &status)
+    response::failure(Reason::Expired.code(), &status)
 }
 
 /// Whether the selectors of a list take an object.

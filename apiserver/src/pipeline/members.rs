@@ -1,13 +1,13 @@
 //! Apiservers that come into their Raft group and leave it, and where control planes are.
 
-use super::{Api, answer, store_error};
-use crate::state::{Key, State};
-use crate::store::MemberChange;
+use super::{Api, response, store_error};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_proto::join::{CONTROL_PLANES, MEMBERS_PATH, NEXT_ID};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec};
+use kubus_storage::state::{Key, State};
+use kubus_storage::store::MemberChange;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ impl Api {
         if method == Method::Get && path == MEMBERS_PATH {
             // So that a follower shows the latest membership. Without a quorum it shows what it knows.
             _ = tokio::time::timeout(LIST_BARRIER, self.store.barrier()).await;
-            return answer::value(200, &self.store.members().await);
+            return response::value(200, &self.store.members().await);
         }
         let id = path.strip_prefix(MEMBERS_PATH).and_then(|id| id.strip_prefix('/')?.parse::<u64>().ok());
         let id = id.ok_or_else(|| {
@@ -54,7 +54,7 @@ impl Api {
         if method == Method::Delete {
             self.change_control_planes(|data| _ = data.remove(&id.to_string())).await?;
         }
-        answer::value(200, &self.store.status())
+        response::value(200, &self.store.status())
     }
 
     /// Gives a control plane at `address` an id that nobody had before.

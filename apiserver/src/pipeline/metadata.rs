@@ -1,11 +1,11 @@
 //! `metadata` of every kind: what the server sets, what a request may set, what may never change.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>
 
-use crate::behaviour::causes;
 use jiff::Timestamp;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, Reason, names};
+use kubus_schema::causes;
 use serde_json::{Map, Value, json};
 
 /// What a writer says when someone else was faster.

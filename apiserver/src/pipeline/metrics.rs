@@ -1,10 +1,10 @@
 //! NodeMetrics and PodMetrics, put together from what nodes said last and the objects it is about.
 
-use crate::state::{Object, State};
 use jiff::Timestamp;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
 use kubus_proto::usage::{NodeUsage, PodUsage, Usage};
+use kubus_storage::state::{Object, State};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -67,8 +67,8 @@ fn amounts(usage: &Usage) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
     use kubus_proto::usage::ContainerUsage;
+    use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 
     fn state(objects: &[(&'static KindRow, Value)]) -> State {
         let mut state = State::default();

@@ -1,67 +1,59 @@
-//! The way of a request: who asks, what for, may they, on which state, and what is answered. One file a verb.
+//! The request pipeline. [`Api::handle`] authenticates a request, parses it, applies flow control and dispatches it to the
+//! file of its verb. `create.rs` and `update.rs` each show the rest of a write from top to bottom: authorize, decode,
+//! default, mutate, validate, commit.
 
-mod admission;
-mod admit;
 mod aggregated;
-pub mod allocation;
-mod answer;
 mod apply;
-pub(crate) mod aside;
+mod authentication;
 mod bind;
+pub(crate) mod blocking;
 mod call;
 mod commit;
 mod component_status;
 mod computed;
-mod conduct;
 mod connect;
-pub mod consult;
 mod continuation;
 mod create;
 mod credentials;
-mod custom_kinds;
+mod custom_resources;
 mod delete;
 mod delete_collection;
 mod eviction;
+mod field_manager;
 mod get;
+mod graceful_deletion;
 mod join;
-mod lines;
 mod list;
 mod members;
 mod metadata;
 mod metrics;
 mod options;
-mod ownership;
 mod patch;
 mod paths;
-mod references;
-mod removal;
+mod response;
 mod reviews;
-mod revise;
 mod scale;
 mod selectable_fields;
-mod sender;
-pub mod service_ranges;
-mod surroundings;
+pub(crate) mod strategy;
 mod table;
 mod token;
-mod token_secret;
 mod update;
 mod watch;
+mod write_locks;
 
-pub use call::verb_of;
+#[doc(hidden)]
+pub use crate::compat::pipeline::*;
 pub use connect::OpenStreams;
-pub use join::{Doorkeeper, DoorkeeperError};
+pub use join::{JoinHandler, JoinHandlerError};
 
 use crate::aggregation::Aggregation;
 use crate::audit::{Auditor, Trail};
 use crate::authenticate::Caller;
 use crate::authenticate::tokens::Tokens;
 use crate::authorize::Access;
-use crate::convert;
+use crate::error::internal;
 use crate::flow_control::{self, FlowControl};
 use crate::openapi::OpenApi;
-use crate::state::State;
-use crate::store::{Consensus, StoreError};
 use crate::usage::UsageBoard;
 use crate::webhook::Webhooks;
 use call::{Call, Wanted};
@@ -70,9 +62,12 @@ use kubus_proto::kinds::review;
 use kubus_proto::request::Holding;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb};
-use lines::Lines;
-use revise::Part;
+use kubus_storage::state::State;
+use kubus_storage::store::{Consensus, StoreError};
+use kubus_validation::convert;
 use std::sync::Arc;
+use strategy::Part;
+use write_locks::WriteLocks;
 
 /// When a client should try again after an error that will pass, in seconds.
 const RETRY_AFTER_SECONDS: u32 = 1;
@@ -83,14 +78,14 @@ pub struct Api {
     store: Arc<dyn Consensus>,
     /// The Lease without which nothing is written.
     holding: Option<Arc<Holding>>,
-    lines: Arc<Lines>,
+    write_locks: Arc<WriteLocks>,
     streams: Arc<dyn OpenStreams>,
     webhooks: Webhooks,
     openapi: OpenApi,
     access: Arc<Access>,
     tokens: Arc<Tokens>,
     auditor: Option<Arc<Auditor>>,
-    doorkeeper: Option<Arc<Doorkeeper>>,
+    join_handler: Option<Arc<JoinHandler>>,
     usage: Arc<UsageBoard>,
     aggregation: Arc<Aggregation>,
     flow_control: Arc<FlowControl>,
@@ -104,14 +99,14 @@ impl Api {
         Self {
             store,
             holding: None,
-            lines: Arc::default(),
+            write_locks: Arc::default(),
             streams,
             webhooks: Webhooks::default(),
             openapi: OpenApi::default(),
             access,
             tokens,
             auditor: None,
-            doorkeeper: None,
+            join_handler: None,
             usage: Arc::default(),
             aggregation: Arc::default(),
             flow_control: Arc::default(),
@@ -130,8 +125,8 @@ impl Api {
     }
 
     /// The same with what lets other hosts join.
-    pub fn with_doorkeeper(self, doorkeeper: Doorkeeper) -> Self {
-        Self { doorkeeper: Some(Arc::new(doorkeeper)), ..self }
+    pub fn with_join_handler(self, join_handler: JoinHandler) -> Self {
+        Self { join_handler: Some(Arc::new(join_handler)), ..self }
     }
 
     /// The same with what nodes say they use.
@@ -176,7 +171,7 @@ impl Api {
         };
         let response = match answered {
             Ok(response) => response,
-            Err(error) => answer::error(&error),
+            Err(error) => response::error(&error),
         };
         trail.end(&response);
         response
@@ -188,7 +183,7 @@ impl Api {
     }
 
     async fn route(&self, identity: &str, request: ApiRequest, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
-        let sender = self.sender(identity, request.on_behalf.as_ref()).await?;
+        let sender = self.authenticate(identity, request.on_behalf.as_ref()).await?;
         let caller = Arc::new(Caller { notes: trail.notes(), ..sender });
         trail.sent_by(&caller);
         self.refuse_removed_node(identity, &request)?;
@@ -205,7 +200,7 @@ impl Api {
         let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
         let _seat = self.flow_control.admit(flow, &state).await?;
         drop(state);
-        let response = self.carry_out(&call).await;
+        let response = self.dispatch(&call).await;
         let response = match response {
             Ok(response) => self.answered(&call, response).await,
             Err(error) => Err(error),
@@ -215,7 +210,7 @@ impl Api {
         Ok(answer)
     }
 
-    async fn carry_out(&self, call: &Call) -> Result<ApiResponse, ApiError> {
+    async fn dispatch(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         match (call.path.subresource.as_str(), call.verb) {
             ("", Verb::Get | Verb::List) if computed::is_computed(call.row()) => self.computed(call).await,
             ("" | "status" | "approval", Verb::Get) => self.get(call).await,
@@ -272,10 +267,4 @@ fn store_error(error: StoreError) -> ApiError {
         }
         StoreError::Full(_) => ApiError::new(Reason::InsufficientStorage, error.to_string()),
     }
-}
-
-/// A fault of this program, told to the log and, without details, to the client.
-fn internal(what: &str, error: &dyn std::fmt::Display) -> ApiError {
-    tracing::error!(%error, "{what}");
-    ApiError::new(Reason::InternalError, format!("Internal error occurred: {what}"))
 }

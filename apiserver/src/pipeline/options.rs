@@ -1,11 +1,12 @@
 //! The query parameters and option objects of requests, read once and checked.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>
 
-use crate::behaviour::{FieldValidation, causes};
 use kubus_proto::path::{ResourcePath, is_on, query_pairs};
 use kubus_proto::selector::{FieldSelector, Selector};
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, KindRow, Reason};
+use kubus_schema::causes;
+use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
 
 /// The parameters of a request.

@@ -1,13 +1,15 @@
 //! patch: a change of the object as it is, in one of the patch languages.
 
 use super::call::Call;
-use super::ownership::New;
-use super::revise::Part;
-use super::{Api, answer};
-use crate::managed_fields;
-use crate::patch::{PatchKind, apply_patch};
+use super::field_manager::New;
+use super::strategy::Part;
+use super::update::UpdateOptions;
+use super::{Api, response};
 use kubus_proto::kinds::custom;
 use kubus_proto::{ApiError, ApiResponse, Reason};
+use kubus_schema::managed_fields;
+use kubus_schema::patch::PatchKind;
+use kubus_validation::strategy::apply_patch;
 use serde_json::Value;
 
 /// What the body of a patch is.
@@ -52,7 +54,7 @@ impl Api {
             Language::Apply => return self.apply(call, part, patch).await,
             Language::Patch(kind) => kind,
         };
-        let revision = call.revision(part, false)?;
+        let options = UpdateOptions::parse(call, part, false)?;
         let about_owners = is_about_owners(kind, &patch);
         let make = |old: &Value, stored: &Value| {
             let patched = |old: &Value| apply_patch(kind, call.row(), &call.path.shown(old), &patch);
@@ -63,8 +65,8 @@ impl Api {
             managed_fields::put(&mut whole, Some(stored.clone()));
             Ok(New::sent(patched(&whole)?))
         };
-        let (written, warnings) = self.revise(call, &revision, make).await?;
-        Ok(ApiResponse { warnings, ..answer::bytes(200, written) })
+        let (written, warnings) = self.update_object(call, &options, make).await?;
+        Ok(ApiResponse { warnings, ..response::bytes(200, written) })
     }
 }
 

@@ -1,15 +1,13 @@
 //! Paths that are no resources: what is served, version, health, the server's own state, and the batch of bindings.
 
 use super::call::{PathCall, not_allowed, nothing_here};
-use super::{Api, answer, store_error};
-use crate::aggregation;
+use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
-use crate::bootstrap;
 use crate::discovery::{self, Document};
 use crate::flow_control::{Request, Seat};
 use crate::openapi::Answer;
-use crate::state::{Key, State};
+use crate::{aggregation, bootstrap};
 use kubus_client::etag;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
@@ -18,6 +16,7 @@ use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::{ApiError, ApiResponse, Reason, VERSION};
+use kubus_storage::state::{Key, State};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -68,23 +67,23 @@ impl Api {
             return Err(if path == BINDINGS_PATH { not_allowed() } else { nothing_here() });
         }
         match path.as_str() {
-            "/version" => answer::value(200, &version()),
-            "/livez" | "/healthz" => answer::value(200, "ok"),
+            "/version" => response::value(200, &version()),
+            "/livez" | "/healthz" => response::value(200, "ok"),
             "/readyz" => self.ready(),
             BOOTSTRAP_ROLES_PATH => self.has_roles(),
-            "/.well-known/openid-configuration" => answer::value(200, &service_accounts::issuer_configuration()),
-            "/openid/v1/jwks" => answer::value(200, &self.tokens.public_keys()),
+            "/.well-known/openid-configuration" => response::value(200, &service_accounts::issuer_configuration()),
+            "/openid/v1/jwks" => response::value(200, &self.tokens.public_keys()),
             // A gateway that is asked for metrics asks here whether the user may see them; they are told elsewhere.
-            path if path == "/metrics" || path.starts_with("/metrics/") => answer::value(200, "ok"),
-            BACKUP_PATH => Ok(answer::bytes(200, self.store.backup().await.map_err(store_error)?)),
-            STATUS_PATH => answer::value(200, &self.store.status()),
+            path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
+            BACKUP_PATH => Ok(response::bytes(200, self.store.backup().await.map_err(store_error)?)),
+            STATUS_PATH => response::value(200, &self.store.status()),
             IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {
                 // Who asks for all of them deletes what is left of a namespace: none may be missing.
                 self.store.barrier().await.map_err(store_error)?;
                 self.definitions(&path, &self.store.state()).unwrap_or_else(|| Err(nothing_here()))
             }
-            "" => answer::value(200, &discovery::index(discovery::kinds(&*self.served_state().await))),
+            "" => response::value(200, &discovery::index(discovery::kinds(&*self.served_state().await))),
             _ => {
                 let state = self.served_state().await;
                 if let Some(answer) = self.definitions(&path, &state) {
@@ -92,9 +91,9 @@ impl Api {
                 }
                 if let Some(Answer { content_type, body }) = self.openapi.answer(&path, &call.accept, &state).await {
                     if let Some(tag) = unchanged(&call.query, &body) {
-                        return Ok(answer::bytes(304, tag.into()));
+                        return Ok(response::bytes(304, tag.into()));
                     }
-                    return Ok(ApiResponse { content_type: content_type.to_owned(), ..answer::bytes(200, body) });
+                    return Ok(ApiResponse { content_type: content_type.to_owned(), ..response::bytes(200, body) });
                 }
                 let document = discovery::answer(&path, &call.accept, discovery::kinds(&state));
                 let document = aggregation::extend(&path, document, &self.aggregation.known());
@@ -115,7 +114,7 @@ impl Api {
     fn identity(&self) -> Result<ApiResponse, ApiError> {
         let key = Key::new(kubus_proto::kinds::namespace::ROW.resource_key(), "", "kube-system");
         match self.store.state().get(&key) {
-            Some(namespace) => answer::value(200, &ClusterIdentity { uid: namespace.uid.clone(), epoch: self.epoch }),
+            Some(namespace) => response::value(200, &ClusterIdentity { uid: namespace.uid.clone(), epoch: self.epoch }),
             None => Err(ApiError::new(Reason::ServiceUnavailable, "the cluster is not initialized yet")),
         }
     }
@@ -123,7 +122,7 @@ impl Api {
     /// Whether this apiserver can answer requests: it knows a leader.
     fn ready(&self) -> Result<ApiResponse, ApiError> {
         match self.store.status().leader {
-            Some(_) => answer::value(200, "ok"),
+            Some(_) => response::value(200, "ok"),
             None => Err(ApiError::new(Reason::ServiceUnavailable, "readyz check failed: no leader is known")),
         }
     }
@@ -131,7 +130,7 @@ impl Api {
     /// Whether the default roles are there. No part of readiness as a whole: who deletes one does not want a dead cluster.
     fn has_roles(&self) -> Result<ApiResponse, ApiError> {
         match bootstrap::has_default_roles(&self.store.state()) {
-            true => answer::value(200, "ok"),
+            true => response::value(200, "ok"),
             false => Err(ApiError::new(Reason::ServiceUnavailable, "readyz check failed: default roles are missing")),
         }
     }
@@ -146,10 +145,10 @@ fn unchanged(query: &str, document: &[u8]) -> Option<String> {
 /// A document of discovery; one with a media type of its own goes out as the bytes of its JSON.
 fn document_answer(document: Document) -> Result<ApiResponse, ApiError> {
     if document.content_type.is_empty() {
-        return answer::value(200, &document.value);
+        return response::value(200, &document.value);
     }
     let body = serde_json::to_vec(&document.value).map_err(|e| super::internal("an answer cannot be encoded", &e))?;
-    Ok(ApiResponse { content_type: document.content_type.to_owned(), ..answer::bytes(200, body.into()) })
+    Ok(ApiResponse { content_type: document.content_type.to_owned(), ..response::bytes(200, body.into()) })
 }
 
 fn version() -> serde_json::Value {

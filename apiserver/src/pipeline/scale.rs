@@ -1,21 +1,22 @@
 //! scale: the number of replicas as an object of its own, `autoscaling/v1` Scale.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/scale-v1/>
 
-use super::answer::Accept;
 use super::call::{Call, decode};
+use super::field_manager::{New, Owners};
 use super::options::Freshness;
-use super::ownership::{New, Owners};
-use super::patch::Language;
-use super::revise::Part;
+use super::patch::{self, Language};
+use super::response::{self, Accept};
+use super::strategy::Part;
 use super::table::partial;
-use super::{Api, answer, metadata, patch};
-use crate::behaviour::causes;
-use crate::patch::apply_patch;
+use super::update::UpdateOptions;
+use super::{Api, metadata};
 use bytes::Bytes;
 use kubus_proto::kinds::custom::ScalePaths;
 use kubus_proto::selector::Selector;
 use kubus_proto::table::{AGE, Column, NAME, integer, table};
 use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_schema::causes;
+use kubus_validation::strategy::apply_patch;
 use serde_json::{Value, json};
 
 /// Columns of a Scale's Table.
@@ -125,13 +126,13 @@ fn view(object: &Value) -> Value {
 /// A Scale in the form that was asked for.
 fn answer_with(call: &Call, scale: Value) -> Result<ApiResponse, ApiError> {
     if !matches!(call.accept, Accept::Table(_)) {
-        return answer::value(200, &scale);
+        return response::value(200, &scale);
     }
     let age = kubus_proto::duration::age(scale["metadata"]["creationTimestamp"].as_str(), chance::now());
     let (name, version) = (scale["metadata"]["name"].clone(), scale["metadata"]["resourceVersion"].clone());
     let cells = vec![name, scale["spec"]["replicas"].clone(), scale["status"]["replicas"].clone(), json!(age)];
     let version = version.as_str().unwrap_or_default();
-    answer::value(200, &table(&COLUMNS, vec![(cells, partial(scale))], version, json!({})))
+    response::value(200, &table(&COLUMNS, vec![(cells, partial(scale))], version, json!({})))
 }
 
 /// The object with the replicas of a Scale; 422 for a Scale that is none.
@@ -192,17 +193,17 @@ impl Api {
 
     /// Applies a Scale: its replicas are the object's.
     async fn apply_scale(&self, call: &Call, config: &Value) -> Result<ApiResponse, ApiError> {
-        let (revision, force) = (call.revision(Part::Whole, true)?, call.query.flag("force"));
+        let (options, force) = (UpdateOptions::parse(call, Part::Whole, true)?, call.query.flag("force"));
         let make = |old: &Value, stored: &Value| {
             // The checks of a Scale are made of the whole one; only what it says of replicas is owned.
             with_replicas(call, old, config)?;
             let replicas = config["spec"].get("replicas");
             let said = replicas.map(|replicas| call.places().with(json!({}), replicas.clone()));
-            let applied = revision.ownership.applied((old, stored), &said.unwrap_or_else(|| json!({})), force)?;
+            let applied = options.ownership.applied((old, stored), &said.unwrap_or_else(|| json!({})), force)?;
             let object = call.path.shown(&applied.object).into_owned();
             Ok(New { object, owners: Owners::Applied(applied.managed) })
         };
-        let (written, _) = self.revise(call, &revision, make).await?;
+        let (written, _) = self.update_object(call, &options, make).await?;
         self.scale_of(call, &written)
     }
 
@@ -219,9 +220,9 @@ impl Api {
         call: &Call,
         scale: impl Fn(&Value) -> Result<Value, ApiError> + Send + Sync,
     ) -> Result<ApiResponse, ApiError> {
-        let revision = call.revision(Part::Whole, false)?;
+        let options = UpdateOptions::parse(call, Part::Whole, false)?;
         let make = |old: &Value, _: &Value| Ok(New::made(with_replicas(call, &call.path.shown(old), &scale(old)?)?));
-        let (written, _) = self.revise(call, &revision, make).await?;
+        let (written, _) = self.update_object(call, &options, make).await?;
         self.scale_of(call, &written)
     }
 }

@@ -6,11 +6,11 @@
 use super::Api;
 use super::call::{Call, decode};
 use super::options::ListOptions;
-use crate::state::{Key, State};
 use bytes::Bytes;
 use kubus_proto::ApiError;
 use kubus_proto::event::{Change, Selectable};
 use kubus_proto::selector::FieldSelector;
+use kubus_storage::state::{Key, State};
 
 impl Call {
     /// Takes the field selector out of `options` if it must be evaluated after conversion.

@@ -1,7 +1,7 @@
 //! Objects in other forms: as a Table for people, as metadata only.
 
-use super::answer::{self, Include};
 use super::call::decode;
+use super::response::{self, Include};
 use bytes::Bytes;
 use jiff::Timestamp;
 use kubus_proto::{ApiError, ApiResponse, KindRow, table};
@@ -29,19 +29,19 @@ pub fn table(
         })
         .collect::<Result<_, ApiError>>()?;
     let version = list["resourceVersion"].as_str().unwrap_or_default();
-    answer::value(200, &table::table(row.columns, rows, version, list.clone()))
+    response::value(200, &table::table(row.columns, rows, version, list.clone()))
 }
 
 /// Only the metadata of one object.
 pub fn partial_one(item: &Bytes) -> Result<ApiResponse, ApiError> {
-    answer::value(200, &partial(decode(item)?))
+    response::value(200, &partial(decode(item)?))
 }
 
 /// Only the metadata of each object.
 pub fn partial_list(items: &[Bytes], list: &Value) -> Result<ApiResponse, ApiError> {
     let items = items.iter().map(|item| Ok(partial(decode(item)?))).collect::<Result<Vec<Value>, ApiError>>()?;
     let kind = "PartialObjectMetadataList";
-    answer::value(200, &json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": list, "items": items}))
+    response::value(200, &json!({"kind": kind, "apiVersion": "meta.k8s.io/v1", "metadata": list, "items": items}))
 }
 
 /// An object's metadata alone.

@@ -2,15 +2,15 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>
 
 use super::call::Call;
-use super::delete::stored;
-use super::{Api, answer, internal};
+use super::{Api, internal, response};
 use crate::authenticate::service_accounts::{BOUND, ISSUER, Issue, Reference};
-use crate::behaviour::causes;
+use crate::objects::decode_stored;
 use crate::pipeline::metadata::timestamp;
-use crate::state::{Key, State};
 use jiff::{Timestamp, ToSpan};
 use kubus_proto::kinds::{node, pod};
 use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_schema::causes;
+use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 
 /// API group of TokenRequest.
@@ -48,7 +48,7 @@ impl Api {
             body["spec"]["boundObjectRef"] = Value::Null;
         }
         body["status"] = json!({"token": token, "expirationTimestamp": timestamp(end)});
-        answer::value(201, &body)
+        response::value(201, &body)
     }
 }
 
@@ -122,7 +122,7 @@ fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Resu
         }
         bound.push((*claim, Reference { name: reference.name.clone(), uid: object.uid.clone() }));
         if *claim == "pod" {
-            let pod = stored(object)?;
+            let pod = decode_stored(object)?;
             if pod["spec"]["serviceAccountName"] != name.as_str() {
                 let text = "to pod running with different serviceaccount name.";
                 return Err(bad(format!("cannot bind token for serviceaccount {name:?} {text}")));
@@ -171,7 +171,7 @@ fn restrict_node(call: &Call, state: &State, request: &Request) -> Result<(), Ap
     if pod.scope != node {
         return refuse("node requested token bound to a pod scheduled on a different node");
     }
-    let pod = stored(pod)?;
+    let pod = decode_stored(pod)?;
     match request.audiences.iter().find(|audience| !has_token_for(&pod, audience)) {
         Some(audience) => refuse(&format!("audience {audience:?} not found in pod spec volume")),
         None => Ok(()),

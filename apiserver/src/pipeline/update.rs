@@ -1,91 +1,193 @@
-//! update: the whole object, its status, or a namespace's finalizers, replaced by what is sent.
+//! The path of an update, top to bottom. PUT, the patches, server-side apply and `scale` differ only in how they build
+//! the new object. [`Api::handle`] has authenticated the request.
 
-use super::call::Call;
+use super::call::{Call, decode};
 use super::commit::Decision;
-use super::consult::Stop;
-use super::custom_kinds::{definitions_line, is_definition, settle_decision};
-use super::ownership::New;
-use super::revise::{Part, Revision};
-use super::{Api, allocation, answer, delete, surroundings};
-use crate::behaviour::FieldValidation;
-use crate::managed_fields;
-use crate::state::{Key, Object, State};
-use kubus_proto::{ApiError, ApiResponse};
+use super::create::refuse_invalid;
+use super::field_manager::{New, Owners, Ownership};
+use super::strategy::{Complete, Part, StorageStrategy};
+use super::{Api, graceful_deletion, metadata, response};
+use crate::admission;
+use crate::admission::dynamic::Operation;
+use crate::objects::{decode_stored, encode_for_response, encode_for_store};
+use crate::webhook::memo::Stop;
+use bytes::Bytes;
+use kubus_proto::{ApiError, ApiResponse, Verb};
+use kubus_schema::{causes, managed_fields};
+use kubus_storage::state::{Action, Key, Object, Op, Require, State};
+use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
 use std::sync::Arc;
 
-impl Api {
-    /// Replaces a part of an object and answers with the object.
-    pub(super) async fn update(&self, call: &Call, part: Part) -> Result<ApiResponse, ApiError> {
-        let new = New::sent(call.value()?);
-        let revision = call.revision(part, false)?;
-        let (written, warnings) = self.revise(call, &revision, |_, _| Ok(new.clone())).await?;
-        Ok(ApiResponse { warnings, ..answer::bytes(200, written) })
-    }
+/// The options of an update.
+pub struct UpdateOptions {
+    part: Part,
+    validation: FieldValidation,
+    dry_run: bool,
+    /// The field manager that will own what changes.
+    pub ownership: Ownership,
+}
 
-    /// Writes what `make` makes of the object a call is about and of its managed fields, as far as `revision` lets it;
-    /// gives its bytes afterwards, and warnings.
-    pub(super) async fn revise(
-        &self,
-        call: &Call,
-        revision: &Revision<'_>,
-        mut make: impl FnMut(&Value, &Value) -> Result<New, Stop> + Send,
-    ) -> Result<(bytes::Bytes, Vec<String>), ApiError> {
-        let mut warnings = Vec::new();
-        let written = self
-            .change(call, |state, current, old| {
-                let stored = managed_fields::take(old);
-                let new = make(old, &stored)?;
-                revision.decide(state, current, (old, stored), new, &mut warnings)
-            })
-            .await?;
-        Ok((self.without_token(call, written)?, warnings))
-    }
-
-    /// Writes what `decide` makes of the object a call is about, which must be there; gives its bytes afterwards.
-    pub(super) async fn change(
-        &self,
-        call: &Call,
-        mut decide: impl FnMut(&State, &Arc<Object>, &mut Value) -> Result<Decision, Stop> + Send,
-    ) -> Result<bytes::Bytes, ApiError> {
-        let key = call.key();
-        let decide = |state: &State| {
-            call.authorize(state)?;
-            let current = state.get(&key).ok_or_else(|| call.not_found())?;
-            let mut old = call.seen(delete::stored(current)?)?;
-            let decision = decide(state, current, &mut old)?;
-            let decision = settle_decision(call.row(), state, current, decision)?;
-            call.guard_decision(state, &old, &decision)?;
-            let decision = allocation::allocate(call.row(), state, self.fill_decision(call.row(), state, decision)?)?;
-            let decision = surroundings::charge_update(call, &old, decision, state)?;
-            Ok(match decision {
-                Decision::Write(ops) => Decision::Write(call.definition(state)?.into_iter().chain(ops).collect()),
-                other => other,
-            })
-        };
-        let line = if is_definition(call.row()) { definitions_line() } else { key.clone() };
-        let lines = [line].into_iter().chain(surroundings::line_of_update(call, &self.store.state()));
-        let lines: Vec<Key> = lines.collect();
-        Ok(self.commit(call.request_id(), &lines, decide).await?.bytes())
+impl UpdateOptions {
+    /// Reads the options from a request that updates `part`.
+    pub fn parse(call: &Call, part: Part, is_apply: bool) -> Result<Self, ApiError> {
+        let validation =
+            if part == Part::Finalizers { FieldValidation::Ignore } else { call.query.field_validation()? };
+        let dry_run = call.query.dry_run(call.options_kind())?;
+        Ok(Self { part, validation, dry_run, ownership: call.ownership(part, is_apply)? })
     }
 }
 
-impl Call {
-    /// The change a call asks for.
-    pub(super) fn revision(&self, part: Part, is_apply: bool) -> Result<Revision<'_>, ApiError> {
-        Ok(Revision {
-            call: self,
-            path: &self.path,
-            verb: self.verb,
-            part,
-            validation: match part {
-                Part::Finalizers => FieldValidation::Ignore,
-                Part::Whole | Part::Status | Part::Approval | Part::EphemeralContainers | Part::Resize => {
-                    self.query.field_validation()?
+impl Api {
+    /// Serves a PUT.
+    pub(super) async fn update(&self, call: &Call, part: Part) -> Result<ApiResponse, ApiError> {
+        let new = New::sent(call.value()?);
+        let options = UpdateOptions::parse(call, part, false)?;
+        let (written, warnings) = self.update_object(call, &options, |_, _| Ok(new.clone())).await?;
+        Ok(ApiResponse { warnings, ..response::bytes(200, written) })
+    }
+
+    /// Updates an object to what `build` makes of it and its managed fields. Returns the result and the warnings.
+    pub(super) async fn update_object(
+        &self,
+        call: &Call,
+        options: &UpdateOptions,
+        mut build: impl FnMut(&Value, &Value) -> Result<New, Stop> + Send,
+    ) -> Result<(Bytes, Vec<String>), ApiError> {
+        let (row, strategy, storage) = (call.row(), call.strategy(), StorageStrategy::of(call.row()));
+        let UpdateOptions { part, dry_run, .. } = *options;
+        let mut warnings = Vec::new();
+
+        // 1. Authorize, in `commit_update`. All steps start over after a webhook call or a conflict.
+        let written = self.commit_update(call, |state, current, as_stored| {
+            let old_managed = managed_fields::take(as_stored);
+            let New { object: mut new, owners } = build(as_stored, &old_managed)?;
+            // Release 0.1.0 stored empty values as they were sent.
+            let mut old = as_stored.clone();
+            strategy.canonicalize(&mut old);
+            let request = call.admission(Operation::Update, &old, dry_run, state);
+
+            // 2. Decode.
+            metadata::address(&call.path, &mut new)?;
+            warnings = call.decode_object(&call.path, call.verb, &mut new, options.validation)?;
+            let sent = |key: &str| new["metadata"][key].as_str().unwrap_or_default();
+            metadata::preconditions(row, &call.path.name, sent("uid"), sent("resourceVersion"), &old)?;
+            let mut causes = Vec::new();
+            if storage.requires_resource_version && call.verb == Verb::Update && sent("resourceVersion").is_empty() {
+                causes.push(causes::invalid("metadata.resourceVersion", 0, "must be specified for an update"));
+            }
+
+            // 3. Default.
+            strategy.default(&mut new);
+
+            // 4. Mutate.
+            warnings.extend(admission::mutate(&request, &mut new)?);
+            strategy.canonicalize(&mut new);
+            part.prepare(strategy, &mut new, &old);
+            metadata::prepare_update(&mut new, &old);
+            if part.has_generation() && strategy.spec_changed(&new, &old) {
+                metadata::bump_generation(&mut new);
+            }
+            // A subresource cannot set managed fields.
+            let owners =
+                if part != Part::Whole && matches!(owners, Owners::Sent(_)) { Owners::Sent(None) } else { owners };
+            let managed = options.ownership.updated(&old, &new, old_managed, owners);
+
+            // 5. Validate.
+            causes.extend(metadata::validate_update(&new, &old));
+            part.validate(strategy, &new, &old, &mut causes);
+            refuse_invalid(row, &new, causes)?;
+            if part == Part::Whole {
+                warnings.extend(strategy.warnings(&new));
+            }
+            warnings.extend(admission::validate(&request, &new)?);
+
+            // 6. Commit, unless nothing changes. The store assigns the new resourceVersion.
+            new["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"].clone();
+            let is_finalized = graceful_deletion::is_due(row, &new);
+            if new == old && !managed.changed && !is_finalized {
+                return Ok(Decision::Keep(current.clone()));
+            }
+            // An unchanged spec keeps its spelling, or an older controller would roll the workload during an upgrade.
+            if as_stored["spec"].is_object() && as_stored["spec"] != old["spec"] && new["spec"] == old["spec"] {
+                new["spec"] = as_stored["spec"].clone();
+            }
+            managed_fields::put(&mut new, managed.fields);
+            if dry_run {
+                return Ok(Decision::DryRun(encode_for_response(&new)?));
+            }
+            let action = if is_finalized {
+                Action::Delete
+            } else {
+                Action::Put(encode_for_store(row, &*call.to_storage_version(&new)?)?)
+            };
+            Ok(Decision::Write(vec![Op { key: call.key(), require: Require::revision(current.revision), action }]))
+        });
+        let (written, commit_warnings) = written.await?;
+        warnings.extend(commit_warnings);
+        Ok(((storage.redact)(self, call, written)?, warnings))
+    }
+
+    /// Authorizes the request, reads its object, and commits what `decide` makes of it, after the kind's completion and
+    /// the commit phase of admission. `decide` gets the stored object, and the same decoded in the request's version.
+    pub(super) async fn commit_update(
+        &self,
+        call: &Call,
+        mut decide: impl FnMut(&State, &Arc<Object>, &mut Value) -> Result<Decision, Stop> + Send,
+    ) -> Result<(Bytes, Vec<String>), ApiError> {
+        let (key, storage) = (call.key(), StorageStrategy::of(call.row()));
+        let own_lock = storage.shared_lock(call.row()).unwrap_or_else(|| key.clone());
+        let quota_lock = admission::quota_lock(Operation::Update, &call.path, &self.current());
+        let locks: Vec<Key> = [own_lock].into_iter().chain(quota_lock).collect();
+        let mut warnings = Vec::new();
+        let written = self.commit(call.request_id(), &locks, |state| {
+            call.authorize(state)?;
+            let current = state.get(&key).ok_or_else(|| call.not_found())?;
+            let mut old = call.to_request_version(decode_stored(current)?)?;
+            let mut decision = decide(state, current, &mut old)?;
+            if let Some(complete) = storage.complete
+                && (storage.completes_unchanged || !matches!(decision, Decision::Keep(_)))
+            {
+                self.complete(call, complete, state, &mut decision)?;
+            }
+            let request = call.admission(Operation::Update, &old, matches!(decision, Decision::DryRun(_)), state);
+            let (admission_ops, commit_warnings) =
+                match decision.bytes().filter(|_| admission::has_commit_hook(&request)) {
+                    Some(new) => admission::commit(&request, &decode(new)?)?,
+                    None => Default::default(),
+                };
+            warnings = commit_warnings;
+            let Decision::Write(ops) = decision else { return Ok(decision) };
+            Ok(Decision::Write(call.require_crd(state)?.into_iter().chain(admission_ops).chain(ops).collect()))
+        });
+        let written = written.await?;
+        Ok((written.bytes(), warnings))
+    }
+
+    /// Runs a kind's completion on the object that a decision results in.
+    fn complete(
+        &self,
+        call: &Call,
+        complete: Complete,
+        state: &State,
+        decision: &mut Decision,
+    ) -> Result<(), ApiError> {
+        let bytes = if let Decision::Keep(object) = &*decision { Some(&object.bytes) } else { decision.bytes() };
+        let Some(bytes) = bytes else { return Ok(()) };
+        let Some(completed) = complete(self, state, &decode(bytes)?)? else { return Ok(()) };
+        let put = || encode_for_store(call.row(), &completed).map(Action::Put);
+        match decision {
+            Decision::DryRun(bytes) => *bytes = encode_for_response(&completed)?,
+            Decision::Write(ops) => {
+                if let Some(op) = ops.last_mut() {
+                    op.action = put()?;
                 }
-            },
-            dry_run: self.query.dry_run(self.options_kind())?,
-            ownership: self.ownership(part, is_apply)?,
-        })
+            }
+            Decision::Keep(object) => {
+                let require = Require::revision(object.revision);
+                *decision = Decision::Write(vec![Op { key: call.key(), require, action: put()? }]);
+            }
+        }
+        Ok(())
     }
 }

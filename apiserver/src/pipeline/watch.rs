@@ -1,12 +1,12 @@
 //! watch: the changes since a revision, answered at once; what comes later the watcher hears on the bus.
 
-use super::aside::aside;
+use super::blocking::run_blocking;
 use super::call::Call;
 use super::options::{Freshness, ListOptions};
-use super::{Api, answer};
-use crate::state::State;
+use super::{Api, response};
 use kubus_proto::event::{Change, ChangeType, Changes};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
+use kubus_storage::state::State;
 
 /// Most bytes of one answer; a watcher that is further behind asks again.
 const CATCH_UP_BYTES: usize = 8 << 20;
@@ -34,7 +34,7 @@ impl Api {
             };
             Ok(changes)
         };
-        let changes: Result<Changes, ApiError> = aside("a watch failed", work).await?;
+        let changes: Result<Changes, ApiError> = run_blocking("a watch failed", work).await?;
         let mut changes = changes?;
         if call.custom.is_some() {
             let oldest = changes.changes.iter().map(|change| change.revision).min().unwrap_or(changes.revision);
@@ -43,7 +43,7 @@ impl Api {
             changes.changes.iter_mut().zip(shown).for_each(|(change, object)| change.object = object);
             self.reselect(call, &mut changes.changes).await?;
         }
-        answer::value(200, &changes)
+        response::value(200, &changes)
     }
 }
 
@@ -78,17 +78,19 @@ fn everything(row: &KindRow, scope: Option<&str>, only: &Only, state: &State) ->
     let changes = objects.filter(|(name, object)| {
         scope.is_none_or(|scope| object.scope == scope) && only.holds(&name.namespace, &name.name)
     });
-    let change =
-        |(name, object): (&std::sync::Arc<crate::state::Name>, &std::sync::Arc<crate::state::Object>)| Change {
-            revision: object.revision,
-            previous: 0,
-            previous_in_scope: 0,
-            change: ChangeType::Added,
-            namespace: name.namespace.to_string(),
-            name: name.name.to_string(),
-            scope: object.scope.clone(),
-            before: None,
-            object: object.bytes.clone(),
-        };
+    let change = |(name, object): (
+        &std::sync::Arc<kubus_storage::state::Name>,
+        &std::sync::Arc<kubus_storage::state::Object>,
+    )| Change {
+        revision: object.revision,
+        previous: 0,
+        previous_in_scope: 0,
+        change: ChangeType::Added,
+        namespace: name.namespace.to_string(),
+        name: name.name.to_string(),
+        scope: object.scope.clone(),
+        before: None,
+        object: object.bytes.clone(),
+    };
     Changes { changes: changes.map(change).collect(), revision: state.revision(), more: false }
 }

@@ -3,10 +3,10 @@
 use super::exchange::{ExchangeError, Server, exchange, service_host};
 use super::trust::Trust;
 use super::{Answer, Place, Question, USER_AGENT, WebhookError};
-use crate::state::State;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper::body::Bytes;
+use kubus_storage::state::State;
 use rustls::ClientConfig;
 use serde_json::Value;
 use std::sync::Arc;

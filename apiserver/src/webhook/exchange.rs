@@ -1,11 +1,11 @@
 //! One HTTPS exchange with a server that a user of the cluster runs: connects, checks the certificate, sends, and reads
 //! within limits.
 
-use crate::state::{Key, State};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
+use kubus_storage::state::{Key, State};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use std::sync::Arc;

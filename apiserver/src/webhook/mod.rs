@@ -3,13 +3,14 @@
 
 mod client;
 pub mod exchange;
+pub mod memo;
 pub mod trust;
 mod verifier;
 
+#[doc(hidden)]
+pub use crate::compat::webhook::*;
 pub use client::Webhooks;
 
-use crate::behaviour::causes::invalid;
-use kubus_proto::status::Cause;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -105,10 +106,8 @@ pub type Answer = Result<Value, WebhookError>;
 impl Endpoint {
     /// Reads a `clientConfig` (or a conversion's, which looks the same); its validation has passed.
     pub fn of(config: &Value) -> Self {
-        use base64::Engine;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let encoded = config["caBundle"].as_str().unwrap_or_default();
-        let ca_bundle = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
+        let ca_bundle = kubus_validation::ca_bundle::of(config);
         let service = &config["service"];
         let place = if service.is_object() {
             Place::Service {
@@ -122,14 +121,4 @@ impl Endpoint {
         };
         Self { place, ca_bundle }
     }
-}
-
-/// What is wrong with the authorities of a `clientConfig` that stands at `path`.
-pub fn check_bundle(path: &str, config: &Value) -> Option<Cause> {
-    let bundle = Endpoint::of(config).ca_bundle;
-    if bundle.is_empty() {
-        return None;
-    }
-    let error = trust::check(&bundle).err()?;
-    Some(invalid(format!("{path}.caBundle"), config["caBundle"].clone(), error.to_string()))
 }

@@ -3,12 +3,12 @@
 use super::WebhookError;
 use super::verifier::Verifier;
 use kubus_client::anyone::Anyone;
+use kubus_validation::ca_bundle;
+use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -82,21 +82,9 @@ fn verifier(bundle: &[u8], provider: Arc<CryptoProvider>) -> Result<Verifier, We
     } else {
         bundle
     };
-    let trusted = CertificateDer::pem_slice_iter(bundle).collect::<Result<Vec<_>, _>>().map_err(wrong)?;
-    if trusted.is_empty() {
-        return Err(wrong("there is no certificate in the caBundle, and the system has none"));
-    }
-    let mut roots = RootCertStore::empty();
-    for certificate in &trusted {
-        roots.add(certificate.clone()).map_err(wrong)?;
-    }
+    let (trusted, roots) = ca_bundle::parse(bundle).map_err(wrong)?;
     let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(wrong)?;
     Ok(Verifier { trusted, authorities })
-}
-
-/// Whether a PEM bundle can be read.
-pub(super) fn check(bundle: &[u8]) -> Result<(), WebhookError> {
-    verifier(bundle, Arc::new(rustls::crypto::ring::default_provider())).map(|_| ())
 }
 
 #[cfg(test)]

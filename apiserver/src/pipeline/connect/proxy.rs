@@ -2,13 +2,13 @@
 
 use super::{Request, bad, port};
 use crate::pipeline::call::decode;
-use crate::state::{Key, State};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::proxy::ProxyTarget;
 use kubus_proto::stream::Operation;
 use kubus_proto::{ApiError, Reason};
+use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
 /// Store key of the slices that list a service's endpoints.

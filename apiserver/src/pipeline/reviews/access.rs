@@ -3,10 +3,10 @@
 use super::Question;
 use crate::authorize::components::Role;
 use crate::authorize::{self, Attributes, Decision};
-use crate::behaviour::causes;
 use kubus_proto::ApiError;
 use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
+use kubus_schema::causes;
 use serde_json::{Value, json};
 
 const GROUP: &str = "authorization.k8s.io";

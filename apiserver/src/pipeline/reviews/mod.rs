@@ -7,13 +7,13 @@ mod rules;
 
 use super::call::Call;
 use super::options::Freshness;
-use super::{Api, answer, metadata};
-use crate::convert;
-use crate::state::State;
+use super::{Api, metadata, response};
 use jiff::Timestamp;
 use kubus_proto::kinds::review;
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, ApiResponse, KindRow, chance};
+use kubus_storage::state::State;
+use kubus_validation::convert;
 use serde_json::{Map, Value, json};
 
 /// What an answer is made of.
@@ -54,7 +54,7 @@ impl Api {
         body["apiVersion"] = json!(row.api_version());
         body["kind"] = json!(row.kind);
         body["status"] = status;
-        Ok(ApiResponse { warnings, ..answer::value(201, &body)? })
+        Ok(ApiResponse { warnings, ..response::value(201, &body)? })
     }
 }
 

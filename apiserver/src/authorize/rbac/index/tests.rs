@@ -3,8 +3,8 @@
 use super::*;
 use crate::authorize::Attributes;
 use crate::authorize::rbac::{Answer, path, resource};
-use crate::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_proto::kinds::by_plural;
+use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use serde_json::{Value, json};
 
 fn put(state: &mut State, plural: &str, namespace: &str, name: &str, mut object: Value) {

@@ -1,0 +1,113 @@
+//! Certificate requests: who may approve and sign for a signer, and which subjects nobody gets.
+//! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#authorization>
+
+use crate::admission::guard::Write;
+use crate::admission::plugin::{CREATE, Hook, Plugin, Step, UPDATE};
+use crate::aggregation::FRONT_PROXY;
+use crate::authorize::{Attributes, MASTERS};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use kubus_proto::ApiError;
+use kubus_proto::kinds::certificate_signing_request::ROW;
+use serde_json::Value;
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::prelude::FromDer;
+use x509_parser::x509::AttributeTypeAndValue;
+
+const GROUP: &str = "certificates.k8s.io";
+/// The signer whose certificates the API takes for users.
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
+
+pub static CERTIFICATE_APPROVAL: Plugin =
+    Plugin::new("CertificateApproval", &[Hook::on(UPDATE, &[(&ROW, "approval")], Step::Guard(approval))]);
+
+pub static CERTIFICATE_SIGNING: Plugin =
+    Plugin::new("CertificateSigning", &[Hook::on(UPDATE, &[(&ROW, "status")], Step::Guard(status))]);
+
+pub static CERTIFICATE_SUBJECT_RESTRICTION: Plugin =
+    Plugin::new("CertificateSubjectRestriction", &[Hook::on(CREATE, &[(&ROW, "")], Step::Guard(subject))]);
+
+/// Whether the writer may do `verb` for the request's signer, or for all of its domain.
+fn may(write: &Write<'_>, verb: &str) -> bool {
+    let signer = write.new["spec"]["signerName"].as_str().unwrap_or_default();
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
+    [signer, &domain]
+        .into_iter()
+        .any(|name| write.may(&Attributes { verb, group: GROUP, resource: "signers", name, ..Attributes::default() }))
+}
+
+fn refuse(write: &Write<'_>, what: &str) -> ApiError {
+    let signer = write.new["spec"]["signerName"].as_str().unwrap_or_default();
+    write.forbidden(&format!("user not permitted to {what} requests with signerName {signer:?}"))
+}
+
+/// A decision about a request.
+fn approval(write: &Write<'_>) -> Result<(), ApiError> {
+    if may(write, "approve") { Ok(()) } else { Err(refuse(write, "approve")) }
+}
+
+/// A certificate, or a word about it.
+fn status(write: &Write<'_>) -> Result<(), ApiError> {
+    let status = |object: &Value, key: &str| object["status"][key].clone();
+    let old = write.old.unwrap_or(&Value::Null);
+    let untouched = ["certificate", "conditions"].iter().all(|key| status(old, key) == status(write.new, key));
+    if untouched || may(write, "sign") { Ok(()) } else { Err(refuse(write, "sign")) }
+}
+
+/// A new request.
+fn subject(write: &Write<'_>) -> Result<(), ApiError> {
+    if write.old.is_some() || write.new["spec"]["signerName"] != CLIENT_SIGNER {
+        return Ok(());
+    }
+    let subject = Subject::of(&write.new["spec"]["request"]);
+    let refuse =
+        |what: &str| Err(write.forbidden(&format!("use of {CLIENT_SIGNER} signer with {what} is not allowed")));
+    if subject.organizations.iter().any(|name| name == MASTERS) {
+        return refuse(&format!("{MASTERS} group"));
+    }
+    // Other servers of the API believe whoever has this name, whatever user it speaks for.
+    if subject.names.iter().any(|name| name == FRONT_PROXY) {
+        return refuse(&format!("the name {FRONT_PROXY}"));
+    }
+    Ok(())
+}
+
+/// The subject of a request; empty for one that cannot be read, which is refused elsewhere.
+#[derive(Default)]
+struct Subject {
+    names: Vec<String>,
+    organizations: Vec<String>,
+}
+
+impl Subject {
+    fn of(request: &Value) -> Self {
+        let pem = request.as_str().and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default();
+        let Ok((_, block)) = x509_parser::pem::parse_x509_pem(&pem) else { return Self::default() };
+        let Ok((_, parsed)) = X509CertificationRequest::from_der(&block.contents) else { return Self::default() };
+        let subject = parsed.certification_request_info.subject;
+        let text = |name: &AttributeTypeAndValue<'_>| name.as_str().ok().map(str::to_owned);
+        Self {
+            names: subject.iter_common_name().filter_map(text).collect(),
+            organizations: subject.iter_organization().filter_map(text).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{CertificateParams, DnType, KeyPair};
+
+    #[test]
+    fn subjects_are_read() {
+        let mut parameters = CertificateParams::new(Vec::new()).expect("parameters");
+        parameters.distinguished_name.push(DnType::CommonName, FRONT_PROXY);
+        parameters.distinguished_name.push(DnType::OrganizationName, MASTERS);
+        let key = KeyPair::generate().expect("key");
+        let pem = parameters.serialize_request(&key).expect("request").pem().expect("PEM");
+        let subject = Subject::of(&Value::String(STANDARD.encode(pem)));
+        assert!(subject.names.contains(&FRONT_PROXY.to_owned()), "{:?}", subject.names);
+        assert_eq!(subject.organizations, [MASTERS]);
+        assert!(Subject::of(&Value::Null).names.is_empty());
+    }
+}

@@ -1,0 +1,32 @@
+//! PodSecurity: checks pods and pod templates against the Pod Security Standards that their namespace selects.
+
+use crate::admission::Request;
+use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Step, UPDATE};
+use crate::objects::namespace_of;
+use crate::webhook::memo::Stop;
+use kubus_proto::kinds::namespace;
+use kubus_storage::state::Key;
+use kubus_validation::admission::pod_security;
+use serde_json::{Value, json};
+
+/// A create is checked at commit, where NamespaceLifecycle pins the revision of the namespace and so its labels.
+pub static POD_SECURITY: Plugin = Plugin::new(
+    "PodSecurity",
+    &[
+        Hook::on(CREATE, ANY_RESOURCE, Step::Commit(check)),
+        Hook::on(UPDATE, ANY_RESOURCE, Step::Validate(check_update)),
+    ],
+);
+
+fn check(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
+    let key = Key::new(namespace::ROW.resource_key(), "", namespace_of(object));
+    let labels = request.state.get(&key).map(|namespace| namespace.selectable().labels).unwrap_or_default();
+    let warnings = pod_security::check(request.row(), object, &json!({"metadata": {"labels": labels}}))?;
+    output.remarks.warnings.extend(warnings);
+    Ok(())
+}
+
+/// As in Kubernetes, a running pod is checked again only when it gets a new container or image.
+fn check_update(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
+    if pod_security::is_touched(request.row(), object, request.old) { check(request, object, output) } else { Ok(()) }
+}

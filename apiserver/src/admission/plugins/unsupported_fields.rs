@@ -1,0 +1,35 @@
+//! UnsupportedFields, a Kubus plugin: warns about fields of pods and storage objects that Kubus does not implement.
+
+use crate::admission::Request;
+use crate::admission::plugin::{ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
+use crate::webhook::memo::Stop;
+use kubus_proto::path::ResourcePath;
+use kubus_proto::unsupported::{self, Found};
+use serde_json::Value;
+
+/// Most warnings in one response; each is an HTTP header.
+const WARNING_LIMIT: usize = 16;
+
+pub static UNSUPPORTED_FIELDS: Plugin =
+    Plugin::new("UnsupportedFields", &[Hook::on(CREATE_OR_UPDATE, ANY_RESOURCE, Step::Validate(warn))]);
+
+fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
+    output.remarks.warnings.extend(warnings(request.path, object));
+    Ok(())
+}
+
+fn warnings(path: &ResourcePath, object: &Value) -> Vec<String> {
+    let (spec, find): (&str, fn(&Value) -> Vec<Found>) = match (path.row.group, path.row.plural) {
+        _ if !matches!(path.subresource.as_str(), "" | "ephemeralcontainers") => return Vec::new(),
+        ("", "pods") => ("spec", unsupported::in_pod),
+        ("", "podtemplates") => ("template.spec", unsupported::in_pod),
+        ("", "replicationcontrollers") | ("apps", _) | ("batch", "jobs") => ("spec.template.spec", unsupported::in_pod),
+        ("batch", "cronjobs") => ("spec.jobTemplate.spec.template.spec", unsupported::in_pod),
+        ("", "persistentvolumes") => ("spec", unsupported::in_volume),
+        ("", "persistentvolumeclaims") => ("spec", |spec| unsupported::find(unsupported::CLAIM, spec)),
+        ("storage.k8s.io", "csidrivers") => ("spec", |spec| unsupported::find(unsupported::CSI_DRIVER, spec)),
+        _ => return Vec::new(),
+    };
+    let found = find(spec.split('.').fold(object, |value, name| &value[name]));
+    found.iter().take(WARNING_LIMIT).map(|found| format!("{spec}.{found}")).collect()
+}

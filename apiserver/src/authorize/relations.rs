@@ -1,0 +1,77 @@
+//! Which Secrets, ConfigMaps, ServiceAccounts and claims pods and Ingresses refer to: what their nodes and proxies may read.
+
+use crate::authorize::Relations;
+use kubus_proto::ingress::names_secret;
+use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
+use kubus_proto::pod_references::refers;
+use kubus_storage::state::{Key, State};
+use serde_json::Value;
+
+/// Whether a claim is that of a pod's own volume, which is made with the pod and named after both.
+fn is_ephemeral(pod: &Value, claim: &str) -> bool {
+    let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+    let mut own = volumes.filter(|volume| !volume["ephemeral"].is_null());
+    let volume = pod["metadata"]["name"].as_str().and_then(|name| claim.strip_prefix(name)?.strip_prefix('-'));
+    volume.is_some_and(|name| own.any(|volume| volume["name"] == name))
+}
+
+/// Whether the node needs this Secret to mount a CSI volume of one of its pods.
+fn is_volume_secret(state: &State, node: &str, namespace: &str, name: &str) -> bool {
+    state.list(&persistent_volume::ROW.resource_key(), None, None).any(|(key, volume)| {
+        let volume = volume.decode().unwrap_or_default();
+        let mut secrets = ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
+            .iter()
+            .map(|field| &volume["spec"]["csi"][field]);
+        secrets.any(|secret| secret["name"] == name && secret["namespace"] == namespace)
+            && state.node_uses(node, persistent_volume::ROW.plural, "", &key.name)
+    })
+}
+
+impl Relations for State {
+    fn node_of(&self, resource: &str, namespace: &str, name: &str) -> Option<String> {
+        if resource == volume_attachment::ROW.plural {
+            let attachment = self.get(&Key::new(volume_attachment::ROW.resource_key(), "", name))?;
+            return Some(
+                attachment.decode().unwrap_or_default()["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
+            );
+        }
+        let row = kinds::by_plural("", resource)?;
+        self.get(&Key::new(row.resource_key(), namespace, name)).map(|object| object.scope.clone())
+    }
+
+    fn node_uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
+        if resource == persistent_volume::ROW.plural {
+            let volume = self.get(&Key::new(persistent_volume::ROW.resource_key(), "", name));
+            let claim = volume.and_then(|volume| volume.decode().ok()).unwrap_or_default()["spec"]["claimRef"].take();
+            let (Some(namespace), Some(name)) = (claim["namespace"].as_str(), claim["name"].as_str()) else {
+                return false;
+            };
+            return self.node_uses(node, "persistentvolumeclaims", namespace, name);
+        }
+        let pods = pod::ROW.resource_key();
+        let mut own = self.list(&pods, Some(namespace), None).filter(|(_, pod)| pod.scope == node);
+        let is_used = own.any(|(_, pod)| {
+            pod.decode().is_ok_and(|pod| {
+                refers(&pod["spec"], resource, name) || resource == "persistentvolumeclaims" && is_ephemeral(&pod, name)
+            })
+        });
+        is_used || resource == "secrets" && is_volume_secret(self, node, namespace, name)
+    }
+
+    fn ingress_uses(&self, namespace: &str, secret: &str) -> bool {
+        let mut ingresses = self.list(&ingress::ROW.resource_key(), Some(namespace), None);
+        ingresses.any(|(_, ingress)| ingress.decode().is_ok_and(|ingress| names_secret(&ingress, secret)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn claims_of_a_pods_own_volumes_are_known_by_their_names() {
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"volumes": [{"name": "scratch", "ephemeral": {}}, {"name": "x"}]}});
+        assert!(is_ephemeral(&pod, "p-scratch") && !is_ephemeral(&pod, "p-x") && !is_ephemeral(&pod, "scratch"));
+    }
+}

@@ -1,0 +1,183 @@
+//! What every cluster has from the beginning: the leader makes what is missing.
+
+mod api_services;
+mod default_roles;
+
+use crate::aggregation::trust_of_others;
+use crate::pipeline::Api;
+use crate::pipeline::strategy::service_cidr as cidrs;
+use default_roles::Step;
+use futures::{StreamExt, stream};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use kubus_proto::kinds::{config_map, ingress_class, namespace, priority_class, service, service_cidr, storage_class};
+use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_address};
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::storage::LOCAL_PROVISIONER;
+use kubus_proto::{ApiRequest, codec, ingress};
+use kubus_storage::state::{Key, State};
+use kubus_validation::strategy::priority_class::SYSTEM_CLASSES;
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Namespaces that are always there.
+const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
+/// Port of gateways, behind the Service `kubernetes`.
+const API_PORT: u16 = 6443;
+/// Whose right is used: there is nobody to ask yet.
+const IDENTITY: &str = "admin";
+/// How long to wait before another attempt, in milliseconds.
+const RETRY_MS: u64 = 200;
+/// Roles, bindings and APIServices written at the same time.
+const WRITES_IN_FLIGHT_LIMIT: usize = 32;
+
+/// Makes what is missing whenever this apiserver becomes the leader; services of a new cluster have addresses of `ipv6` too,
+/// where it is given. Ends when the store does.
+pub async fn run(api: Api, leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
+    run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6).await;
+}
+
+/// The same with `ipv4` as the Service CIDR of a new cluster.
+pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) {
+    while leadership.wait_for(|leads| *leads).await.is_ok() {
+        while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6).await {
+            tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
+        }
+        if leadership.wait_for(|leads| !*leads).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Makes what is missing; whether everything is there now.
+pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
+    ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6).await
+}
+
+async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> bool {
+    let ipv4 = match cidrs::stored(&api.current(), false) {
+        Some(IpNet::V4(stored)) => stored,
+        _ => ipv4,
+    };
+    let mut whole = true;
+    let trust = (!api.authority().is_empty())
+        .then(|| (ResourcePath::of(&config_map::ROW, "kube-system", "", ""), trust_of_others(api.authority())));
+    for (path, body) in beginnings(ipv4, ipv6).into_iter().chain(trust) {
+        let mut request = ApiRequest::new(Method::Post, path.as_str());
+        request.body = codec::encode(&body).unwrap_or_default().into();
+        let code = api.handle(IDENTITY, request).await.code;
+        // 409: it is there.
+        if !matches!(code, 201 | 409) {
+            tracing::warn!(path, name = %body["metadata"]["name"], code, "cannot make an object");
+            whole = false;
+        }
+    }
+    if !api.authority().is_empty() {
+        // The CA may have been rotated. Otherwise this changes nothing.
+        let trust = trust_of_others(api.authority());
+        let path = ResourcePath::of(
+            &config_map::ROW,
+            "kube-system",
+            trust["metadata"]["name"].as_str().unwrap_or_default(),
+            "",
+        );
+        whole &= send(api, Step { method: Method::Put, path, body: trust }).await;
+    }
+    whole && default_roles(api).await
+}
+
+/// Objects that are always there, beside roles, with the paths of their collections.
+fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
+    // Before the namespaces: without them no controller leads, and the leading one gives nodes ranges by what this says.
+    let cidrs: Vec<String> = [ipv4.to_string()].into_iter().chain(ipv6.map(|range| range.to_string())).collect();
+    let ranges = json!({
+        "metadata": {"name": SERVICE_CIDR, "finalizers": ["networking.k8s.io/service-cidr-finalizer"]},
+        "spec": {"cidrs": cidrs},
+    });
+    let ranges = (ResourcePath::of(&service_cidr::ROW, "", "", ""), ranges);
+    let namespaces = NAMESPACES.map(|name| {
+        let path = ResourcePath::of(&namespace::ROW, "", "", "");
+        (path, json!({"metadata": {"name": name}}))
+    });
+    let classes = SYSTEM_CLASSES.map(|(name, value)| {
+        let description = match name {
+            "system-node-critical" => {
+                "Used for system critical pods that must not be moved from their current node."
+            }
+            _ => "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
+        };
+        let path = ResourcePath::of(&priority_class::ROW, "", "", "");
+        (path, json!({"metadata": {"name": name}, "value": value, "description": description}))
+    });
+    let kubernetes = json!({
+        "metadata": {"name": "kubernetes", "labels": {"component": "apiserver", "provider": "kubernetes"}},
+        "spec": {"clusterIP": api_address(ipv4),
+            "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": API_PORT}]},
+    });
+    let service = (ResourcePath::of(&service::ROW, "default", "", ""), kubernetes);
+    // Claims that name no class get a folder on the node that their pod comes to.
+    let standard = json!({
+        "metadata": {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": true,
+    });
+    let standard = (ResourcePath::of(&storage_class::ROW, "", "", ""), standard);
+    let class = json!({
+        "metadata": {"name": ingress::OWN_CLASS},
+        "spec": {"controller": ingress::CONTROLLER},
+    });
+    let class = (ResourcePath::of(&ingress_class::ROW, "", "", ""), class);
+    // Each node answers at this address; `kubectl cluster-info` looks for the labels.
+    let names = json!({
+        "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
+            "kubernetes.io/name": "KubeDNS"}},
+        "spec": {"clusterIP": dns_address(ipv4), "ports": [
+            {"name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53},
+            {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]},
+    });
+    let names = (ResourcePath::of(&service::ROW, "kube-system", "", ""), names);
+    let objects = [service, standard, class, names];
+    [ranges].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
+}
+
+/// Whether every default role and binding is there: without them users may not even ask what they may do.
+pub fn has_default_roles(state: &State) -> bool {
+    default_roles::steps(state).is_empty()
+}
+
+/// Makes and completes the default roles and bindings, and what says what is served; whether all are there now.
+async fn default_roles(api: &Api) -> bool {
+    let state = api.current();
+    let flow_control =
+        crate::flow_control::default_objects().filter_map(|(row, object)| create_if_missing(&state, row, object));
+    let steps = flow_control.chain(default_roles::steps(&state)).chain(api_services::steps(&state));
+    let (unmade, others): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.method == Method::Post);
+    let mut whole = true;
+    // What is deleted is made anew, so deletions come first.
+    for steps in [others, unmade] {
+        let codes = stream::iter(steps).map(|step| send(api, step)).buffer_unordered(WRITES_IN_FLIGHT_LIMIT);
+        whole &= codes.all(|done| async move { done }).await;
+    }
+    whole
+}
+
+/// The step that creates a cluster-scoped object, unless it exists.
+fn create_if_missing(state: &State, row: &kubus_proto::KindRow, body: Value) -> Option<Step> {
+    let key = Key::new(row.resource_key(), "", body["metadata"]["name"].as_str()?);
+    state.get(&key).is_none().then(|| Step { method: Method::Post, path: ResourcePath::of(row, "", "", ""), body })
+}
+
+async fn send(api: &Api, step: Step) -> bool {
+    let mut request = ApiRequest::new(step.method, step.path.as_str());
+    if !step.body.is_null() {
+        request.body = codec::encode(&step.body).unwrap_or_default().into();
+    }
+    let code = api.handle(IDENTITY, request).await.code;
+    // 404, 409: somebody else was faster.
+    let done = matches!(code, 200 | 201 | 404 | 409);
+    if !done {
+        tracing::warn!(path = step.path, code, "cannot write a default object");
+    }
+    done
+}

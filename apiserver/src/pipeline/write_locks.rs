@@ -1,0 +1,77 @@
+//! Per-key write locks. Writers of one object take turns, so that under contention they make progress instead of
+//! conflicting with each other.
+
+use kubus_storage::state::Key;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::OwnedMutexGuard;
+
+type Lock = Arc<tokio::sync::Mutex<()>>;
+
+/// One lock for each object that is being written.
+#[derive(Default)]
+pub struct WriteLocks(Mutex<HashMap<Key, Lock>>);
+
+/// The head of a lock; the next one follows when it is dropped.
+pub struct WriteGuard<'a> {
+    locks: &'a WriteLocks,
+    key: Key,
+    guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl WriteLocks {
+    /// Waits for the guard to write `key`.
+    pub async fn lock(&self, key: &Key) -> WriteGuard<'_> {
+        let lock = {
+            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            locks.entry(key.clone()).or_default().clone()
+        };
+        // The guard is made first, so that a writer who gives up while waiting leaves the lock tidy.
+        let mut guard = WriteGuard { locks: self, key: key.clone(), guard: None };
+        guard.guard = Some(lock.lock_owned().await);
+        guard
+    }
+}
+
+impl Drop for WriteGuard<'_> {
+    fn drop(&mut self) {
+        let mut locks = self.locks.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Left only now: two who leave at once would each take the other for one who stays, and the lock would be kept.
+        drop(self.guard.take());
+        // Only the map has it: nobody stands in the lock, and nobody can enter it without the map.
+        if locks.get(&self.key).is_some_and(|lock| Arc::strong_count(lock) == 1) {
+            locks.remove(&self.key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_at_a_time_and_no_line_is_left_behind() {
+        let locks = Arc::new(WriteLocks::default());
+        let inside = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+        let key = Key::new("/pods", "a", "b");
+        let tasks: Vec<_> = (0..50)
+            .map(|_| {
+                let (locks, inside, key) = (locks.clone(), inside.clone(), key.clone());
+                tokio::spawn(async move {
+                    let _turn = locks.lock(&key).await;
+                    assert_eq!(inside.fetch_add(1, std::sync::atomic::Ordering::SeqCst), 0);
+                    tokio::task::yield_now().await;
+                    inside.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
+                })
+            })
+            .collect();
+        tasks[49].abort();
+        for task in tasks {
+            let _ = task.await;
+        }
+        let other = locks.lock(&Key::new("/pods", "a", "c")).await;
+        assert_eq!(locks.0.lock().expect("locks").len(), 1);
+        drop(other);
+        assert!(locks.0.lock().expect("locks").is_empty());
+    }
+}

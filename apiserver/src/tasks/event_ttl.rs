@@ -1,0 +1,127 @@
+//! Lets events go an hour after they were last written, as `--event-ttl` of Kubernetes' apiserver does: whatever happens leaves
+//! some, and nobody else deletes them.
+//! <https://kubernetes.io/docs/reference/command-line-tools-reference/kube-apiserver/>
+
+use crate::pipeline::Api;
+use crate::pipeline::blocking::run_blocking;
+use jiff::{SignedDuration, Timestamp};
+use kubus_proto::chance::{self, HashMap};
+use kubus_proto::kinds::event;
+use kubus_storage::state::{Action, Key, Name, Object, Op, RequestId, Require, State, Transaction};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often it is looked which events are old.
+const LOOK_PAUSE: Duration = Duration::from_secs(30);
+/// Most events that go with one write.
+const BATCH_COUNT: usize = 256;
+/// Between two such writes: watchers and the change log must keep up where a cluster has long kept all of them.
+const BATCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// When events were last written, beside the revision that says so.
+type Written = HashMap<Arc<Name>, (u64, Timestamp)>;
+
+/// Deletes events that are older than `ttl` while this apiserver leads, or none where that is zero. Ends when the store does.
+pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration) {
+    if ttl.is_zero() {
+        return;
+    }
+    let mut written = Written::default();
+    while leadership.wait_for(|leads| *leads).await.is_ok() {
+        let (state, now, mut before) = (api.current(), chance::now(), std::mem::take(&mut written));
+        // The first look reads every event there is.
+        let look = move || (old(&state, &mut before, now, ttl), before);
+        let old: Vec<Op>;
+        (old, written) = run_blocking("looking for old events", look).await.unwrap_or_default();
+        for batch in old.chunks(BATCH_COUNT) {
+            // Each by itself: one that was written again meanwhile stays, and the others go.
+            let request = chance::uuid();
+            let id = |part| RequestId { request, part };
+            let deletions = (0..).zip(batch).map(|(part, op)| Transaction { id: id(part), ops: vec![op.clone()] });
+            if let Err(error) = api.propose(deletions.collect()).await {
+                tracing::debug!(%error, "old events stay for now");
+                break;
+            }
+            tokio::time::sleep(BATCH_PAUSE).await;
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// Deletions of those events that were last written longer than `ttl` before `now`. `written` is what was found at the last look.
+fn old(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) -> Vec<Op> {
+    let ttl = SignedDuration::try_from(ttl).unwrap_or(SignedDuration::MAX);
+    let before = std::mem::take(written);
+    let mut old = Vec::new();
+    for (name, object) in state.list(&event::ROW.resource_key(), None, None) {
+        let at = match before.get(name) {
+            Some((revision, at)) if *revision == object.revision => *at,
+            Some(_) => now,
+            None => last_written(object, now),
+        };
+        if now.duration_since(at) > ttl {
+            let key = Key::new(event::ROW.resource_key(), &*name.namespace, &*name.name);
+            old.push(Op { key, require: Require::revision(object.revision), action: Action::Delete });
+        }
+        written.insert(name.clone(), (object.revision, at));
+    }
+    old
+}
+
+/// The latest moment an event tells of, which is at most `now`: clocks of those who write events may be wrong.
+fn last_written(event: &Object, now: Timestamp) -> Timestamp {
+    let event = event.decode().unwrap_or_default();
+    let moments = [
+        &event["metadata"]["creationTimestamp"],
+        &event["lastTimestamp"],
+        &event["eventTime"],
+        &event["series"]["lastObservedTime"],
+    ];
+    moments.iter().filter_map(|moment| moment.as_str()?.parse().ok()).max().map_or(now, |last: Timestamp| last.min(now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_storage::state::Draft;
+    use kubus_storage::store::{Consensus, Local};
+    use serde_json::{Value, json};
+
+    async fn put(store: &Local, name: &str, moments: Value) {
+        let mut object = json!({"metadata": {"namespace": "ns", "name": name, "uid": name}});
+        moments.as_object().into_iter().flatten().for_each(|(key, value)| object[key] = value.clone());
+        let action = Action::Put(Draft::encode(&event::ROW, &object).expect("encodes"));
+        let key = Key::new(event::ROW.resource_key(), "ns", name);
+        let id = RequestId { request: uuid::Uuid::new_v4(), part: 0 };
+        let ops = vec![Op { key, require: Require::default(), action }];
+        store.propose(vec![Transaction { id, ops }]).await.expect("written");
+    }
+
+    #[tokio::test]
+    async fn events_go_when_nobody_has_written_them_for_long() {
+        let (store, mut written) = (Local::default(), Written::default());
+        let (hour, at) = (Duration::from_secs(3_600), |time: &str| format!("2026-01-01T{time}Z"));
+        let now = |time: &str| at(time).parse::<Timestamp>().expect("a time");
+        put(&store, "once", json!({"lastTimestamp": at("10:00:00")})).await;
+        put(&store, "again", json!({"eventTime": at("10:00:00"), "series": {"lastObservedTime": at("10:40:00")}}))
+            .await;
+        put(&store, "wrong-clock", json!({"lastTimestamp": at("23:00:00")})).await;
+        put(&store, "no-time", json!({})).await;
+        let mut names = |time: &str| {
+            let old = old(&store.state(), &mut written, now(time), hour);
+            old.into_iter().map(|op| op.key.name).collect::<Vec<_>>()
+        };
+        assert_eq!(names("10:59:00"), [""; 0]);
+        assert_eq!(names("11:00:01"), ["once"]);
+        assert_eq!(names("11:40:01"), ["again", "once"]);
+        assert_eq!(
+            names("12:00:00"),
+            ["again", "no-time", "once", "wrong-clock"],
+            "an hour after they were first seen"
+        );
+        put(&store, "once", json!({"lastTimestamp": at("11:30:00")})).await;
+        let left = old(&store.state(), &mut written, now("12:00:00"), hour);
+        assert_eq!(left.len(), 3, "one was written again");
+    }
+}
