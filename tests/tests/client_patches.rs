@@ -1,11 +1,14 @@
 //! The patches that `kubus apply` and `kubus edit` compute, applied by the apiserver: what comes out is what was wanted.
 
-use kubus_apiserver::patch::{PatchKind, apply_patch};
 use kubus_cli::merge::{three_way, two_way};
 use kubus_proto::kinds::deployment::ROW;
 use kubus_proto::merge_keys::{MergeType, Rule, of_kind};
+use kubus_schema::patch::PatchKind;
+use kubus_schema::{MergeRule, Schema, Shape, merge_rule};
+use kubus_validation::strategy::{self, apply_patch};
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// What somebody applies: of `modified` everything; of `current` what `original` did not say either.
 fn wanted(kind: &MergeType, original: &Value, modified: &Value, current: &Value) -> Value {
@@ -132,4 +135,45 @@ proptest! {
         let patch = two_way(&ROW, &original, &edited);
         prop_assert_eq!(patched(&original, &patch), edited, "{}", patch);
     }
+}
+
+/// Compares the client's rule with the server's for every field that can be reached from a type.
+fn compare_rules(schema: &Schema, type_name: &'static str, client: &MergeType, seen: &mut BTreeSet<&'static str>) {
+    if !seen.insert(type_name) {
+        return;
+    }
+    for (field, shape) in &schema.types[type_name] {
+        let server = merge_rule(type_name, field);
+        let (inner, rule) = match (shape, client.rule(field, matches!(shape, Shape::Struct(_) | Shape::Map(_)))) {
+            (Shape::List(item), Rule::List { key, item: inner, .. }) => {
+                (Some((&**item, inner)), MergeRule { merge: true, replace: false, key: Some(key) })
+            }
+            (_, Rule::Set) => (None, MergeRule { merge: true, ..MergeRule::default() }),
+            (_, Rule::Map(inner) | Rule::RetainedMap(inner)) => (Some((shape, inner)), MergeRule::default()),
+            (Shape::Struct(_) | Shape::Map(_), _) => (None, MergeRule { replace: true, ..MergeRule::default() }),
+            // A list or scalar is replaced with or without the marker.
+            _ => (None, MergeRule { merge: server.merge && !matches!(shape, Shape::List(_)), ..server }),
+        };
+        assert_eq!(rule, server, "{type_name}.{field}");
+        if let Some((Shape::Struct(name), inner)) = inner {
+            compare_rules(schema, name, inner, seen);
+        }
+    }
+}
+
+#[test]
+fn client_and_server_merge_every_field_of_every_kind_alike() {
+    for row in kubus_proto::KIND_TABLE {
+        let (schema, mut seen) = ((strategy::of(row).schema)(), BTreeSet::new());
+        compare_rules(schema, schema.root, of_kind(row.group, row.kind), &mut seen);
+        assert!(seen.contains("ObjectMeta"), "{}", row.kind);
+    }
+}
+
+#[test]
+fn apply_deletes_a_webhook_that_was_removed_from_the_file() {
+    let row = &kubus_proto::kinds::validating_webhook_configuration::ROW;
+    let with = |names: &[&str]| json!({"webhooks": names.iter().map(|name| json!({"name": name})).collect::<Value>()});
+    let patch = three_way(row, &with(&["a", "b"]), &with(&["a"]), &with(&["a", "b", "other"]));
+    assert_eq!(apply_patch(PatchKind::Strategic, row, &with(&["a", "b", "other"]), &patch), Ok(with(&["a", "other"])));
 }
