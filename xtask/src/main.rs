@@ -4,6 +4,7 @@ mod build;
 mod dist;
 mod fuzz;
 mod hosts;
+mod layers;
 mod tables;
 mod test;
 mod testbed;

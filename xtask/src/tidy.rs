@@ -1,67 +1,33 @@
-//! Checks of the tree that no compiler makes: paths in the documents exist, modules say what they own, files stay small.
+//! Checks that the compiler does not make: dependency direction, paths and links in the manual, module headers, file sizes.
 
 use super::build::root;
+use super::layers::{self, Package};
 use anyhow::bail;
 use std::path::{Path, PathBuf};
 
-/// Documents whose paths must exist.
-const DOCUMENTS: [&str; 11] = [
-    "README.md",
-    "docs/API.md",
-    "docs/ARCHITECTURE.md",
-    "docs/DEVELOPMENT.md",
-    "docs/DOCUMENTS.md",
-    "docs/FEATURES.md",
-    "docs/GUARANTEES.md",
-    "docs/HOSTS.md",
-    "docs/NODES.md",
-    "docs/OPERATIONS.md",
-    "docs/RECOVERY.md",
-];
-/// Lines up to which a source file is easy to read; a few may be longer.
+/// The length up to which a source file is easy to read, without its unit tests.
 const LONG_FILE_LINES: usize = 450;
 /// How many source files may be longer than that.
 const LONG_FILES: usize = 12;
-/// Folders whose files are sources of the project.
-const CRATES: [&str; 15] = [
-    "proto",
-    "client",
-    "apiserver",
-    "scheduler",
-    "controllers",
-    "nodeagent",
-    "gateway",
-    "ingress",
-    "cli",
-    "kubus",
-    "tests",
-    "tests/testbed",
-    "fuzz",
-    "bench",
-    "xtask",
-];
 
 /// Fails with every finding.
 pub fn check() -> anyhow::Result<()> {
-    let mut findings = Vec::new();
-    for document in DOCUMENTS {
-        let text = std::fs::read_to_string(root().join(document)).unwrap_or_default();
-        if text.is_empty() {
-            findings.push(format!("{document} is missing"));
-        }
-        findings.extend(
-            missing_paths(&text, &root())
-                .into_iter()
-                .map(|path| format!("{document} names {path}, which is not there")),
-        );
+    let packages = layers::packages()?;
+    let mut findings: Vec<String> = packages.iter().flat_map(Package::violations).collect();
+    for document in documents() {
+        let text = std::fs::read_to_string(&document)?;
+        let name = document.strip_prefix(root()).unwrap_or(&document).display();
+        let missing =
+            [missing_paths(&text, &root()), broken_links(&text, document.parent().unwrap_or(&root()))].concat();
+        findings.extend(missing.into_iter().map(|path| format!("{name} refers to {path}, which does not exist")));
     }
-    findings.extend(CRATES.iter().flat_map(|name| undeclared_tests(&root().join(name).join("tests"))));
+    findings.extend(packages.iter().flat_map(|package| undeclared_tests(&package.directory.join("tests"))));
     let mut long = Vec::new();
-    for file in CRATES.iter().flat_map(|name| sources(&root().join(name).join("src"))) {
+    for file in packages.iter().flat_map(|package| sources(&package.directory.join("src"))) {
         let text = std::fs::read_to_string(&file)?;
         let name = file.strip_prefix(root()).unwrap_or(&file).display().to_string();
         if !text.starts_with("//! ") {
-            findings.push(format!("{name}: the first line must say what the module owns (//! …)"));
+            findings.push(format!("{name}: the first line must be a module comment (//! …)"));
         }
         let lines = text.lines().take_while(|line| *line != "#[cfg(test)]").count();
         if lines > LONG_FILE_LINES {
@@ -77,7 +43,7 @@ pub fn check() -> anyhow::Result<()> {
     bail!("the tree is not tidy:\n{}", findings.join("\n"));
 }
 
-/// Test files that `main.rs` does not declare. Cargo would ignore them without a word.
+/// Test files that `main.rs` does not declare. Cargo would silently ignore them.
 fn undeclared_tests(directory: &Path) -> Vec<String> {
     let main = std::fs::read_to_string(directory.join("main.rs")).unwrap_or_default();
     let is_declared = |file: &PathBuf| {
@@ -88,19 +54,31 @@ fn undeclared_tests(directory: &Path) -> Vec<String> {
     files.map(|file| format!("{} never runs: declare it in main.rs beside it", file.display())).collect()
 }
 
-/// Words in backquotes that look like paths of the project and are not there.
+/// The Markdown files of the manual.
+fn documents() -> Vec<PathBuf> {
+    let entries = [".", "docs", "deploy"].into_iter().flat_map(|directory| std::fs::read_dir(root().join(directory)));
+    let files = entries.flatten().flatten().map(|entry| entry.path());
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// Words in backquotes that start in a directory of the project and do not exist.
 fn missing_paths(text: &str, root: &Path) -> Vec<String> {
-    let words = text.split('`').skip(1).step_by(2);
-    let paths = words.filter(|word| {
-        CRATES.iter().chain(&["deploy", "docs", ".ci"]).any(|folder| word.starts_with(&format!("{folder}/")))
-            && !word.contains([' ', '<', '*', '{'])
-    });
+    let is_ours = |top: &str| ["deploy", "docs", ".ci"].contains(&top) || root.join(top).join("Cargo.toml").exists();
+    let words = text.split('`').skip(1).step_by(2).filter(|word| !word.contains([' ', '\n', '<', '*', '{']));
+    let paths =
+        words.filter(|word| word.split_once('/').is_some_and(|(top, _)| !matches!(top, "" | ".") && is_ours(top)));
     paths.filter(|path| !root.join(path.trim_end_matches('/')).exists()).map(str::to_owned).collect()
 }
 
-fn sources(folder: &Path) -> Vec<PathBuf> {
+/// Relative Markdown links whose file does not exist.
+fn broken_links(text: &str, directory: &Path) -> Vec<String> {
+    let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+    targets.filter(|target| !target.contains(':') && !directory.join(target).exists()).map(str::to_owned).collect()
+}
+
+fn sources(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
             found.extend(sources(&path));
@@ -125,5 +103,11 @@ mod tests {
     fn only_paths_that_are_not_there_are_found() {
         let text = "see `xtask/src/tidy.rs`, `cargo xtask up`, `proto/src/nope.rs` and `proto/src/<kind>.rs`";
         assert_eq!(missing_paths(text, &root()), ["proto/src/nope.rs"]);
+    }
+
+    #[test]
+    fn only_links_to_missing_files_are_found() {
+        let text = "[a](README.md#limits), [b](#here), [c](https://kubernetes.io/), [d](docs/nope.md#x)";
+        assert_eq!(broken_links(text, &root()), ["docs/nope.md"]);
     }
 }
