@@ -1,8 +1,8 @@
 //! Bodies of requests: read within limits, and turned from JSON or YAML into the bus' MessagePack.
 
+use crate::body_budget::BodyBudget;
 use crate::document::{self, Document};
 use crate::protobuf::{self, ProtobufError};
-use crate::room::Room;
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use http_body_util::BodyExt;
@@ -17,26 +17,26 @@ pub const BODY_LIMIT_BYTES: usize = 3 * 1024 * 1024;
 /// Largest body that is taken to its end before it is refused, in bytes.
 const DISCARD_LIMIT_BYTES: usize = 32 * 1024 * 1024;
 /// How long a whole body may take to arrive, in milliseconds.
-const BODY_MS: u64 = 60_000;
+const BODY_TIMEOUT_MS: u64 = 60_000;
 
 /// A body larger than this needs a place of its own while it is held, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
 /// Most larger ones at a time; the next one is not read on before there is a place for it.
 const LARGE_LIMIT: usize = 128;
 /// So much must come of one for it not to count as silent, in bytes: a byte now and then would keep a place as well.
-const PIECE_BYTES: usize = 16 * 1024;
+const PROGRESS_BYTES: usize = 16 * 1024;
 /// When a client should try again whose body had to give way, in seconds.
 const RETRY_AFTER_SECONDS: u32 = 1;
 
 /// Places for large bodies: what is held of bodies is bounded, however many come at once and however slowly.
-static LARGE: Room = Room::new(LARGE_LIMIT);
+static LARGE: BodyBudget = BodyBudget::new(LARGE_LIMIT);
 
 /// A body that has arrived.
 #[derive(Debug)]
 pub struct Content {
     /// All of it.
     pub bytes: Bytes,
-    _place: Option<SemaphorePermit<'static>>,
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
 /// What a body is written in.
@@ -56,48 +56,48 @@ where
     read_into(&LARGE, body).await
 }
 
-async fn read_into<B>(room: &'static Room, body: B) -> Result<Content, ApiError>
+async fn read_into<B>(budget: &'static BodyBudget, body: B) -> Result<Content, ApiError>
 where
     B: Body<Data = Bytes, Error: std::fmt::Display>,
 {
     let mut body = std::pin::pin!(body);
     let reading = async {
-        let (mut whole, mut taken, mut place) = (BytesMut::new(), 0_usize, None);
+        let (mut whole, mut received, mut permit) = (BytesMut::new(), 0_usize, None);
         // When the last piece had come, and how much that was by then.
         let (mut since, mut counted) = (Instant::now(), 0);
         loop {
             let frame = tokio::select! {
                 biased;
                 frame = body.frame() => frame,
-                () = room.wanted(since), if place.is_some() => return Err(too_slow()),
+                () = budget.evicted(since), if permit.is_some() => return Err(too_slow()),
             };
             let Some(frame) = frame else { break };
             let frame = frame.map_err(|error| bad(format!("the body cannot be read: {error}")))?;
             // Trailers say nothing here.
             let Ok(data) = frame.into_data() else { continue };
-            taken = taken.saturating_add(data.len());
-            if taken > DISCARD_LIMIT_BYTES {
+            received = received.saturating_add(data.len());
+            if received > DISCARD_LIMIT_BYTES {
                 return Err(too_large());
             }
-            let is_new = taken > SMALL_BYTES && place.is_none();
+            let is_new = received > SMALL_BYTES && permit.is_none();
             if is_new {
-                place = room.take().await;
+                permit = budget.acquire().await;
             }
-            if is_new || taken - counted >= PIECE_BYTES {
-                (since, counted) = (Instant::now(), taken);
+            if is_new || received - counted >= PROGRESS_BYTES {
+                (since, counted) = (Instant::now(), received);
             }
-            if taken <= BODY_LIMIT_BYTES {
+            if received <= BODY_LIMIT_BYTES {
                 whole.extend_from_slice(&data);
             } else {
                 whole = BytesMut::new();
             }
         }
-        if taken > BODY_LIMIT_BYTES {
+        if received > BODY_LIMIT_BYTES {
             return Err(too_large());
         }
-        Ok(Content { bytes: whole.freeze(), _place: place })
+        Ok(Content { bytes: whole.freeze(), _permit: permit })
     };
-    tokio::time::timeout(Duration::from_millis(BODY_MS), reading)
+    tokio::time::timeout(Duration::from_millis(BODY_TIMEOUT_MS), reading)
         .await
         .unwrap_or_else(|_| Err(ApiError::new(Reason::Timeout, "the body took too long to arrive")))
 }
@@ -213,8 +213,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_stops_in_the_middle_gives_way_to_who_does_not() {
-        let room: &'static Room = Box::leak(Box::new(Room::new(2)));
+    async fn a_stalled_upload_is_evicted_and_a_slow_one_is_not() {
+        let budget: &'static BodyBudget = Box::leak(Box::new(BodyBudget::new(2)));
         let body = |first: usize, pause_ms: u64, pieces: usize, piece: usize| {
             let pieces = futures::stream::unfold(0, move |count| async move {
                 if count > 0 {
@@ -223,19 +223,19 @@ mod tests {
                 let data = Bytes::from(vec![b'x'; if count == 0 { first } else { piece }]);
                 (count < pieces).then(|| (Ok::<_, String>(http_body::Frame::data(data)), count + 1))
             });
-            read_into(room, http_body_util::StreamBody::new(Box::pin(pieces)))
+            read_into(budget, http_body_util::StreamBody::new(Box::pin(pieces)))
         };
         let large = SMALL_BYTES + 1;
         // One is as good as silent, the other one comes slowly but steadily.
         let silent = tokio::spawn(body(large, 900, 60, 1));
-        let slow = tokio::spawn(body(large, 900, 20, PIECE_BYTES));
+        let slow = tokio::spawn(body(large, 900, 20, PROGRESS_BYTES));
         tokio::time::sleep(Duration::from_millis(1)).await;
         let begun = Instant::now();
         assert!(body(large, 0, 1, 0).await.is_ok());
         assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
-        let error = silent.await.expect("an answer").expect_err("it gives way");
+        let error = silent.await.expect("a result").expect_err("it gives way");
         assert_eq!((error.reason, error.retry_after_seconds), (Reason::TooManyRequests, Some(1)));
-        assert!(slow.await.expect("an answer").is_ok());
+        assert!(slow.await.expect("a result").is_ok());
     }
 
     #[test]

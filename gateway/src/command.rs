@@ -1,10 +1,10 @@
 //! `kubus-gateway`: one process that speaks HTTPS on one side and the bus on the other.
 
-use crate::tls::serving::{Serving, ServingFiles};
+use crate::tls::serving::{ServingCertificate, ServingFiles};
 use crate::{Gateway, listen, tls};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::{Bus, Credentials, metrics};
+use kubus_client::{Bus, Credentials, metrics, open_files};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = CERTIFICATE_LIFE_S)]
     certificate_life_s: u64,
     /// Most connections of clients at a time; another one takes the place of one that has nothing to do.
-    #[arg(long, value_name = "COUNT", default_value_t = listen::CONNECTION_LIMIT)]
+    #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]
     connections: usize,
 }
 
@@ -59,7 +59,8 @@ async fn run() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     let stop = CancellationToken::new();
-    let connections = listen::possible_connections(arguments.connections)?;
+    let file_limit = open_files::raise_limit().context("cannot raise the open file limit")?;
+    let connections = kubus_http::max_connections(arguments.connections, file_limit);
 
     let files = ServingFiles {
         certificate: arguments.certificate,
@@ -69,14 +70,14 @@ async fn run() -> anyhow::Result<()> {
         names: arguments.name,
         life_s: arguments.certificate_life_s,
     };
-    let serving = Arc::new(Serving::start(files).context("cannot get a serving certificate")?);
+    let serving = Arc::new(ServingCertificate::start(files).context("cannot get a serving certificate")?);
     let tls = tls::configuration(&serving).context("cannot set TLS up")?;
     let mut sockets = Vec::new();
     for address in arguments.listen {
         sockets.push(listen::bind(address).await.with_context(|| format!("cannot listen on {address}"))?);
         tracing::info!(%address, "listening");
     }
-    let gateway = Gateway::new(stop.clone()).showing(serving.clone());
+    let gateway = Gateway::new(stop.clone()).with_certificate(serving.clone());
     tokio::spawn(serving.clone().watch(stop.clone()));
     let connecting = tokio::spawn({
         let gateway = gateway.clone();

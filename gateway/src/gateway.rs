@@ -1,15 +1,16 @@
 //! One request from its head to its answer's head. Holds nothing but the connection to the bus.
 
-use crate::answer::{self, Body};
-use crate::caller::{self, Peer};
+use crate::credentials::{self, Peer};
 use crate::metrics::{self, Metrics};
+use crate::response;
 use crate::route::{self, Route};
-use crate::tls::serving::Serving;
+use crate::tls::serving::ServingCertificate;
 use crate::{body, health, upgrade, watch};
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use kubus_client::metrics::Subject;
 use kubus_client::{Bus, BusError};
+use kubus_http::Body;
 use kubus_proto::request::Method;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, Reason};
@@ -17,8 +18,11 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+#[doc(hidden)]
+pub use crate::compat::gateway::*;
+
 /// Most requests in work at a time that are no watches or streams; what comes beyond them is told to come again.
-const IN_WORK_LIMIT: usize = 2_048;
+const IN_FLIGHT_LIMIT: usize = 2_048;
 /// When a client should try again while the bus is not there yet, in seconds.
 const RETRY_AFTER_SECONDS: u32 = 1;
 /// Longest `Audit-ID` of a client's own that is taken over, in bytes.
@@ -34,9 +38,9 @@ pub struct Gateway {
 
 struct Inner {
     bus: OnceLock<Bus>,
-    certificate: OnceLock<Arc<Serving>>,
+    certificate: OnceLock<Arc<ServingCertificate>>,
     metrics: Metrics,
-    in_work: Semaphore,
+    in_flight: Semaphore,
     stop: CancellationToken,
 }
 
@@ -48,21 +52,21 @@ impl Gateway {
                 bus: OnceLock::new(),
                 certificate: OnceLock::new(),
                 metrics: Metrics::new(),
-                in_work: Semaphore::new(IN_WORK_LIMIT),
+                in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
                 stop,
             }),
         }
     }
 
     /// The same with the certificate that is shown, for its health.
-    pub fn showing(self, certificate: Arc<Serving>) -> Self {
+    pub fn with_certificate(self, certificate: Arc<ServingCertificate>) -> Self {
         let _ = self.inner.certificate.set(certificate);
         self
     }
 
     /// Whether the certificate that is shown is good at this moment.
-    pub fn certificate_is_good(&self) -> bool {
-        self.inner.certificate.get().is_none_or(|certificate| certificate.is_good())
+    pub fn certificate_is_valid(&self) -> bool {
+        self.inner.certificate.get().is_none_or(|certificate| certificate.is_valid())
     }
 
     /// What is counted.
@@ -92,24 +96,24 @@ impl Gateway {
 
     /// Answers a request, whatever it is.
     pub async fn handle(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
-        caller::reveal_token(request.headers_mut());
+        credentials::move_websocket_token(request.headers_mut());
         let audit_id = audit_id(request.headers());
         // Whoever passes the request on finds it there.
         request.headers_mut().insert(AUDIT_ID, audit_id.clone());
-        let mut response = match self.answer(peer, request).await {
+        let mut response = match self.dispatch(peer, request).await {
             Ok(response) => response,
-            Err(error) => answer::refusal(&error),
+            Err(error) => response::from_error(&error),
         };
         response.headers_mut().insert(AUDIT_ID, audit_id);
         response
     }
 
-    async fn answer(&self, peer: &Peer, mut request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    async fn dispatch(&self, peer: &Peer, mut request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let method = route::method(request.method())?;
         let route = route::route(request.method(), request.uri())?;
         let path = request.uri().path();
         if let (Route::Request, Method::Get) = (&route, method)
-            && let Some(health) = health::answer(self, path, request.uri().query().unwrap_or_default()).await
+            && let Some(health) = health::handle(self, path, request.uri().query().unwrap_or_default()).await
         {
             return Ok(health);
         }
@@ -117,59 +121,59 @@ impl Gateway {
         match route {
             Route::Upgrade => {
                 let subject = Subject::of(method, path, false, true);
-                peer.paced.set();
-                let lasting = requests.begin_long(&subject);
-                let answer = match caller::on_behalf(peer, request.headers()) {
-                    Ok(on_behalf) => upgrade::answer(self, on_behalf, request).await,
+                peer.paced.disable();
+                let guard = requests.begin_long(&subject);
+                let result = match credentials::on_behalf(peer, request.headers()) {
+                    Ok(on_behalf) => upgrade::handle(self, on_behalf, request).await,
                     Err(error) => Err(error),
                 };
-                requests.end(&subject, None, code(&answer));
-                answer.map(|answer| answer::counted(answer, lasting))
+                requests.end(&subject, None, code(&result));
+                result.map(|result| kubus_http::with_guard(result, guard))
             }
             Route::Watch { path, query } => {
                 let subject = Subject::of(method, &path, true, false);
-                let lasting = requests.begin_long(&subject);
-                let answer = match caller::on_behalf(peer, request.headers()) {
-                    Ok(on_behalf) => watch::answer(self, on_behalf, &mut request, &path, &query).await,
+                let guard = requests.begin_long(&subject);
+                let result = match credentials::on_behalf(peer, request.headers()) {
+                    Ok(on_behalf) => watch::handle(self, on_behalf, &mut request, &path, &query).await,
                     Err(error) => Err(error),
                 };
-                requests.end(&subject, None, code(&answer));
-                answer.map(|answer| answer::counted(answer, lasting))
+                requests.end(&subject, None, code(&result));
+                result.map(|result| kubus_http::with_guard(result, guard))
             }
             Route::Request => {
                 let subject = Subject::of(method, path, false, false);
-                let in_work = requests.begin(method);
-                let answer = self.carry(peer, request).await;
-                requests.end(&subject, Some(in_work), code(&answer));
-                answer
+                let in_flight = requests.begin(method);
+                let result = self.forward(peer, request).await;
+                requests.end(&subject, Some(in_flight), code(&result));
+                result
             }
         }
     }
 
     /// One question, one answer.
-    async fn carry(&self, peer: &Peer, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let on_behalf = caller::on_behalf(peer, request.headers())?;
-        let mut asked = asked(on_behalf, &request)?;
-        let form = answer::Form::of(&asked.accept, &asked.path)?;
+    async fn forward(&self, peer: &Peer, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+        let on_behalf = credentials::on_behalf(peer, request.headers())?;
+        let mut api = api_request(on_behalf, &request)?;
+        let form = response::Format::negotiate(&api.accept, &api.path)?;
         let (parts, content) = request.into_parts();
         let content = body::read(content).await?;
         // Who is still sending takes nobody's place.
-        let _place = self.inner.in_work.try_acquire().map_err(|_| busy())?;
+        let _permit = self.inner.in_flight.try_acquire().map_err(|_| busy())?;
         if !content.bytes.is_empty() {
             let bytes = content.bytes.clone();
-            (asked.body, asked.duplicate_fields) = body::decode(asked.method, &asked.content_type, bytes)?;
-            body::check_applied(&asked, &content.bytes)?;
+            (api.body, api.duplicate_fields) = body::decode(api.method, &api.content_type, bytes)?;
+            body::check_applied(&api, &content.bytes)?;
         }
-        if asked.method == Method::Get && is_metrics(&asked.path) {
-            return metrics::answer(self, asked).await;
+        if api.method == Method::Get && is_metrics(&api.path) {
+            return metrics::handle(self, api).await;
         }
-        let tagged = asked.method == Method::Get && is_document(&asked.path);
-        if tagged && parts.headers.contains_key(header::IF_NONE_MATCH) {
-            let known = kubus_proto::path::encode(&text(&parts.headers, header::IF_NONE_MATCH));
-            asked.query = format!("{}={known}&{}", kubus_client::etag::IF_NONE_MATCH, asked.query);
+        let use_etag = api.method == Method::Get && is_document(&api.path);
+        if use_etag && parts.headers.contains_key(header::IF_NONE_MATCH) {
+            let known = kubus_proto::path::encode(&header_text(&parts.headers, header::IF_NONE_MATCH));
+            api.query = format!("{}={known}&{}", kubus_client::etag::IF_NONE_MATCH, api.query);
         }
-        let response = self.bus()?.request(asked).await.map_err(bus_error)?;
-        answer::of(response, form, &parts.headers, tagged).await
+        let response = self.bus()?.request(api).await.map_err(bus_error)?;
+        response::from_api(response, form, &parts.headers, use_etag).await
     }
 }
 
@@ -182,9 +186,9 @@ fn is_metrics(path: &str) -> bool {
     path.strip_prefix(metrics::PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn code(answer: &Result<Response<Body>, ApiError>) -> u16 {
-    match answer {
-        Ok(answer) => answer.status().as_u16(),
+fn code(result: &Result<Response<Body>, ApiError>) -> u16 {
+    match result {
+        Ok(result) => result.status().as_u16(),
         Err(error) => error.reason.code(),
     }
 }
@@ -198,16 +202,16 @@ fn busy() -> ApiError {
 }
 
 /// The request as the bus carries it, still without a body.
-pub fn asked<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRequest, ApiError> {
-    let mut asked = ApiRequest::new(route::method(request.method())?, request.uri().path());
-    asked.query = request.uri().query().unwrap_or_default().to_owned();
-    asked.content_type = text(request.headers(), header::CONTENT_TYPE);
-    asked.accept = text(request.headers(), header::ACCEPT);
-    asked.user_agent = text(request.headers(), header::USER_AGENT);
-    asked.trace_id = rand::random();
-    asked.audit_id = text(request.headers(), AUDIT_ID);
-    asked.on_behalf = Some(on_behalf);
-    Ok(asked)
+pub fn api_request<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRequest, ApiError> {
+    let mut api = ApiRequest::new(route::method(request.method())?, request.uri().path());
+    api.query = request.uri().query().unwrap_or_default().to_owned();
+    api.content_type = header_text(request.headers(), header::CONTENT_TYPE);
+    api.accept = header_text(request.headers(), header::ACCEPT);
+    api.user_agent = header_text(request.headers(), header::USER_AGENT);
+    api.trace_id = rand::random();
+    api.audit_id = header_text(request.headers(), AUDIT_ID);
+    api.on_behalf = Some(on_behalf);
+    Ok(api)
 }
 
 /// What a failure of the bus is to a client.
@@ -225,7 +229,7 @@ pub fn bus_error(error: BusError) -> ApiError {
 }
 
 /// A header's text, empty where there is none.
-pub fn text(headers: &HeaderMap, name: header::HeaderName) -> String {
+pub fn header_text(headers: &HeaderMap, name: header::HeaderName) -> String {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }
 

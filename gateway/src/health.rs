@@ -2,8 +2,9 @@
 //! <https://kubernetes.io/docs/reference/using-api/health-checks/>
 
 use crate::Gateway;
-use crate::answer::{self, Body};
+use crate::response;
 use http::{Response, StatusCode};
+use kubus_http::Body;
 use kubus_proto::path::query_pairs;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
@@ -11,8 +12,11 @@ use kubus_proto::{ApiRequest, codec};
 use std::fmt::Write;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::health::*;
+
 /// How long an apiserver may take to say how it is, in milliseconds.
-const ANSWER_MS: u64 = 2_000;
+const STATUS_TIMEOUT_MS: u64 = 2_000;
 /// Content type of the answers.
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -55,10 +59,10 @@ impl Check {
         }
     }
 
-    async fn is_good(self, gateway: &Gateway) -> bool {
+    async fn passes(self, gateway: &Gateway) -> bool {
         match self {
             Check::Ping => true,
-            Check::Certificate => gateway.certificate_is_good(),
+            Check::Certificate => gateway.certificate_is_valid(),
             Check::Bus => gateway.bus().is_ok_and(|bus| bus.is_connected()),
             Check::Apiserver => apiserver(gateway).await,
             Check::Shutdown => !gateway.stopping().is_cancelled(),
@@ -68,7 +72,7 @@ impl Check {
 
 async fn apiserver(gateway: &Gateway) -> bool {
     let Ok(bus) = gateway.bus() else { return false };
-    let bus = bus.with_deadline(Duration::from_millis(ANSWER_MS));
+    let bus = bus.with_deadline(Duration::from_millis(STATUS_TIMEOUT_MS));
     match bus.request_ok(ApiRequest::new(Method::Get, STATUS_PATH)).await {
         Ok(body) => codec::decode::<ServerStatus>(&body).is_ok_and(|status| status.leader.is_some()),
         Err(error) => {
@@ -79,30 +83,30 @@ async fn apiserver(gateway: &Gateway) -> bool {
 }
 
 /// The answer to a health path; `None` where it is none.
-pub async fn answer(gateway: &Gateway, path: &str, query: &str) -> Option<Response<Body>> {
+pub async fn handle(gateway: &Gateway, path: &str, query: &str) -> Option<Response<Body>> {
     let (name, one) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
     let group = GROUPS.iter().find(|group| group.name == name)?;
     let pairs = query_pairs(query);
     let excluded = |check: &Check| pairs.iter().any(|(key, value)| key == "exclude" && value == check.name());
-    let asked: Vec<Check> = match one {
+    let selected: Vec<Check> = match one {
         "" => group.checks.iter().copied().filter(|check| !excluded(check)).collect(),
         one => group.checks.iter().copied().filter(|check| check.name() == one).collect(),
     };
-    if asked.is_empty() && !one.is_empty() {
+    if selected.is_empty() && !one.is_empty() {
         return Some(text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned()));
     }
-    let mut results = Vec::with_capacity(asked.len());
-    for check in asked {
-        results.push((check, check.is_good(gateway).await));
+    let mut results = Vec::with_capacity(selected.len());
+    for check in selected {
+        results.push((check, check.passes(gateway).await));
     }
     let verbose = pairs.iter().any(|(key, _)| key == "verbose");
     let name = if one.is_empty() { name.to_owned() } else { format!("{name}/{one}") };
-    let (code, body) = verdict(&name, &results, verbose);
+    let (code, body) = report(&name, &results, verbose);
     Some(text(code, body))
 }
 
 /// What is said of the checks' results.
-fn verdict(name: &str, results: &[(Check, bool)], verbose: bool) -> (StatusCode, String) {
+fn report(name: &str, results: &[(Check, bool)], verbose: bool) -> (StatusCode, String) {
     let good = results.iter().all(|(_, good)| *good);
     if good && !verbose {
         return (StatusCode::OK, "ok".to_owned());
@@ -125,9 +129,9 @@ fn verdict(name: &str, results: &[(Check, bool)], verbose: bool) -> (StatusCode,
 }
 
 fn text(code: StatusCode, body: String) -> Response<Body> {
-    let mut out = Response::new(answer::full(body));
+    let mut out = Response::new(kubus_http::full(body));
     *out.status_mut() = code;
-    answer::set_type(&mut out, TEXT);
+    response::set_content_type(&mut out, TEXT);
     out.headers_mut().insert(http::header::X_CONTENT_TYPE_OPTIONS, http::HeaderValue::from_static("nosniff"));
     out
 }
@@ -146,7 +150,7 @@ mod tests {
             (vec![good, bad], false, 500, "[+]ping ok\n[-]bus failed: reason withheld\nreadyz check failed\n"),
             (vec![good, bad], true, 500, "[+]ping ok\n[-]bus failed: reason withheld\nreadyz check failed\n"),
         ] {
-            let got = verdict("readyz", &results, verbose);
+            let got = report("readyz", &results, verbose);
             assert_eq!((got.0.as_u16(), got.1.as_str()), (code, body), "{results:?}");
         }
     }
@@ -167,7 +171,7 @@ mod tests {
             ("/version", "", None),
             ("/livezz", "", None),
         ] {
-            let got = answer(&gateway, path, query).await.map(|answer| answer.status().as_u16());
+            let got = handle(&gateway, path, query).await.map(|response| response.status().as_u16());
             assert_eq!(got, code, "{path}?{query}");
         }
     }

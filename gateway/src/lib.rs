@@ -3,25 +3,25 @@
 //! It holds no state: several may run, and one that is started again has lost nothing but its connections.
 #![forbid(unsafe_code)]
 
-pub mod activity;
-pub mod answer;
 pub mod body;
-pub mod caller;
+pub mod body_budget;
 mod command;
+mod compat;
+pub mod credentials;
 pub mod document;
 pub mod gateway;
 pub mod health;
 pub mod listen;
 pub mod metrics;
-pub mod patience;
-pub mod places;
 pub mod protobuf;
-pub mod room;
+pub mod representation;
+pub mod response;
 pub mod route;
-pub mod shape;
 pub mod tls;
 pub mod upgrade;
 pub mod watch;
 
 pub use command::main;
+#[doc(hidden)]
+pub use compat::root::*;
 pub use gateway::Gateway;

@@ -1,16 +1,20 @@
 //! What this gateway counts, and the way to what other processes count.
 
 use crate::Gateway;
-use crate::answer::{self, Body};
 use crate::gateway::bus_error;
+use crate::response;
 use http::Response;
 use kubus_client::metrics::{self, Registry, RequestMetrics};
+use kubus_http::Body;
 use kubus_proto::{ApiError, ApiRequest, Reason};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::compat::metrics::*;
 
 /// Where metrics are: this gateway's own, and below it by identity those of other processes
 /// (`/metrics/apiserver-1`, `/metrics/node:n1`).
@@ -44,14 +48,14 @@ impl Metrics {
     }
 
     /// A handshake has ended: `ok`, `failed`, `timeout`, `displaced` by a newer connection.
-    pub fn shook_hands(&self, result: &'static str) {
+    pub fn record_handshake(&self, result: &'static str) {
         self.handshakes.get_or_create(&Handshake { result }).inc();
     }
 
     /// A connection stands, until what this gives is dropped.
-    pub fn stands(&self) -> Standing {
+    pub fn track_connection(&self) -> ConnectionGuard {
         self.connections.inc();
-        Standing(self.connections.clone())
+        ConnectionGuard(self.connections.clone())
     }
 
     /// What is told over the bus too.
@@ -61,9 +65,9 @@ impl Metrics {
 }
 
 /// A connection that is counted until this is dropped.
-pub struct Standing(Gauge);
+pub struct ConnectionGuard(Gauge);
 
-impl Drop for Standing {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -76,11 +80,11 @@ impl Default for Metrics {
 }
 
 /// Answers with the metrics that `path` names, to users whom an apiserver lets read that path.
-pub async fn answer(gateway: &Gateway, asked: ApiRequest) -> Result<Response<Body>, ApiError> {
-    let path = asked.path.clone();
+pub async fn handle(gateway: &Gateway, request: ApiRequest) -> Result<Response<Body>, ApiError> {
+    let path = request.path.clone();
     let identity = path.strip_prefix(PATH).unwrap_or_default().trim_matches('/');
     let bus = gateway.bus()?;
-    bus.request_ok(asked).await.map_err(bus_error)?;
+    bus.request_ok(request).await.map_err(bus_error)?;
     let text = if identity.is_empty() || identity == bus.identity() {
         metrics::text(&gateway.metrics().registry)
     } else {
@@ -88,7 +92,7 @@ pub async fn answer(gateway: &Gateway, asked: ApiRequest) -> Result<Response<Bod
             ApiError::new(Reason::NotFound, format!("no process with the identity {identity:?} tells its metrics"))
         })?
     };
-    let mut out = Response::new(answer::full(text));
-    answer::set_type(&mut out, metrics::CONTENT_TYPE);
+    let mut out = Response::new(kubus_http::full(text));
+    response::set_content_type(&mut out, metrics::CONTENT_TYPE);
     Ok(out)
 }

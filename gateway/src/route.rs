@@ -66,7 +66,7 @@ fn check(path: &str) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(ApiError::new(Reason::BadRequest, format!("the path {path:?} {why}")));
     let Some(rest) = path.strip_prefix('/') else { return refuse("does not begin with a slash") };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
-    for segment in ours(rest) {
+    for segment in own_segments(rest) {
         let plain = decode(segment);
         if segment.is_empty() && !rest.is_empty() {
             return refuse("has an empty segment");
@@ -86,7 +86,7 @@ fn check(path: &str) -> Result<(), ApiError> {
 
 /// The segments that are read here: what stands below a `proxy` is for whoever is behind it. Only the core group has proxies;
 /// elsewhere that is a name like any other.
-fn ours(path: &str) -> impl Iterator<Item = &str> {
+fn own_segments(path: &str) -> impl Iterator<Item = &str> {
     let (mut proxied, is_core) = (false, path.starts_with("api/"));
     path.split('/').enumerate().map_while(move |(position, segment)| {
         let below = proxied;

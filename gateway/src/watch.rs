@@ -4,11 +4,11 @@
 //! it misses meanwhile are asked for later, and a connection that takes nothing at all is cut off (see `listen`).
 
 use crate::Gateway;
-use crate::answer::{self, Body, BoxError};
-use crate::gateway::{AUDIT_ID, asked, bus_error, text};
-use crate::shape::Shape;
+use crate::gateway::{AUDIT_ID, api_request, bus_error, header_text};
+use crate::representation::Representation;
+use crate::response;
 use crate::upgrade::events;
-use crate::upgrade::handshake::{self, Wanted};
+use crate::upgrade::handshake::{self, UpgradeRequest};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, Response, header};
@@ -16,69 +16,74 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kubus_client::BusError;
 use kubus_client::watch::{self, Asker, Opened, Raw, WatchError, aggregated};
+use kubus_http::{Body, BoxError};
 use kubus_proto::codec::JSON;
 use kubus_proto::path::query_pairs;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, codec};
 use serde_json::json;
 
+#[doc(hidden)]
+pub use crate::compat::watch::*;
+
 /// How long a watch lasts at least where the client names no time, in seconds; at most it is twice as long. Clients
 /// that were spread over gateways once are spread again, and do not come back all at once.
-const LIFE_SECONDS: u64 = 1_800;
+const MIN_TIMEOUT_SECONDS: u64 = 1_800;
 
 /// Opens a watch and answers with its lines. A revision that is too old is told as the first line, other refusals with
 /// their code.
-pub async fn answer<B>(
+pub async fn handle<B>(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     request: &mut Request<B>,
     path: &str,
     query: &str,
 ) -> Result<Response<Body>, ApiError> {
-    let accept = text(request.headers(), header::ACCEPT);
-    answer::Form::of(&accept, path)?.of_watch()?;
+    let accept = header_text(request.headers(), header::ACCEPT);
+    response::Format::negotiate(&accept, path)?.check_watchable()?;
     let pairs = query_pairs(query);
     let get = |name: &str| pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.as_str());
-    let mut lines = Lines { shape: Shape::of(&accept, get("includeObject")), row: None, first: true };
+    let mut lines =
+        EventEncoder { representation: Representation::of(&accept, get("includeObject")), row: None, first: true };
     let mut query = query.to_owned();
     if get("timeoutSeconds").is_empty() || get("timeoutSeconds") == "0" {
-        query = format!("timeoutSeconds={}&{query}", rand::random_range(LIFE_SECONDS..=2 * LIFE_SECONDS));
+        query = format!("timeoutSeconds={}&{query}", rand::random_range(MIN_TIMEOUT_SECONDS..=2 * MIN_TIMEOUT_SECONDS));
     }
     let headers = request.headers();
-    let (user_agent, audit_id) = (text(headers, header::USER_AGENT), text(headers, AUDIT_ID));
+    let (user_agent, audit_id) = (header_text(headers, header::USER_AGENT), header_text(headers, AUDIT_ID));
     let asker = Asker { on_behalf: Some(on_behalf.clone()), user_agent, audit_id };
-    let told = match watch::open(gateway.bus()?, path, &query, asker).await {
+    let outgoing = match watch::open(gateway.bus()?, path, &query, asker).await {
         Ok(Opened { row, events }) => {
             lines.row = Some(row);
             events.map(move |event| lines.next(event)).boxed()
         }
         Err(error) if aggregated::may_serve(&error) => {
-            let forwarded = ApiRequest { query, ..asked(on_behalf, request)? };
+            let forwarded = ApiRequest { query, ..api_request(on_behalf, request)? };
             aggregated::open(gateway.bus()?, forwarded).await.map_err(bus_error)?
         }
         Err(WatchError::Expired(error)) => return Err(error),
         Err(WatchError::Bus(error)) => return Err(bus_error(error)),
     };
     // Any other protocol is nothing to a watch, which goes on as it is.
-    if let Ok(Some(Wanted::WebSocket { key, offered })) = handshake::wanted(request) {
-        return events::answer(gateway, request, &key, &offered, told);
+    if let Ok(Some(UpgradeRequest::WebSocket { key, offered })) = handshake::requested(request) {
+        return events::handle(gateway, request, &key, &offered, outgoing);
     }
-    let frames = told.map(|line| Ok::<_, BoxError>(Frame::data(line)));
+    let frames = outgoing.map(|line| Ok::<_, BoxError>(Frame::data(line)));
     let frames = frames.take_until(gateway.stopping().clone().cancelled_owned());
     let mut out = Response::new(StreamBody::new(frames).boxed_unsync());
-    answer::set_type(&mut out, JSON);
+    response::set_content_type(&mut out, JSON);
     Ok(out)
 }
 
 /// Turns events into lines.
-struct Lines {
-    shape: Shape,
+struct EventEncoder {
+    representation: Representation,
     row: Option<&'static KindRow>,
     /// Only the first Table names its columns.
     first: bool,
 }
 
-impl Lines {
+impl EventEncoder {
     fn next(&mut self, event: Result<Raw, WatchError>) -> Bytes {
         event.and_then(|event| self.line(&event)).unwrap_or_else(|error| error_line(&error))
     }
@@ -91,11 +96,11 @@ impl Lines {
         let damaged = |error: serde_json::Error| {
             BusError::Api(ApiError::new(Reason::InternalError, format!("an event is damaged: {error}")))
         };
-        match (self.shape, self.row) {
-            (Shape::Whole, _) | (_, None) => event.append_json(&mut out).map_err(damaged)?,
-            (shape, Some(row)) => {
+        match (self.representation, self.row) {
+            (Representation::Whole, _) | (_, None) => event.append_json(&mut out).map_err(damaged)?,
+            (representation, Some(row)) => {
                 let object = codec::decode(&event.object).map_err(BusError::from)?;
-                let shaped = shape.of_event(row, object, std::mem::take(&mut self.first));
+                let shaped = representation.of_event(row, object, std::mem::take(&mut self.first));
                 serde_json::to_writer(&mut out, &shaped).map_err(damaged)?;
             }
         }
@@ -119,7 +124,7 @@ mod tests {
     use serde_json::Value;
 
     #[test]
-    fn whatever_ends_a_watch_is_its_last_line() {
+    fn an_error_is_the_last_event_of_a_watch() {
         let expired = ApiError::new(Reason::Expired, "too old resource version: 1 (7)");
         let damaged = codec::decode::<Changes>(b"x").expect_err("no changes");
         for (error, code, message) in [
@@ -127,7 +132,7 @@ mod tests {
             (WatchError::Bus(BusError::NoLeader { waited_ms: 5 }), 500, "no apiserver leader answered within 5 ms"),
             (WatchError::Bus(damaged.into()), 500, "cannot decode message"),
         ] {
-            let mut lines = Lines { shape: Shape::Whole, row: None, first: true };
+            let mut lines = EventEncoder { representation: Representation::Whole, row: None, first: true };
             let line = lines.next(Err(error));
             let event: Value = serde_json::from_slice(&line).expect("JSON");
             assert!(line.ends_with(b"}\n"));

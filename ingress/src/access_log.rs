@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Most lines that wait.
 const QUEUE_COUNT: usize = 10_000;
 /// Pause between two writes.
-const GATHER_INTERVAL: Duration = Duration::from_millis(20);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 /// How much is kept: a file of 32 MiB and two old ones.
 const LIMITS: FileLimits = FileLimits { size_bytes: 32 << 20, backup_count: 2, age: Duration::ZERO };
 
@@ -94,7 +94,7 @@ impl AccessLog {
     }
 
     /// Takes a line; never waits.
-    pub fn note(&self, line: &Line) {
+    pub fn append(&self, line: &Line) {
         if self.queue.try_send(line.text(jiff::Timestamp::now())).is_err() {
             self.lost.inc();
         }
@@ -114,7 +114,7 @@ fn write(mut file: LogFile, lines: &Receiver<String>, lost: &Counter) {
             lost.inc_by(count);
             tracing::debug!(%error, count, "the access log cannot be written");
         }
-        std::thread::sleep(GATHER_INTERVAL);
+        std::thread::sleep(FLUSH_INTERVAL);
     }
 }
 
@@ -145,10 +145,10 @@ mod tests {
 
     #[test]
     fn lines_reach_the_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("access.log");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("access.log");
         let log = AccessLog::start(&path).expect("starts");
-        (0..9).for_each(|_| log.note(&Line::default()));
+        (0..9).for_each(|_| log.append(&Line::default()));
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while std::fs::read_to_string(&path).expect("reads").lines().count() < 9 {
             assert!(std::time::Instant::now() < deadline, "the lines do not come");

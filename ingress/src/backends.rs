@@ -1,6 +1,6 @@
 //! The pods behind the services that Ingresses name. Pure.
 
-use crate::settings::Speech;
+use crate::settings::BackendProtocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::IngressServiceBackend;
@@ -10,6 +10,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::compat::backends::*;
+
 /// Services with what is behind them, by namespace and name.
 pub struct Backends<'a> {
     services: HashMap<(&'a str, &'a str), &'a Service>,
@@ -18,13 +21,13 @@ pub struct Backends<'a> {
 
 /// What an Ingress leads to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct ResolvedBackend {
     /// `web:80`
     pub name: String,
     /// Where pods listen.
     pub addresses: Vec<SocketAddr>,
     /// How the service says that they are spoken with.
-    pub speech: Speech,
+    pub speech: BackendProtocol,
 }
 
 fn text(value: &Option<String>) -> &str {
@@ -53,10 +56,10 @@ impl<'a> Backends<'a> {
     }
 
     /// What is behind a service of `namespace`; no addresses where it is not there or has no such port.
-    pub fn find(&self, namespace: &str, wanted: &IngressServiceBackend) -> Found {
+    pub fn find(&self, namespace: &str, wanted: &IngressServiceBackend) -> ResolvedBackend {
         let (number, name) = wanted.port.as_ref().map_or((None, None), |port| (port.number, port.name.as_deref()));
         let shown = name.map_or_else(|| number.unwrap_or_default().to_string(), str::to_owned);
-        let nothing = Found { name: format!("{}:{shown}", wanted.name), ..Found::default() };
+        let nothing = ResolvedBackend { name: format!("{}:{shown}", wanted.name), ..ResolvedBackend::default() };
         let key = (namespace, wanted.name.as_str());
         let ports = self.services.get(&key).and_then(|service| service.spec.as_ref()?.ports.as_ref());
         let is_meant = |port: &&ServicePort| match name {
@@ -67,9 +70,9 @@ impl<'a> Backends<'a> {
             return nothing;
         };
         let slices = self.slices.get(&key).map(Vec::as_slice).unwrap_or_default();
-        Found {
+        ResolvedBackend {
             addresses: addresses(slices, text(&port.name)),
-            speech: Speech::of_port(text(&port.app_protocol)),
+            speech: BackendProtocol::of_port(text(&port.app_protocol)),
             ..nothing
         }
     }
@@ -92,7 +95,7 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
-    fn found(port: Value, endpoints: Value) -> Found {
+    fn found(port: Value, endpoints: Value) -> ResolvedBackend {
         let ports = json!([{"name": "http", "port": 80, "targetPort": "web"},
             {"name": "rpc", "port": 90, "appProtocol": "kubernetes.io/h2c"}, {"name": "dns", "port": 53, "protocol": "UDP"}]);
         let service = json!({"metadata": {"namespace": "a", "name": "web"}, "spec": {"ports": ports}});
@@ -125,13 +128,13 @@ mod tests {
             let found = found(port.clone(), endpoints);
             let all: Vec<String> = found.addresses.iter().map(ToString::to_string).collect();
             assert_eq!((found.name.as_str(), all.join(" ").as_str()), (name, addresses), "{port}");
-            let speech = if name == "web:rpc" { Speech::Http2 } else { Speech::Http1 };
+            let speech = if name == "web:rpc" { BackendProtocol::Http2 } else { BackendProtocol::Http1 };
             assert_eq!(found.speech, speech);
         }
     }
 
     #[test]
-    fn pods_that_end_serve_where_nobody_else_does() {
+    fn terminating_endpoints_are_the_fallback() {
         let slice = json!({"metadata": {}, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [
             {"addresses": ["10.0.0.1"], "conditions": {"ready": false, "serving": true, "terminating": true}},
             {"addresses": ["10.0.0.2"], "conditions": {"ready": false, "serving": false, "terminating": true}}]});

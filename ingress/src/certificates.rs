@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Name in the certificate that is shown where there is none; nobody believes it.
-const OWN_NAME: &str = "Kubernetes Ingress Controller Fake Certificate";
+const DEFAULT_COMMON_NAME: &str = "Kubernetes Ingress Controller Fake Certificate";
 
 /// A certificate is of no use.
 #[derive(Debug, thiserror::Error)]
@@ -58,11 +58,11 @@ pub fn read(secret: &Secret) -> Result<CertifiedKey, CertificateError> {
     Ok(CertifiedKey::from_der(chain, key, &provider())?)
 }
 
-fn own() -> Result<CertifiedKey, CertificateError> {
+fn default_certificate() -> Result<CertifiedKey, CertificateError> {
     let key = rcgen::KeyPair::generate()?;
     let mut parameters = rcgen::CertificateParams::new(vec!["ingress.local".to_owned()])?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
-    parameters.distinguished_name.push(rcgen::DnType::CommonName, OWN_NAME);
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, DEFAULT_COMMON_NAME);
     let certificate = parameters.self_signed(&key)?;
     let key = PrivateKeyDer::try_from(key.serialize_der()).map_err(|why| rustls::Error::General(why.to_owned()))?;
     Ok(CertifiedKey::from_der(vec![certificate.der().clone()], key, &provider())?)
@@ -73,13 +73,13 @@ fn own() -> Result<CertifiedKey, CertificateError> {
 pub struct Certificates {
     table: Arc<ArcSwap<Table>>,
     known: RwLock<HashMap<Key, Arc<CertifiedKey>>>,
-    own: Arc<CertifiedKey>,
+    default_certificate: Arc<CertifiedKey>,
 }
 
 impl Certificates {
     /// None yet; `table` says which host has which.
     pub fn new(table: Arc<ArcSwap<Table>>) -> Result<Self, CertificateError> {
-        Ok(Self { table, known: RwLock::default(), own: Arc::new(own()?) })
+        Ok(Self { table, known: RwLock::default(), default_certificate: Arc::new(default_certificate()?) })
     }
 
     /// From now on the Secret `key` holds this certificate, or none.
@@ -94,7 +94,7 @@ impl Certificates {
     fn of_host(&self, host: &str) -> Arc<CertifiedKey> {
         let table = self.table.load();
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        table.certificate(host).and_then(|key| known.get(key)).unwrap_or(&self.own).clone()
+        table.certificate(host).and_then(|key| known.get(key)).unwrap_or(&self.default_certificate).clone()
     }
 }
 
@@ -147,10 +147,10 @@ mod tests {
         let table = Table { certificates: [("foo.com".to_owned(), key_of.clone())].into(), ..Table::default() };
         let all = Certificates::new(Arc::new(ArcSwap::from_pointee(table))).expect("our own");
         let shown = |host: &str| all.of_host(host).cert[0].clone();
-        let own = shown("foo.com");
+        let default_certificate = shown("foo.com");
         all.put(&key_of, Some(read(&secret(&[("tls.crt", &certificate), ("tls.key", &key)])).expect("a pair")));
-        assert_eq!((&shown("foo.com"), shown("bar.com")), (one.cert.der(), own.clone()));
+        assert_eq!((&shown("foo.com"), shown("bar.com")), (one.cert.der(), default_certificate.clone()));
         all.put(&key_of, None);
-        assert_eq!(shown("foo.com"), own);
+        assert_eq!(shown("foo.com"), default_certificate);
     }
 }

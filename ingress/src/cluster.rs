@@ -18,7 +18,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 /// How long changes are gathered before something is made of them.
-const GATHERING: Duration = Duration::from_millis(5);
+const DEBOUNCE: Duration = Duration::from_millis(5);
 
 trait Kind: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static {}
 impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static> Kind for K {}
@@ -44,7 +44,7 @@ impl Source for Client {
 }
 
 /// Keeps a cache of a kind; the stream has an item for each change, and must be read for the cache to stay new.
-fn keep<K>(source: &impl Source) -> (Store<K>, BoxStream<'static, ()>)
+fn cache<K>(source: &impl Source) -> (Store<K>, BoxStream<'static, ()>)
 where
     K: Kind,
 {
@@ -79,17 +79,17 @@ pub(crate) async fn follow_bus(bus: Bus, publish: impl FnMut(Observed)) {
 }
 
 async fn follow_source(source: impl Source, mut publish: impl FnMut(Observed)) {
-    let (ingresses, of_ingresses) = keep::<Ingress>(&source);
-    let (classes, of_classes) = keep::<IngressClass>(&source);
-    let (services, of_services) = keep::<Service>(&source);
-    let (slices, of_slices) = keep::<EndpointSlice>(&source);
+    let (ingresses, of_ingresses) = cache::<Ingress>(&source);
+    let (classes, of_classes) = cache::<IngressClass>(&source);
+    let (services, of_services) = cache::<Service>(&source);
+    let (slices, of_slices) = cache::<EndpointSlice>(&source);
     let mut changes = stream::select_all([of_ingresses, of_classes, of_services, of_slices]);
     while changes.next().await.is_some() {
-        let gathered = tokio::time::sleep(GATHERING);
-        let mut gathered = std::pin::pin!(gathered);
+        let debounce = tokio::time::sleep(DEBOUNCE);
+        let mut debounce = std::pin::pin!(debounce);
         loop {
             tokio::select! {
-                () = gathered.as_mut() => break,
+                () = debounce.as_mut() => break,
                 more = changes.next() => if more.is_none() { break },
             }
         }

@@ -2,19 +2,18 @@
 
 use crate::access_log::AccessLog;
 use crate::certificates::{self, Certificates};
-use crate::doors::{Door, is_of_host, is_taken};
+use crate::listener::{Listener, is_local_address, is_used_by_load_balancer};
 use crate::metrics::Metrics;
 use crate::proxy::Proxy;
-use crate::record::Records;
+use crate::record::Recorder;
 use crate::rules::Observed;
 use crate::table::Table;
 use crate::{cluster, secrets};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use clap::Parser;
-use kubus_client::{Bus, Credentials, metrics};
-use kubus_gateway::listen;
-use kubus_gateway::places::Places;
+use kubus_client::{Bus, Credentials, metrics, open_files};
+use kubus_http::ConnectionLimit;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -44,7 +43,7 @@ struct Arguments {
     #[arg(long, value_name = "FILE")]
     access_log: Option<PathBuf>,
     /// Most connections of clients at a time; another one takes the place of one that has nothing to do.
-    #[arg(long, value_name = "COUNT", default_value_t = listen::CONNECTION_LIMIT)]
+    #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]
     connections: usize,
 }
 
@@ -59,8 +58,9 @@ async fn run() -> anyhow::Result<()> {
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let file_limit = open_files::raise_limit().context("cannot raise the open file limit")?;
     // A connection of a client needs another one to a pod.
-    let places = listen::possible_connections(2 * arguments.connections)? / 2;
+    let max = kubus_http::max_connections(2 * arguments.connections, file_limit) / 2;
 
     let log = arguments.access_log.as_deref().map(AccessLog::start).transpose()?;
     let metrics = Arc::new(Metrics::new(log.as_ref().map(|log| log.lost.clone())));
@@ -68,18 +68,18 @@ async fn run() -> anyhow::Result<()> {
     let certificates = Arc::new(Certificates::new(table.clone()).context("cannot make a certificate")?);
     let tls = certificates::configuration(certificates.clone()).context("cannot set TLS up")?;
     let stop = CancellationToken::new();
-    let records = Records { metrics: metrics.clone(), log };
+    let records = Recorder { metrics: metrics.clone(), log };
     let proxy = Proxy::new(table.clone(), records, arguments.https_port, stop.clone());
-    let (places, connections) = (Arc::new(Places::new(places.max(1))), TaskTracker::new());
+    let (places, connections) = (Arc::new(ConnectionLimit::new(max.max(1))), TaskTracker::new());
 
-    let mut doors = Vec::new();
+    let mut listeners = Vec::new();
     let mut listening = tokio::task::JoinSet::new();
     for (port, tls) in [(arguments.http_port, None), (arguments.https_port, Some(tls))] {
         let (proxy, places, connections) = (proxy.clone(), places.clone(), connections.clone());
         let address = SocketAddr::new(address(arguments.address), port);
         let (open, is_open) = watch::channel(false);
-        listening.spawn(Door { address, tls, proxy, places, connections }.run(is_open));
-        doors.push((port, open));
+        listening.spawn(Listener { address, tls, proxy, places, connections }.run(is_open));
+        listeners.push((port, open));
     }
     let following = async {
         let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
@@ -90,8 +90,8 @@ async fn run() -> anyhow::Result<()> {
             wanted.send_if_modified(|wanted| replace(wanted, new.certificates.values().cloned().collect()));
             let has_any = new.ingresses > 0;
             table.store(Arc::new(new));
-            for (port, open) in &doors {
-                let is_free = || !is_taken(&observed.services, *port, is_of_host);
+            for (port, open) in &listeners {
+                let is_free = || !is_used_by_load_balancer(&observed.services, *port, is_local_address);
                 // Whoever has it keeps it.
                 open.send_if_modified(|open| replace(open, has_any && (*open || is_free())));
             }
@@ -110,7 +110,7 @@ async fn run() -> anyhow::Result<()> {
     tracing::info!("stopping");
     listening.shutdown().await;
     stop.cancel();
-    listen::drain(&connections).await;
+    kubus_http::drain(&connections).await;
     Ok(())
 }
 

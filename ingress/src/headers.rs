@@ -5,7 +5,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::net::IpAddr;
 
 /// Headers about one connection, beside those that `Connection` names.
-const OF_CONNECTION: [HeaderName; 8] = [
+const HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -42,7 +42,7 @@ pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
     let named = names(headers);
     let takes_trailers = headers.get(header::TE).is_some_and(|value| value.as_bytes().starts_with(b"trailers"));
     let protocol = headers.remove(header::UPGRADE).filter(|_| named.iter().any(|name| name == "upgrade"));
-    for name in named.iter().filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok()).chain(OF_CONNECTION) {
+    for name in named.iter().filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok()).chain(HOP_BY_HOP) {
         headers.remove(name);
     }
     if takes_trailers {
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_the_connection_stays_there() {
+    fn hop_by_hop_headers_are_removed() {
         let mut plain = HeaderMap::new();
         for (name, value) in [
             ("connection", "close, X-Own"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_are_told_who_asks() {
+    fn forwarding_headers_are_set() {
         let mut all = headers(&[("x-forwarded-for", "1.1.1.1"), ("forwarded", "for=1.1.1.1"), ("x-request-id", "7")]);
         all.append("cookie", HeaderValue::from_static("a=1"));
         all.append("cookie", HeaderValue::from_static("b=2"));

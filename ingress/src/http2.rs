@@ -1,8 +1,8 @@
 //! Connections to pods over HTTP/2. Each pod has a client of its own: hyper's would otherwise tell every pod its address for
 //! the name that the request was sent to.
 
-use crate::lent::Lent;
-use crate::proxy::{PING, client_builder, connector};
+use crate::proxy::{KEEPALIVE_INTERVAL, client_builder, connector};
+use crate::retryable_body::RetryableBody;
 use http::Uri;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
@@ -14,17 +14,20 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use tower::Service;
 
+#[doc(hidden)]
+pub use crate::compat::http2::*;
+
 /// How long a client is kept for a pod that nobody asks. Requests that are under way go on without it.
-const UNUSED: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connects to one pod, whatever the request calls it.
 #[derive(Clone)]
-pub struct ToPod {
+pub struct PodConnector {
     connector: HttpConnector,
     pod: Uri,
 }
 
-impl Service<Uri> for ToPod {
+impl Service<Uri> for PodConnector {
     type Response = <HttpConnector as Service<Uri>>::Response;
     type Error = <HttpConnector as Service<Uri>>::Error;
     type Future = <HttpConnector as Service<Uri>>::Future;
@@ -39,7 +42,7 @@ impl Service<Uri> for ToPod {
 }
 
 /// A client of one pod.
-pub type PodClient = Client<ToPod, Lent<Incoming>>;
+pub type PodClient = Client<PodConnector, RetryableBody<Incoming>>;
 
 /// The clients of all pods that were asked lately.
 #[derive(Default)]
@@ -53,11 +56,12 @@ impl Clients {
             *used = now;
             return client.clone();
         }
-        clients.retain(|_, (_, used)| now.duration_since(*used) < UNUSED);
+        clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
         let to_pod = Uri::builder().scheme("http").authority(pod.to_string()).path_and_query("/").build();
         // It is made of parts that are good each.
-        let to_pod = ToPod { connector: connector(), pod: to_pod.unwrap_or_default() };
-        let client: PodClient = client_builder().http2_only(true).http2_keep_alive_interval(PING).build(to_pod);
+        let to_pod = PodConnector { connector: connector(), pod: to_pod.unwrap_or_default() };
+        let client: PodClient =
+            client_builder().http2_only(true).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(to_pod);
         clients.insert(pod, (client.clone(), now));
         client
     }

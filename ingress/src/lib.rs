@@ -6,21 +6,24 @@
 
 pub mod access_log;
 pub mod backends;
+pub mod balancer;
 mod blocklist;
 pub mod certificates;
-pub mod choice;
 pub mod cluster;
 mod command;
-pub mod doors;
+mod compat;
 pub mod headers;
 pub mod http2;
-pub mod lent;
+pub mod listener;
 pub mod metrics;
 pub mod proxy;
 pub mod record;
+pub mod retryable_body;
 pub mod rules;
 pub mod secrets;
 pub mod settings;
 pub mod table;
 
 pub use command::main;
+#[doc(hidden)]
+pub use compat::root::*;

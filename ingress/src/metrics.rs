@@ -12,24 +12,24 @@ use std::time::Duration;
 
 /// Whose request it is. Names come from Ingresses alone, so that no client can make new ones up.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Whose {
+struct RouteLabels {
     namespace: String,
     ingress: String,
     service: String,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Ended {
+struct RequestLabels {
     #[prometheus(flatten)]
-    whose: Whose,
+    labels: RouteLabels,
     status: u16,
 }
 
 /// Everything that is counted.
 pub struct Metrics {
     registry: Arc<Registry>,
-    requests: Family<Ended, Counter>,
-    duration: Family<Whose, Histogram, fn() -> Histogram>,
+    requests: Family<RequestLabels, Counter>,
+    duration: Family<RouteLabels, Histogram, fn() -> Histogram>,
     /// Connections of clients.
     pub connections: Gauge,
     /// Attempts beyond the first one.
@@ -54,15 +54,15 @@ impl Metrics {
     }
 
     /// A request has ended; `route` is none where it went nowhere.
-    pub fn ended(&self, route: Option<&Route>, status: u16, duration: Duration) {
-        let whose = route.map(|route| Whose {
+    pub fn record_request(&self, route: Option<&Route>, status: u16, duration: Duration) {
+        let labels = route.map(|route| RouteLabels {
             namespace: route.ingress.0.clone(),
             ingress: route.ingress.1.clone(),
             service: route.service.clone(),
         });
-        let whose = whose.unwrap_or_default();
-        self.duration.get_or_create(&whose).observe(duration.as_secs_f64());
-        self.requests.get_or_create(&Ended { whose, status }).inc();
+        let labels = labels.unwrap_or_default();
+        self.duration.get_or_create(&labels).observe(duration.as_secs_f64());
+        self.requests.get_or_create(&RequestLabels { labels, status }).inc();
     }
 
     /// What is told over the bus.

@@ -1,12 +1,12 @@
 //! One request from a client to a pod and back. A pod that cannot be reached costs its client nothing but time: another one is
 //! asked.
 
-use crate::choice::Rests;
+use crate::balancer::Balancer;
 use crate::headers::{self, Origin};
 use crate::http2::Clients;
-use crate::lent::Lent;
-use crate::record::{Record, Records};
-use crate::settings::{Speech, ToTls};
+use crate::record::{Record, Recorder};
+use crate::retryable_body::RetryableBody;
+use crate::settings::{BackendProtocol, TlsRedirect};
 use crate::table::{Route, Table, host_name};
 use arc_swap::ArcSwap;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request, uri};
@@ -16,28 +16,31 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Builder, Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use kubus_gateway::answer::{Body, full};
+use kubus_http::{Body, full};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
+#[doc(hidden)]
+pub use crate::compat::proxy::*;
+
 /// Most pods that are asked for one request.
 const ATTEMPTS: usize = 5;
 /// Pause where every pod that is known was asked already: the cluster is about to tell of others.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a pod may take to accept a connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a connection to a pod is kept for the next request. Many servers close theirs after 5 s; ours must be sooner, so
 /// that no request meets a connection that is just being closed.
-const IDLE: Duration = Duration::from_secs(4);
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Most connections to one pod that are kept.
-const IDLE_COUNT: usize = 64;
+const POOL_IDLE_LIMIT: usize = 64;
 /// How long a client may send nothing of a body that it has begun.
-const BODY_PATIENCE: Duration = Duration::from_secs(60);
+const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a pod is asked over HTTP/2 whether it is there.
-pub const PING: Duration = Duration::from_secs(30);
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What is known of a client's connection.
 pub struct Peer {
@@ -59,10 +62,10 @@ pub struct Proxy {
 
 struct Inner {
     table: Arc<ArcSwap<Table>>,
-    http1: Client<HttpConnector, Lent<Incoming>>,
+    http1: Client<HttpConnector, RetryableBody<Incoming>>,
     http2: Clients,
-    rests: Mutex<Rests>,
-    records: Records,
+    balancer: Mutex<Balancer>,
+    records: Recorder,
     /// Port that clients are sent to for TLS.
     tls_port: u16,
     stop: CancellationToken,
@@ -71,22 +74,22 @@ struct Inner {
 /// Why there is no answer of a pod.
 enum Failure {
     /// Nobody is behind the service.
-    Nobody,
+    NoEndpoints,
     /// Nobody could be reached, or the connection broke.
     Broken(Error),
     /// It takes too long.
-    Late,
+    Timeout,
 }
 
 impl Proxy {
     /// Leads requests where `table` says at each moment.
-    pub fn new(table: Arc<ArcSwap<Table>>, records: Records, tls_port: u16, stop: CancellationToken) -> Self {
+    pub fn new(table: Arc<ArcSwap<Table>>, records: Recorder, tls_port: u16, stop: CancellationToken) -> Self {
         let (http1, http2) = (client_builder().build(connector()), Clients::default());
-        Self { inner: Arc::new(Inner { table, http1, http2, rests: Mutex::default(), records, tls_port, stop }) }
+        Self { inner: Arc::new(Inner { table, http1, http2, balancer: Mutex::default(), records, tls_port, stop }) }
     }
 
     /// What is counted.
-    pub fn records(&self) -> &Records {
+    pub fn records(&self) -> &Recorder {
         &self.inner.records
     }
 
@@ -98,48 +101,48 @@ impl Proxy {
     /// Answers a request, whatever it is.
     pub async fn handle(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Response<Body> {
         let mut record = self.inner.records.begin(peer.address, &request);
-        let written = match request.uri().authority() {
+        let host_header = match request.uri().authority() {
             Some(authority) => authority.as_str().to_owned(),
             None => {
                 request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default().to_owned()
             }
         };
-        let (host, path) = (host_name(&written), request.uri().path().to_owned());
+        let (host, path) = (host_name(&host_header), request.uri().path().to_owned());
         let table = self.inner.table.load_full();
         let Some(route) = table.route(&host, &path).cloned() else {
-            return own(record, StatusCode::NOT_FOUND, "default backend - 404\n");
+            return local_response(record, StatusCode::NOT_FOUND, "default backend - 404\n");
         };
         if route.is_blocked() {
-            record.goes(&route, request.headers());
-            return own(
+            record.set_route(&route, request.headers());
+            return local_response(
                 record,
                 StatusCode::SERVICE_UNAVAILABLE,
                 "this route is disabled; see the events of its Ingress\n",
             );
         }
         let is_for_tls = match route.settings.to_tls {
-            ToTls::Never => false,
-            ToTls::WithCertificate => table.certificate(&host).is_some(),
-            ToTls::Always => true,
+            TlsRedirect::Never => false,
+            TlsRedirect::WithCertificate => table.certificate(&host).is_some(),
+            TlsRedirect::Always => true,
         };
         if is_for_tls && !peer.is_tls {
-            record.goes(&route, request.headers());
+            record.set_route(&route, request.headers());
             return self.to_tls(record, &host, request.uri());
         }
         drop(table);
-        self.forward(peer, record, request, &written, &host, route).await
+        self.forward(peer, record, request, &host_header, &host, route).await
     }
 
     /// Sends a client to the same place over TLS. 308: it must ask with the same method and body.
     fn to_tls(&self, record: Record, host: &str, uri: &Uri) -> Response<Body> {
         let port =
             Some(self.inner.tls_port).filter(|port| *port != 443).map_or_else(String::new, |port| format!(":{port}"));
-        let place = uri.path_and_query().map_or("/", |place| place.as_str());
-        let mut answer = own(record, StatusCode::PERMANENT_REDIRECT, "");
-        if let Ok(location) = HeaderValue::from_str(&format!("https://{host}{port}{place}")) {
-            answer.headers_mut().insert(header::LOCATION, location);
+        let path = uri.path_and_query().map_or("/", |path| path.as_str());
+        let mut response = local_response(record, StatusCode::PERMANENT_REDIRECT, "");
+        if let Ok(location) = HeaderValue::from_str(&format!("https://{host}{port}{path}")) {
+            response.headers_mut().insert(header::LOCATION, location);
         }
-        answer
+        response
     }
 
     async fn forward(
@@ -147,109 +150,114 @@ impl Proxy {
         peer: Arc<Peer>,
         mut record: Record,
         mut request: Request<Incoming>,
-        written: &str,
+        host_header: &str,
         host: &str,
         route: Arc<Route>,
     ) -> Response<Body> {
         let client = hyper::upgrade::on(&mut request);
         let (mut head, body) = request.into_parts();
         let protocol = headers::strip(&mut head.headers);
-        let origin = Origin { address: peer.address, port: peer.port, is_tls: peer.is_tls, host: written };
+        let origin = Origin { address: peer.address, port: peer.port, is_tls: peer.is_tls, host: host_header };
         headers::forward(&mut head.headers, &origin);
         if let Some(protocol) = protocol {
             headers::upgrade(&mut head.headers, protocol);
         }
-        record.goes(&route, &head.headers);
+        record.set_route(&route, &head.headers);
         // Streams over HTTP/2 may be silent for long; whether their client is there is found out by pings.
-        let patience = (head.version != Version::HTTP_2).then_some(BODY_PATIENCE);
-        match self.ask(&mut record, &head, Lent::new(body, patience), host, route).await {
-            Ok(answer) => answered(peer, record, client, answer, self.stopping()),
-            Err(Failure::Nobody) => own(record, StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n"),
-            Err(Failure::Late) => own(record, StatusCode::GATEWAY_TIMEOUT, "504 the pod does not answer\n"),
+        let client_timeout = (head.version != Version::HTTP_2).then_some(CLIENT_BODY_TIMEOUT);
+        match self.send_with_retries(&mut record, &head, RetryableBody::new(body, client_timeout), host, route).await {
+            Ok(response) => proxy_response(peer, record, client, response, self.stopping()),
+            Err(Failure::NoEndpoints) => {
+                local_response(record, StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n")
+            }
+            Err(Failure::Timeout) => {
+                local_response(record, StatusCode::GATEWAY_TIMEOUT, "504 the pod does not answer\n")
+            }
             Err(Failure::Broken(error)) => {
                 tracing::debug!(%error, cause = ?std::error::Error::source(&error), "a pod gave no answer");
-                own(record, StatusCode::BAD_GATEWAY, "502 no pod can be reached\n")
+                local_response(record, StatusCode::BAD_GATEWAY, "502 no pod can be reached\n")
             }
         }
     }
 
     /// Asks one pod after another until one answers or the request cannot be repeated.
-    async fn ask(
+    async fn send_with_retries(
         &self,
         record: &mut Record,
         head: &request::Parts,
-        body: Lent<Incoming>,
+        body: RetryableBody<Incoming>,
         host: &str,
         mut route: Arc<Route>,
     ) -> Result<Response<Incoming>, Failure> {
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
-        let mut failure = Failure::Nobody;
+        let mut failure = Failure::NoEndpoints;
         for attempt in 0..ATTEMPTS {
             if attempt > 0 {
                 self.records().metrics.retries.inc();
                 // Pods may have come and gone meanwhile.
                 route = self.inner.table.load().route(host, head.uri.path()).cloned().unwrap_or(route);
             }
-            let choose =
-                |tried: &[SocketAddr]| self.rests(|rests| rests.choose(&route.backends, tried, seed, Instant::now()));
+            let choose = |tried: &[SocketAddr]| {
+                self.balancer(|balancer| balancer.choose(&route.backends, tried, seed, Instant::now()))
+            };
             let backend = match choose(&tried) {
                 Some(backend) => backend,
                 None if tried.is_empty() => return Err(failure),
                 None => {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     tried.clear();
                     continue;
                 }
             };
             tried.push(backend);
-            record.asks(backend);
+            record.set_backend(backend);
             let speech = route.settings.speech.unwrap_or_default();
-            let request = for_pod(head, body.clone(), backend, speech);
-            let answer = if speech == Speech::Http2 {
+            let request = backend_request(head, body.clone(), backend, speech);
+            let response = if speech == BackendProtocol::Http2 {
                 self.inner.http2.of(backend, Instant::now()).request(request)
             } else {
                 self.inner.http1.request(request)
             };
-            let asked = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                asked = answer => asked,
-                () = body.rests(route.settings.answer_limit) => return Err(Failure::Late),
+                result = response => result,
+                () = body.backend_timeout(route.settings.answer_limit) => return Err(Failure::Timeout),
             };
-            let error = match asked {
-                Ok(answer) => return Ok(answer),
+            let error = match result {
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            let (is_unreached, is_repeatable) = (error.is_connect(), is_repeatable(&head.method));
+            let (is_connect_error, is_repeatable) = (error.is_connect(), is_repeatable(&head.method));
             failure = Failure::Broken(error);
-            if is_unreached {
-                self.rests(|rests| rests.add(backend, Instant::now()));
+            if is_connect_error {
+                self.balancer(|balancer| balancer.mark_failed(backend, Instant::now()));
             }
-            if !body.is_whole() || !(is_unreached || is_repeatable) {
+            if !body.can_retry() || !(is_connect_error || is_repeatable) {
                 break;
             }
         }
         Err(failure)
     }
 
-    fn rests<T>(&self, look: impl FnOnce(&mut Rests) -> T) -> T {
-        look(&mut self.inner.rests.lock().unwrap_or_else(PoisonError::into_inner))
+    fn balancer<T>(&self, action: impl FnOnce(&mut Balancer) -> T) -> T {
+        action(&mut self.inner.balancer.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// How pods are connected to.
 pub fn connector() -> HttpConnector {
     let mut connector = HttpConnector::new();
-    connector.set_connect_timeout(Some(CONNECT_LIMIT));
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.set_nodelay(true);
-    connector.set_keepalive(Some(PING));
+    connector.set_keepalive(Some(KEEPALIVE_INTERVAL));
     connector
 }
 
 /// What clients of pods have in common.
 pub fn client_builder() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
-    builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE);
-    builder.pool_max_idle_per_host(IDLE_COUNT);
+    builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE_TIMEOUT);
+    builder.pool_max_idle_per_host(POOL_IDLE_LIMIT);
     builder
 }
 
@@ -259,24 +267,24 @@ fn is_repeatable(method: &Method) -> bool {
     method.is_idempotent()
 }
 
-fn for_pod(
+fn backend_request(
     head: &request::Parts,
-    body: Lent<Incoming>,
+    body: RetryableBody<Incoming>,
     backend: SocketAddr,
-    speech: Speech,
-) -> Request<Lent<Incoming>> {
-    let place = head.uri.path_and_query().cloned().unwrap_or_else(|| uri::PathAndQuery::from_static("/"));
+    speech: BackendProtocol,
+) -> Request<RetryableBody<Incoming>> {
+    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| uri::PathAndQuery::from_static("/"));
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();
     *request.headers_mut() = head.headers.clone();
     // Over HTTP/2 the address says which name is asked for; where the connection goes, its client knows.
-    let name = head.headers.get(header::HOST).filter(|_| speech == Speech::Http2);
+    let name = head.headers.get(header::HOST).filter(|_| speech == BackendProtocol::Http2);
     let name = name.and_then(|name| uri::Authority::try_from(name.as_bytes()).ok());
     let authority = name.map_or_else(|| backend.to_string(), |name| name.to_string());
-    let target = Uri::builder().scheme("http").authority(authority).path_and_query(place).build();
+    let target = Uri::builder().scheme("http").authority(authority).path_and_query(path).build();
     // It is made of parts that are good each.
     *request.uri_mut() = target.unwrap_or_default();
-    if speech == Speech::Http2 {
+    if speech == BackendProtocol::Http2 {
         *request.version_mut() = Version::HTTP_2;
     } else if !http_body::Body::is_end_stream(request.body()) && !request.headers().contains_key(header::CONTENT_LENGTH)
     {
@@ -287,22 +295,22 @@ fn for_pod(
 }
 
 /// The pod's answer as the client gets it; a connection that changes its protocol is passed on from then on.
-fn answered(
+fn proxy_response(
     peer: Arc<Peer>,
     mut record: Record,
     client: OnUpgrade,
-    mut answer: Response<Incoming>,
+    mut response: Response<Incoming>,
     stop: &CancellationToken,
 ) -> Response<Body> {
-    record.answered(answer.status().as_u16());
-    let pod = (answer.status() == StatusCode::SWITCHING_PROTOCOLS).then(|| hyper::upgrade::on(&mut answer));
-    let (mut head, body) = answer.into_parts();
+    record.set_status(response.status().as_u16());
+    let pod = (response.status() == StatusCode::SWITCHING_PROTOCOLS).then(|| hyper::upgrade::on(&mut response));
+    let (mut head, body) = response.into_parts();
     let protocol = headers::strip(&mut head.headers);
     // The client's own version is spoken with it.
     head.version = Version::default();
     let Some(pod) = pod else {
         let body = body.map_err(Into::into).map_frame(move |frame| {
-            record.sent(frame.data_ref().map_or(0, |data| data.len() as u64));
+            record.add_bytes_sent(frame.data_ref().map_or(0, |data| data.len() as u64));
             frame
         });
         return Response::from_parts(head, body.boxed_unsync());
@@ -312,9 +320,9 @@ fn answered(
     }
     let stop = stop.clone();
     tokio::spawn(async move {
-        let _place = peer;
+        let _permit = peer;
         tokio::select! {
-            () = pass_on(client, pod, &mut record) => {}
+            () = tunnel(client, pod, &mut record) => {}
             () = stop.cancelled() => {}
         }
     });
@@ -322,23 +330,23 @@ fn answered(
 }
 
 /// Carries bytes both ways until both sides have ended.
-async fn pass_on(client: OnUpgrade, pod: OnUpgrade, record: &mut Record) {
+async fn tunnel(client: OnUpgrade, pod: OnUpgrade, record: &mut Record) {
     let (client, pod) = match tokio::try_join!(client, pod) {
         Ok(both) => both,
         Err(error) => return tracing::debug!(%error, "a connection did not change its protocol"),
     };
     match tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await {
-        Ok((_, bytes)) => record.sent(bytes),
+        Ok((_, bytes)) => record.add_bytes_sent(bytes),
         Err(error) => tracing::debug!(%error, "a connection that changed its protocol broke"),
     }
 }
 
 /// An answer of our own.
-fn own(mut record: Record, code: StatusCode, text: &'static str) -> Response<Body> {
-    record.answered(code.as_u16());
-    record.sent(text.len() as u64);
-    let mut answer = Response::new(full(text));
-    *answer.status_mut() = code;
-    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    answer
+fn local_response(mut record: Record, code: StatusCode, text: &'static str) -> Response<Body> {
+    record.set_status(code.as_u16());
+    record.add_bytes_sent(text.len() as u64);
+    let mut response = Response::new(full(text));
+    *response.status_mut() = code;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
 }

@@ -8,12 +8,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::record::*;
+
 /// A client went away before there was an answer; nginx' own code for that.
-const CLIENT_GONE: u16 = 499;
+const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// Where records go.
 #[derive(Clone)]
-pub struct Records {
+pub struct Recorder {
     /// Numbers.
     pub metrics: Arc<Metrics>,
     /// Lines, where they are wanted.
@@ -22,13 +25,13 @@ pub struct Records {
 
 /// What is known of a request so far. It is noted when this is dropped.
 pub struct Record {
-    records: Records,
+    records: Recorder,
     begun: Instant,
     line: Line,
     route: Option<Arc<Route>>,
 }
 
-impl Records {
+impl Recorder {
     /// A request has begun.
     pub fn begin<B>(&self, client: IpAddr, request: &Request<B>) -> Record {
         let text = |name| text(request.headers(), &name);
@@ -40,7 +43,7 @@ impl Records {
             },
             referrer: text(header::REFERER),
             agent: text(header::USER_AGENT),
-            code: CLIENT_GONE,
+            code: CLIENT_CLOSED_REQUEST,
             ..Line::default()
         };
         Record { records: self.clone(), begun: Instant::now(), line, route: None }
@@ -53,24 +56,24 @@ fn text(headers: &HeaderMap, name: &header::HeaderName) -> String {
 
 impl Record {
     /// It goes there, under this id.
-    pub fn goes(&mut self, route: &Arc<Route>, headers: &HeaderMap) {
+    pub fn set_route(&mut self, route: &Arc<Route>, headers: &HeaderMap) {
         self.line.service = format!("{}-{}", route.ingress.0, route.service.replace(':', "-"));
         self.line.id = text(headers, &crate::headers::REQUEST_ID);
         self.route = Some(route.clone());
     }
 
     /// A pod is asked.
-    pub fn asks(&mut self, backend: SocketAddr) {
+    pub fn set_backend(&mut self, backend: SocketAddr) {
         self.line.backend = Some(backend);
     }
 
     /// It is answered with this code.
-    pub fn answered(&mut self, code: u16) {
+    pub fn set_status(&mut self, code: u16) {
         self.line.code = code;
     }
 
     /// So much of the answer has been sent.
-    pub fn sent(&mut self, bytes: u64) {
+    pub fn add_bytes_sent(&mut self, bytes: u64) {
         self.line.bytes += bytes;
     }
 }
@@ -78,9 +81,9 @@ impl Record {
 impl Drop for Record {
     fn drop(&mut self) {
         self.line.duration = self.begun.elapsed();
-        self.records.metrics.ended(self.route.as_deref(), self.line.code, self.line.duration);
+        self.records.metrics.record_request(self.route.as_deref(), self.line.code, self.line.duration);
         if let Some(log) = &self.records.log {
-            log.note(&self.line);
+            log.append(&self.line);
         }
     }
 }

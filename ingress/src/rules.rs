@@ -68,9 +68,9 @@ fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Back
         let settings = Settings { speech: settings.speech.or(Some(found.speech)), ..settings.clone() };
         Some(Arc::new(Route { ingress: key.clone(), service: found.name, backends: found.addresses, settings }))
     };
-    let rest = spec.default_backend.as_ref().and_then(route);
-    if let Some(rest) = &rest {
-        table.anywhere.add_rest(rest.clone());
+    let default = spec.default_backend.as_ref().and_then(route);
+    if let Some(default) = &default {
+        table.anywhere.set_default(default.clone());
     }
     let host_of = |host: &Option<String>| host.as_deref().unwrap_or_default().to_ascii_lowercase();
     for rule in spec.rules.iter().flatten() {
@@ -89,11 +89,11 @@ fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Back
                 paths.add(text, kind, route);
             }
         }
-        if let Some(rest) = &rest {
-            paths.add_rest(rest.clone());
+        if let Some(default) = &default {
+            paths.set_default(default.clone());
             // Otherwise a wildcard host's routes would come before this default backend.
-            if rest.is_blocked() {
-                paths.blocked.add("/", Scope::Prefix, rest.clone());
+            if default.is_blocked() {
+                paths.blocked.add("/", Scope::Prefix, default.clone());
             }
         }
     }

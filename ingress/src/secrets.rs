@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 /// How often a Secret is looked at that nobody has spoken of: words may be lost.
-const LOOK: Duration = Duration::from_secs(30);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for one that is not there, or cannot be asked for.
-const MISSING: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps `certificates` as the Secrets in `wanted` are.
 pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certificates: Arc<Certificates>) {
@@ -33,7 +33,8 @@ pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certif
             stays
         });
         for key in now {
-            let follow = |key: &Key| tokio::spawn(one(bus.clone(), key.clone(), certificates.clone())).abort_handle();
+            let follow =
+                |key: &Key| tokio::spawn(follow_one(bus.clone(), key.clone(), certificates.clone())).abort_handle();
             followed.entry(key).or_insert_with_key(follow);
         }
         if wanted.changed().await.is_err() {
@@ -43,20 +44,20 @@ pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certif
 }
 
 /// Word of changes of the object with this uid.
-type Words = (String, BoxStream<'static, ()>);
+type Notifications = (String, BoxStream<'static, ()>);
 
-async fn one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
+async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
     let api: Api<Secret> = Api::namespaced(bus.kube(), &key.0);
-    let (mut words, mut said): (Option<Words>, _) = (None, String::new());
+    let (mut notifications, mut last_error): (Option<Notifications>, _) = (None, String::new());
     loop {
         let (pause, problem) = match api.get_opt(&key.1).await {
             Ok(Some(secret)) => {
                 let uid = secret.metadata.uid.clone().unwrap_or_default();
-                if words.as_ref().is_none_or(|(known, _)| *known != uid)
-                    && let Ok(heard) = touch::subscribe(&bus, &uid).await
+                if notifications.as_ref().is_none_or(|(known, _)| *known != uid)
+                    && let Ok(received) = touch::subscribe(&bus, &uid).await
                 {
                     // It may have changed before anybody listened.
-                    words = Some((uid, heard.boxed()));
+                    notifications = Some((uid, received.boxed()));
                     continue;
                 }
                 let read = certificates::read(&secret);
@@ -65,27 +66,27 @@ async fn one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
                 if let Ok(certificate) = read {
                     certificates.put(&key, Some(certificate));
                 }
-                (LOOK, problem)
+                (RESYNC_INTERVAL, problem)
             }
             Ok(None) => {
                 certificates.put(&key, None);
-                (MISSING, Some("there is no such Secret".to_owned()))
+                (RETRY_INTERVAL, Some("there is no such Secret".to_owned()))
             }
-            Err(error) => (MISSING, Some(error.to_string())),
+            Err(error) => (RETRY_INTERVAL, Some(error.to_string())),
         };
         let problem = problem.unwrap_or_default();
-        if !problem.is_empty() && problem != said {
+        if !problem.is_empty() && problem != last_error {
             tracing::warn!(namespace = key.0, secret = key.1, problem, "no certificate for an Ingress");
         }
-        said = problem;
-        let heard = async {
-            match &mut words {
-                Some((_, words)) => words.next().await,
+        last_error = problem;
+        let received = async {
+            match &mut notifications {
+                Some((_, notifications)) => notifications.next().await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            word = heard => if word.is_none() { words = None },
+            notification = received => if notification.is_none() { notifications = None },
             () = tokio::time::sleep(pause) => {}
         }
     }

@@ -5,12 +5,15 @@ use k8s_openapi::api::networking::v1::Ingress;
 use kubus_proto::ingress_annotations::PREFIX;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::settings::*;
+
 /// How long a pod may be silent before it begins its answer, in seconds.
-const ANSWER_S: u64 = 60;
+const DEFAULT_READ_TIMEOUT_S: u64 = 60;
 
 /// How pods are spoken with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Speech {
+pub enum BackendProtocol {
     /// HTTP/1.1.
     #[default]
     Http1,
@@ -18,7 +21,7 @@ pub enum Speech {
     Http2,
 }
 
-impl Speech {
+impl BackendProtocol {
     /// What a service says of its port.
     /// <https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol>
     pub fn of_port(app_protocol: &str) -> Self {
@@ -31,7 +34,7 @@ impl Speech {
 
 /// When clients without TLS are sent to TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ToTls {
+pub enum TlsRedirect {
     /// Never: it is not asked for.
     #[default]
     Never,
@@ -45,16 +48,16 @@ pub enum ToTls {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// When clients without TLS are sent to TLS.
-    pub to_tls: ToTls,
+    pub to_tls: TlsRedirect,
     /// How pods are spoken with; what the port of the service says where the Ingress does not.
-    pub speech: Option<Speech>,
+    pub speech: Option<BackendProtocol>,
     /// How long a pod may be silent before it begins its answer. While it takes a body it is not.
     pub answer_limit: Duration,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { to_tls: ToTls::Never, speech: None, answer_limit: Duration::from_secs(ANSWER_S) }
+        Self { to_tls: TlsRedirect::Never, speech: None, answer_limit: Duration::from_secs(DEFAULT_READ_TIMEOUT_S) }
     }
 }
 
@@ -65,16 +68,16 @@ impl Settings {
         let value = |name: &str| annotations.and_then(|all| all.get(&format!("{PREFIX}{name}"))).map(String::as_str);
         let is_set = |name: &str| value(name) == Some("true");
         let to_tls = match (is_set("force-ssl-redirect"), is_set("ssl-redirect")) {
-            (true, _) => ToTls::Always,
-            (false, true) => ToTls::WithCertificate,
-            (false, false) => ToTls::Never,
+            (true, _) => TlsRedirect::Always,
+            (false, true) => TlsRedirect::WithCertificate,
+            (false, false) => TlsRedirect::Never,
         };
         let speech = value("backend-protocol").and_then(|name| match name.to_ascii_uppercase().as_str() {
-            "HTTP" => Some(Speech::Http1),
-            "GRPC" => Some(Speech::Http2),
+            "HTTP" => Some(BackendProtocol::Http1),
+            "GRPC" => Some(BackendProtocol::Http2),
             _ => None,
         });
-        let answer_s = value("proxy-read-timeout").and_then(|text| text.parse().ok()).unwrap_or(ANSWER_S);
+        let answer_s = value("proxy-read-timeout").and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_READ_TIMEOUT_S);
         Self { to_tls, speech, answer_limit: Duration::from_secs(answer_s) }
     }
 }
@@ -89,10 +92,10 @@ mod tests {
         let seconds = Duration::from_secs;
         let usual = Settings::default();
         for (name, value, expected) in [
-            ("ssl-redirect", "true", Settings { to_tls: ToTls::WithCertificate, ..usual.clone() }),
+            ("ssl-redirect", "true", Settings { to_tls: TlsRedirect::WithCertificate, ..usual.clone() }),
             ("ssl-redirect", "false", usual.clone()),
-            ("force-ssl-redirect", "true", Settings { to_tls: ToTls::Always, ..usual.clone() }),
-            ("backend-protocol", "GRPC", Settings { speech: Some(Speech::Http2), ..usual.clone() }),
+            ("force-ssl-redirect", "true", Settings { to_tls: TlsRedirect::Always, ..usual.clone() }),
+            ("backend-protocol", "GRPC", Settings { speech: Some(BackendProtocol::Http2), ..usual.clone() }),
             ("backend-protocol", "FCGI", usual.clone()),
             ("proxy-read-timeout", "3600", Settings { answer_limit: seconds(3_600), ..usual.clone() }),
             ("proxy-read-timeout", "soon", usual.clone()),

@@ -44,7 +44,7 @@ pub struct Paths {
     /// By paths without a slash at their end.
     prefixes: HashMap<String, Arc<Route>>,
     /// What takes the rest.
-    rest: Option<Arc<Route>>,
+    default_backend: Option<Arc<Route>>,
     pub(crate) blocked: Blocklist,
 }
 
@@ -67,8 +67,8 @@ impl Paths {
     }
 
     /// Adds what takes the rest.
-    pub fn add_rest(&mut self, route: Arc<Route>) {
-        self.rest.get_or_insert(route);
+    pub fn set_default(&mut self, route: Arc<Route>) {
+        self.default_backend.get_or_insert(route);
     }
 
     fn find(&self, path: &str) -> Option<&Arc<Route>> {
@@ -111,7 +111,7 @@ impl Table {
         let wildcard = wildcard(host);
         let named = || [self.hosts.get(host), wildcard.as_ref().and_then(|name| self.hosts.get(name))];
         let all = || named().into_iter().flatten().chain([&self.anywhere]);
-        all().find_map(|paths| paths.find(path)).or_else(|| all().find_map(|paths| paths.rest.as_ref()))
+        all().find_map(|paths| paths.find(path)).or_else(|| all().find_map(|paths| paths.default_backend.as_ref()))
     }
 
     /// The Secret with the certificate of a host.
@@ -149,7 +149,7 @@ mod tests {
                 host => table.hosts.entry(host.to_owned()).or_default(),
             };
             match *path {
-                "" => paths.add_rest(route),
+                "" => paths.set_default(route),
                 path => paths.add(path, *kind, route),
             }
         }

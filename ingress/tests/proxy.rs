@@ -11,12 +11,12 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
-use kubus_gateway::places::Places;
-use kubus_ingress::doors::Door;
+use kubus_http::ConnectionLimit;
+use kubus_ingress::listener::Listener;
 use kubus_ingress::metrics::Metrics;
 use kubus_ingress::proxy::Proxy;
-use kubus_ingress::record::Records;
-use kubus_ingress::settings::{Settings, Speech, ToTls};
+use kubus_ingress::record::Recorder;
+use kubus_ingress::settings::{BackendProtocol, Settings, TlsRedirect};
 use kubus_ingress::table::{PathKind, Route, Table};
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -93,13 +93,13 @@ impl Front {
             let route = Route { service: "web:80".into(), backends, settings, ..Route::default() };
             table.anywhere.add(path, PathKind::Prefix, Arc::new(route));
         }
-        let records = Records { metrics: Arc::new(Metrics::new(None)), log: None };
+        let records = Recorder { metrics: Arc::new(Metrics::new(None)), log: None };
         let table = Arc::new(ArcSwap::from_pointee(table));
         let proxy = Proxy::new(table, records, 8_443, CancellationToken::new());
         let address = nobody().await;
         let (open, is_open) = watch::channel(true);
-        let places = Arc::new(Places::new(100));
-        tokio::spawn(Door { address, tls: None, proxy, places, connections: TaskTracker::new() }.run(is_open));
+        let places = Arc::new(ConnectionLimit::new(100));
+        tokio::spawn(Listener { address, tls: None, proxy, places, connections: TaskTracker::new() }.run(is_open));
         while TcpStream::connect(address).await.is_err() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -123,8 +123,8 @@ async fn requests_reach_pods_as_they_were_sent() {
     let usual = Settings::default();
     let front = Front::new(vec![
         ("/one", vec![pod().await], usual.clone()),
-        ("/two", vec![pod().await], Settings { speech: Some(Speech::Http2), ..usual.clone() }),
-        ("/safe", vec![pod().await], Settings { to_tls: ToTls::Always, ..usual.clone() }),
+        ("/two", vec![pod().await], Settings { speech: Some(BackendProtocol::Http2), ..usual.clone() }),
+        ("/safe", vec![pod().await], Settings { to_tls: TlsRedirect::Always, ..usual.clone() }),
         ("/nobody", vec![], usual),
     ])
     .await;

@@ -2,7 +2,7 @@
 
 use crate::{Form, PLAIN, Target};
 use http::{Method, Uri};
-use kubus_gateway::answer::Form as AnswerForm;
+use kubus_gateway::response::Format;
 use kubus_gateway::route::{self, Route};
 use kubus_proto::path::{ResourcePath, decode, encode, query_pairs};
 use kubus_proto::proxy::{ProxyPath, ProxyTarget};
@@ -47,7 +47,7 @@ pub static ADDRESSES: Target = Target {
         assert_eq!(decode(&encode(text)), text);
         let Ok(uri) = text.parse::<Uri>() else { return };
         // Whatever is accepted in an answer is read beside the path.
-        drop(AnswerForm::of(text, uri.path()));
+        drop(Format::negotiate(text, uri.path()));
         query_pairs(uri.query().unwrap_or_default());
         let Ok(route) = route::route(&Method::GET, &uri) else { return };
         let path = match &route {

@@ -3,8 +3,8 @@
 use crate::{Form, PLAIN, Target};
 use bytes::{Bytes, BytesMut};
 use http::Request;
-use kubus_gateway::upgrade::channels::{PROTOCOLS, Said};
-use kubus_gateway::upgrade::handshake::{self, Wanted};
+use kubus_gateway::upgrade::channels::{Decoded, PROTOCOLS};
+use kubus_gateway::upgrade::handshake::{self, UpgradeRequest};
 use kubus_gateway::upgrade::spdy::frame::CONTROL_LIMIT_BYTES;
 use kubus_gateway::upgrade::spdy::{Decoder, Encoder, Frame};
 use tokio_tungstenite::tungstenite::Message;
@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::Message;
 pub static HANDSHAKES: Target = Target {
     name: "handshakes",
     form: Form::Bytes,
-    parsers: &[("gateway/src/upgrade/handshake.rs", "wanted")],
+    parsers: &[("gateway/src/upgrade/handshake.rs", "requested")],
     words: &[
         "Connection: Upgrade\n",
         "Upgrade: websocket\n",
@@ -34,9 +34,9 @@ pub static HANDSHAKES: Target = Target {
             request = request.header(&line[..at], line[at..].trim_ascii_start().get(1..).unwrap_or_default());
         }
         let Ok(request) = request.body(()) else { return };
-        if let Ok(Some(Wanted::WebSocket { key, offered })) = handshake::wanted(&request) {
+        if let Ok(Some(UpgradeRequest::WebSocket { key, offered })) = handshake::requested(&request) {
             assert!(!key.is_empty());
-            let chosen = handshake::choose(&offered, &PROTOCOLS, |protocol| protocol.name);
+            let chosen = handshake::negotiate(&offered, &PROTOCOLS, |protocol| protocol.name);
             assert!(
                 chosen.is_err()
                     || offered.is_empty()
@@ -60,11 +60,11 @@ pub static CHANNELS: Target = Target {
             messages.extend(std::str::from_utf8(input).map(Message::text));
             for message in messages {
                 // Channels have one digit.
-                if let Said::Data { channel, data } = protocol.decode(message)
+                if let Decoded::Data { channel, data } = protocol.decode(message)
                     && channel < 10
                 {
                     let again = protocol.decode(protocol.encode(channel, &data));
-                    assert_eq!(again, Said::Data { channel, data });
+                    assert_eq!(again, Decoded::Data { channel, data });
                 }
             }
         }

@@ -43,8 +43,8 @@ impl Reader<'_> {
                 }
                 form => {
                     let value = reader.value(form, item, field.name)?;
-                    let says_nothing = value.is_null() || field.presence == Presence::OmitEmpty && is_empty(&value);
-                    if !says_nothing {
+                    let is_omitted = value.is_null() || field.presence == Presence::OmitEmpty && is_empty(&value);
+                    if !is_omitted {
                         object.insert(field.name.to_owned(), value);
                     }
                 }

@@ -15,9 +15,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+#[doc(hidden)]
+pub use crate::compat::clients::*;
+
 /// What a client's certificate is worth.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum ClientCertificate {
     /// None was shown.
     Nothing,
     /// One that is not believed, and why not.
@@ -35,13 +38,13 @@ pub enum Shown {
 
 /// Judges clients by the cluster's authority.
 #[derive(Debug)]
-pub struct Clients {
+pub struct ClientVerifier {
     inner: Arc<dyn ClientCertVerifier>,
     /// Read at each handshake.
     revoked: PathBuf,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Believes what the authorities in the file have signed.
     pub fn new(authority: &Path, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
@@ -53,35 +56,37 @@ impl Clients {
     }
 
     /// What the certificates of a finished handshake are worth at this moment.
-    pub fn judge(&self, shown: Option<&[CertificateDer<'_>]>) -> Shown {
-        let Some((own, above)) = shown.and_then(<[_]>::split_first) else { return Shown::Nothing };
+    pub fn verify(&self, shown: Option<&[CertificateDer<'_>]>) -> ClientCertificate {
+        let Some((own, above)) = shown.and_then(<[_]>::split_first) else { return ClientCertificate::Nothing };
         if let Err(error) = self.inner.verify_client_cert(own, above, UnixTime::now()) {
-            return Shown::Refused(error.to_string());
+            return ClientCertificate::Refused(error.to_string());
         }
         match X509Certificate::from_der(own) {
             Ok((_, certificate)) => match std::fs::read_to_string(&self.revoked) {
-                Ok(revoked) if revoked.contains(&key_id(&certificate)) => Shown::Refused("it is revoked".to_owned()),
+                Ok(revoked) if revoked.contains(&key_id(&certificate)) => {
+                    ClientCertificate::Refused("it is revoked".to_owned())
+                }
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    Shown::Refused(format!("cannot read {REVOKED_FILE}: {error}"))
+                    ClientCertificate::Refused(format!("cannot read {REVOKED_FILE}: {error}"))
                 }
                 _ => subject(&certificate),
             },
-            Err(error) => Shown::Refused(error.to_string()),
+            Err(error) => ClientCertificate::Refused(error.to_string()),
         }
     }
 }
 
-fn subject(certificate: &X509Certificate<'_>) -> Shown {
+fn subject(certificate: &X509Certificate<'_>) -> ClientCertificate {
     let subject = certificate.subject();
     let name = subject.iter_common_name().find_map(|name| name.as_str().ok()).unwrap_or_default().to_owned();
     if name.is_empty() {
-        return Shown::Refused("its subject has no common name".to_owned());
+        return ClientCertificate::Refused("its subject has no common name".to_owned());
     }
     let groups = subject.iter_organization().filter_map(|group| group.as_str().ok()).map(str::to_owned).collect();
-    Shown::Subject { name, groups, not_after_s: certificate.validity().not_after.timestamp() }
+    ClientCertificate::Subject { name, groups, not_after_s: certificate.validity().not_after.timestamp() }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn offer_client_auth(&self) -> bool {
         true
     }

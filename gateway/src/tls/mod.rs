@@ -4,12 +4,12 @@ pub mod clients;
 pub mod issue;
 pub mod serving;
 
-use clients::Clients;
+use clients::ClientVerifier;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use serving::Serving;
+use serving::ServingCertificate;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -52,13 +52,13 @@ pub struct Tls {
     /// For handshakes.
     pub server: Arc<ServerConfig>,
     /// Judges certificates that clients have shown.
-    pub clients: Arc<Clients>,
+    pub clients: Arc<ClientVerifier>,
 }
 
 /// Everything of TLS, with the certificate that `serving` holds at the moment of each handshake.
-pub fn configuration(serving: &Arc<Serving>) -> Result<Tls, TlsError> {
+pub fn configuration(serving: &Arc<ServingCertificate>) -> Result<Tls, TlsError> {
     let provider = Arc::new(provider());
-    let clients = Arc::new(Clients::new(&serving.files().authority, provider.clone())?);
+    let clients = Arc::new(ClientVerifier::new(&serving.files().authority, provider.clone())?);
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients.clone())

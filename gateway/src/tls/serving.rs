@@ -12,8 +12,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+#[doc(hidden)]
+pub use crate::compat::serving::*;
+
 /// How often the files are looked at, in milliseconds.
-const LOOK_MS: u64 = 1_000;
+const POLL_INTERVAL_MS: u64 = 1_000;
 
 /// Where everything is, and what a new certificate should say.
 #[derive(Clone, Debug)]
@@ -34,7 +37,7 @@ pub struct ServingFiles {
 
 /// The certificate of the moment.
 #[derive(Debug)]
-pub struct Serving {
+pub struct ServingCertificate {
     files: ServingFiles,
     current: RwLock<Current>,
 }
@@ -64,7 +67,7 @@ impl Validity {
     }
 }
 
-impl Serving {
+impl ServingCertificate {
     /// Reads the certificate, after making one where there is none or a new one is due.
     pub fn start(files: ServingFiles) -> Result<Self, TlsError> {
         let usable =
@@ -82,31 +85,31 @@ impl Serving {
     }
 
     /// Whether its time has come and is not over.
-    pub fn is_good(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let Validity { from_s, until_s } = self.current.read().unwrap_or_else(PoisonError::into_inner).validity;
         (from_s..=until_s).contains(&now_s())
     }
 
     /// Renews and reads again until `stop`.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
-        let mut said = String::new();
+        let mut last_error = String::new();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(Duration::from_millis(LOOK_MS)) => {}
+                () = tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)) => {}
             }
-            match self.look() {
-                Ok(()) => said.clear(),
-                Err(error) if said == error.to_string() => {}
+            match self.refresh() {
+                Ok(()) => last_error.clear(),
+                Err(error) if last_error == error.to_string() => {}
                 Err(error) => {
                     tracing::error!(%error, "the serving certificate stays as it is");
-                    said = error.to_string();
+                    last_error = error.to_string();
                 }
             }
         }
     }
 
-    fn look(&self) -> Result<(), TlsError> {
+    fn refresh(&self) -> Result<(), TlsError> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
         let next = if stamp(&self.files) != current.stamp {
             tracing::info!("the serving certificate has changed");
@@ -122,7 +125,7 @@ impl Serving {
     }
 }
 
-impl ResolvesServerCert for Serving {
+impl ResolvesServerCert for ServingCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.read().unwrap_or_else(PoisonError::into_inner).key.clone())
     }
@@ -171,8 +174,8 @@ fn renew(files: &ServingFiles) -> Result<Current, TlsError> {
     // keeps what it has and reads again.
     // Both are written before either is replaced: a disk that is full after the first would leave no pair, and nothing is
     // renewed while the files cannot be read.
-    let key = write_aside(&files.key, issued.key.as_bytes())?;
-    let certificate = write_aside(&files.certificate, issued.certificate.as_bytes())?;
+    let key = write_temporary(&files.key, issued.key.as_bytes())?;
+    let certificate = write_temporary(&files.certificate, issued.certificate.as_bytes())?;
     for (new, path) in [(key, &files.key), (certificate, &files.certificate)] {
         std::fs::rename(new, path).map_err(|source| TlsError::Write { path: path.display().to_string(), source })?;
     }
@@ -180,7 +183,7 @@ fn renew(files: &ServingFiles) -> Result<Current, TlsError> {
 }
 
 /// Writes what is to take the place of a file beside it, and gives where.
-fn write_aside(path: &Path, content: &[u8]) -> Result<PathBuf, TlsError> {
+fn write_temporary(path: &Path, content: &[u8]) -> Result<PathBuf, TlsError> {
     let error = |source| TlsError::Write { path: path.display().to_string(), source };
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");

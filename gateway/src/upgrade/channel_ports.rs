@@ -1,8 +1,8 @@
 //! port-forward as other clients than kubectl know it: the ports are in the query, and each has two channels of one
 //! WebSocket, for its bytes and for what went wrong.
 
-use super::Opener;
-use super::channels::{PROTOCOLS as CHANNELS, Protocol, Said};
+use super::StreamOpener;
+use super::channels::{Decoded, PROTOCOLS as CHANNELS, Protocol};
 use super::web_socket::{self, Incoming, Messages, Socket};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -39,14 +39,14 @@ pub fn ports(query: &str) -> Result<Vec<u16>, ApiError> {
 }
 
 /// Serves a socket until the client goes.
-pub async fn serve(socket: Socket, protocol: &'static Protocol, ports: Vec<u16>, opener: Arc<Opener>) {
-    web_socket::serve(socket, |incoming, messages| talk(protocol, ports, opener, incoming, messages)).await;
+pub async fn serve(socket: Socket, protocol: &'static Protocol, ports: Vec<u16>, opener: Arc<StreamOpener>) {
+    web_socket::serve(socket, |incoming, messages| run_session(protocol, ports, opener, incoming, messages)).await;
 }
 
-async fn talk(
+async fn run_session(
     protocol: &'static Protocol,
     ports: Vec<u16>,
-    opener: Arc<Opener>,
+    opener: Arc<StreamOpener>,
     mut incoming: Incoming,
     messages: Messages,
 ) -> Incoming {
@@ -60,14 +60,14 @@ async fn talk(
     }
     let (mut queues, mut forwards) = (Vec::new(), Vec::new());
     for (channel, port) in (0u8..).step_by(2).zip(&ports) {
-        let (queue, said) = mpsc::channel(MESSAGES_LIMIT);
+        let (queue, input) = mpsc::channel(MESSAGES_LIMIT);
         queues.push(queue);
-        forwards.push(forward(protocol, channel, *port, &opener, said, messages.clone()));
+        forwards.push(forward(protocol, channel, *port, &opener, input, messages.clone()));
     }
     drop(messages);
     let reading = async {
         while let Some(message) = incoming.next().await {
-            if let Said::Data { channel, data } = protocol.decode(message)
+            if let Decoded::Data { channel, data } = protocol.decode(message)
                 && channel % 2 == 0
                 && let Some(queue) = queues.get(usize::from(channel / 2))
             {
@@ -88,8 +88,8 @@ async fn forward(
     protocol: &'static Protocol,
     channel: u8,
     port: u16,
-    opener: &Opener,
-    mut said: mpsc::Receiver<Bytes>,
+    opener: &StreamOpener,
+    mut input: mpsc::Receiver<Bytes>,
     messages: Messages,
 ) {
     let (mut sender, mut receiver): (StreamSender, StreamReceiver) = match opener.port(port).await {
@@ -101,7 +101,7 @@ async fn forward(
         }
     };
     let up = async {
-        while let Some(data) = said.recv().await {
+        while let Some(data) = input.recv().await {
             if sender.send(channel::STDIN, data).await.is_err() {
                 break;
             }

@@ -6,6 +6,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio_tungstenite::tungstenite::Message;
 
+#[doc(hidden)]
+pub use crate::compat::channels::*;
+
 /// Channel of errors: the process' end, as text or `Status`.
 pub const ERROR: u8 = 3;
 /// In the fifth version: the channel whose number follows is at its end.
@@ -42,7 +45,7 @@ pub static PROTOCOLS: [Protocol; 8] = [
 
 /// What a client's message says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum Decoded {
     /// Data of a channel.
     Data {
         /// Which channel.
@@ -74,25 +77,25 @@ impl Protocol {
     }
 
     /// What a message says; pings and damaged messages say nothing.
-    pub fn decode(&self, message: Message) -> Said {
+    pub fn decode(&self, message: Message) -> Decoded {
         let mut bytes: Bytes = match message {
             Message::Binary(bytes) => bytes,
             Message::Text(text) => text.into(),
-            _ => return Said::Nothing,
+            _ => return Decoded::Nothing,
         };
         if bytes.is_empty() {
-            return Said::Nothing;
+            return Decoded::Nothing;
         }
         let channel = bytes.split_to(1)[0];
         if self.close && channel == CLOSE {
-            return bytes.first().map_or(Said::Nothing, |channel| Said::Close { channel: *channel });
+            return bytes.first().map_or(Decoded::Nothing, |channel| Decoded::Close { channel: *channel });
         }
         if !self.base64 {
-            return Said::Data { channel, data: bytes };
+            return Decoded::Data { channel, data: bytes };
         }
         match (channel.checked_sub(b'0'), STANDARD.decode(&bytes)) {
-            (Some(channel), Ok(data)) => Said::Data { channel, data: data.into() },
-            _ => Said::Nothing,
+            (Some(channel), Ok(data)) => Decoded::Data { channel, data: data.into() },
+            _ => Decoded::Nothing,
         }
     }
 }
@@ -107,18 +110,18 @@ mod tests {
         let [plain, base64, .., v5, _] = &PROTOCOLS;
         assert_eq!(plain.encode(1, b"hello"), Message::binary(&b"\x01hello"[..]));
         assert_eq!(base64.encode(1, b"hello"), Message::text("1aGVsbG8="));
-        let data = |channel, data: &'static [u8]| Said::Data { channel, data: Bytes::from_static(data) };
+        let data = |channel, data: &'static [u8]| Decoded::Data { channel, data: Bytes::from_static(data) };
         for (protocol, message, expected) in [
             (plain, Message::binary(&b"\0in"[..]), data(0, b"in")),
             (plain, Message::text("\0in"), data(0, b"in")),
             (plain, Message::binary(&b"\xff\0"[..]), data(255, b"\0")),
-            (plain, Message::binary(&b""[..]), Said::Nothing),
-            (plain, Message::Ping(Bytes::new()), Said::Nothing),
-            (v5, Message::binary(&b"\xff\0"[..]), Said::Close { channel: 0 }),
-            (v5, Message::binary(&b"\xff"[..]), Said::Nothing),
+            (plain, Message::binary(&b""[..]), Decoded::Nothing),
+            (plain, Message::Ping(Bytes::new()), Decoded::Nothing),
+            (v5, Message::binary(&b"\xff\0"[..]), Decoded::Close { channel: 0 }),
+            (v5, Message::binary(&b"\xff"[..]), Decoded::Nothing),
             (base64, Message::text("0aW4="), data(0, b"in")),
-            (base64, Message::text("0?"), Said::Nothing),
-            (base64, Message::text("#aW4="), Said::Nothing),
+            (base64, Message::text("0?"), Decoded::Nothing),
+            (base64, Message::text("#aW4="), Decoded::Nothing),
         ] {
             assert_eq!(protocol.decode(message.clone()), expected, "{} {message:?}", protocol.name);
         }
@@ -128,7 +131,7 @@ mod tests {
         #[test]
         fn messages_come_back(channel in 0u8..10, data in proptest::collection::vec(any::<u8>(), 0..100)) {
             for protocol in &PROTOCOLS {
-                let said = Said::Data { channel, data: data.clone().into() };
+                let said = Decoded::Data { channel, data: data.clone().into() };
                 prop_assert_eq!(protocol.decode(protocol.encode(channel, &data)), said);
             }
         }

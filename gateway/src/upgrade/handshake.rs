@@ -1,9 +1,12 @@
 //! Which protocol a client wants to change to, and what it is answered. Pure.
 
-use crate::answer::{self, Body};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use kubus_http::Body;
 use kubus_proto::{ApiError, Reason};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+
+#[doc(hidden)]
+pub use crate::compat::handshake::*;
 
 /// Kubernetes' header for the protocol inside of SPDY.
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
@@ -14,7 +17,7 @@ const WEBSOCKET_VERSION: &str = "13";
 
 /// What a client wants to change to, with the protocols it offers to speak inside, the best first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum UpgradeRequest {
     /// A WebSocket.
     WebSocket {
         /// What the answer proves to have read.
@@ -34,13 +37,13 @@ fn bad(message: impl Into<String>) -> ApiError {
 }
 
 /// Reads a request; none where it wants to go on as it is.
-pub fn wanted<B>(request: &Request<B>) -> Result<Option<Wanted>, ApiError> {
+pub fn requested<B>(request: &Request<B>) -> Result<Option<UpgradeRequest>, ApiError> {
     let headers = request.headers();
-    let upgrades = words(headers, &header::CONNECTION).any(|word| word.eq_ignore_ascii_case("upgrade"));
-    let Some(protocol) = words(headers, &header::UPGRADE).next().filter(|_| upgrades) else { return Ok(None) };
+    let upgrades = tokens(headers, &header::CONNECTION).any(|word| word.eq_ignore_ascii_case("upgrade"));
+    let Some(protocol) = tokens(headers, &header::UPGRADE).next().filter(|_| upgrades) else { return Ok(None) };
     if protocol.eq_ignore_ascii_case(SPDY) {
-        let offered = words(headers, &STREAM_PROTOCOL).map(str::to_owned).collect();
-        return Ok(Some(Wanted::Spdy { offered }));
+        let offered = tokens(headers, &STREAM_PROTOCOL).map(str::to_owned).collect();
+        return Ok(Some(UpgradeRequest::Spdy { offered }));
     }
     if !protocol.eq_ignore_ascii_case("websocket") {
         return Err(bad(format!("unable to upgrade: unsupported protocol {protocol:?}")));
@@ -55,22 +58,22 @@ pub fn wanted<B>(request: &Request<B>) -> Result<Option<Wanted>, ApiError> {
     if key.is_empty() {
         return Err(bad("Sec-WebSocket-Key is missing"));
     }
-    let offered = words(headers, &header::SEC_WEBSOCKET_PROTOCOL).map(str::to_owned).collect();
-    Ok(Some(Wanted::WebSocket { key: key.to_owned(), offered }))
+    let offered = tokens(headers, &header::SEC_WEBSOCKET_PROTOCOL).map(str::to_owned).collect();
+    Ok(Some(UpgradeRequest::WebSocket { key: key.to_owned(), offered }))
 }
 
 /// The request must want to change its protocol.
-pub fn required<B>(request: &Request<B>) -> Result<Wanted, ApiError> {
-    wanted(request)?.ok_or_else(|| bad("Upgrade request required"))
+pub fn required<B>(request: &Request<B>) -> Result<UpgradeRequest, ApiError> {
+    requested(request)?.ok_or_else(|| bad("Upgrade request required"))
 }
 
-fn words<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
     let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|word| !word.is_empty())
 }
 
 /// The first of the client's protocols that is known here. Who offers none gets the first, which is the oldest.
-pub fn choose<'a, T>(offered: &[String], known: &'a [T], name: impl Fn(&T) -> &str) -> Result<&'a T, ApiError> {
+pub fn negotiate<'a, T>(offered: &[String], known: &'a [T], name: impl Fn(&T) -> &str) -> Result<&'a T, ApiError> {
     let found = offered.iter().find_map(|offer| known.iter().find(|one| name(one) == offer.as_str()));
     let found = found.or_else(|| known.first().filter(|_| offered.is_empty()));
     found.ok_or_else(|| {
@@ -83,7 +86,7 @@ pub fn choose<'a, T>(offered: &[String], known: &'a [T], name: impl Fn(&T) -> &s
 }
 
 fn switch(upgrade: &'static str) -> Response<Body> {
-    let mut response = Response::new(answer::full(""));
+    let mut response = Response::new(kubus_http::full(""));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static(upgrade));
@@ -121,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_wants_is_read() {
+    fn upgrade_requests_are_parsed() {
         let socket = [
             ("Connection", "keep-alive, Upgrade"),
             ("Upgrade", "WebSocket"),
@@ -138,11 +141,11 @@ mod tests {
         let offered = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let versions = offered(&["v5.channel.k8s.io", "v4.channel.k8s.io"]);
         let key = "dGhlIHNhbXBsZSBub25jZQ==".to_owned();
-        assert_eq!(wanted(&request("GET", &socket)), Ok(Some(Wanted::WebSocket { key, offered: versions })));
+        assert_eq!(requested(&request("GET", &socket)), Ok(Some(UpgradeRequest::WebSocket { key, offered: versions })));
         let versions = offered(&["v4.channel.k8s.io", "v3.channel.k8s.io"]);
-        assert_eq!(wanted(&request("POST", &spdy)), Ok(Some(Wanted::Spdy { offered: versions })));
-        assert_eq!(wanted(&request("GET", &[])), Ok(None));
-        assert_eq!(wanted(&request("GET", &[("Upgrade", "websocket")])), Ok(None), "the connection is not changed");
+        assert_eq!(requested(&request("POST", &spdy)), Ok(Some(UpgradeRequest::Spdy { offered: versions })));
+        assert_eq!(requested(&request("GET", &[])), Ok(None));
+        assert_eq!(requested(&request("GET", &[("Upgrade", "websocket")])), Ok(None), "the connection is not changed");
         for (method, headers, message) in [
             ("POST", &socket[..], "a WebSocket must be opened with GET"),
             ("GET", &socket[..2], "Sec-WebSocket-Version must be 13"),
@@ -153,7 +156,7 @@ mod tests {
                 "unable to upgrade: unsupported protocol \"h2c\"",
             ),
         ] {
-            assert_eq!(wanted(&request(method, headers)).expect_err(message).message, message);
+            assert_eq!(requested(&request(method, headers)).expect_err(message).message, message);
         }
         assert_eq!(required(&request("GET", &[])).expect_err("plain").message, "Upgrade request required");
     }
@@ -168,10 +171,10 @@ mod tests {
             (&["other"], None),
         ] {
             let offered: Vec<String> = offered.iter().map(|name| (*name).to_owned()).collect();
-            let chosen = choose(&offered, &known, |name| name);
+            let chosen = negotiate(&offered, &known, |name| name);
             assert_eq!(chosen.as_ref().ok().map(|name| **name), expected, "{offered:?}");
         }
-        let error = choose(&["x".to_owned()], &known[..1], |name| name).expect_err("none");
+        let error = negotiate(&["x".to_owned()], &known[..1], |name| name).expect_err("none");
         assert_eq!(
             error.message,
             "unable to upgrade: unable to negotiate protocol: client supports [x], server accepts [channel.k8s.io]"
@@ -179,15 +182,15 @@ mod tests {
     }
 
     #[test]
-    fn answers_change_the_protocol() {
-        let answer = web_socket("dGhlIHNhbXBsZSBub25jZQ==", Some("v5.channel.k8s.io"));
-        assert_eq!(answer.status(), 101);
+    fn responses_switch_the_protocol() {
+        let response = web_socket("dGhlIHNhbXBsZSBub25jZQ==", Some("v5.channel.k8s.io"));
+        assert_eq!(response.status(), 101);
         // The example of RFC 6455.
-        assert_eq!(answer.headers()["sec-websocket-accept"], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(answer.headers()["sec-websocket-protocol"], "v5.channel.k8s.io");
-        let answer = spdy(None);
+        assert_eq!(response.headers()["sec-websocket-accept"], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+        assert_eq!(response.headers()["sec-websocket-protocol"], "v5.channel.k8s.io");
+        let response = spdy(None);
         assert_eq!(
-            (answer.status().as_u16(), &answer.headers()["upgrade"]),
+            (response.status().as_u16(), &response.headers()["upgrade"]),
             (101, &HeaderValue::from_static("SPDY/3.1"))
         );
     }

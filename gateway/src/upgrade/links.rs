@@ -1,12 +1,12 @@
 //! Rewrites absolute paths in proxied HTML, so that links lead through the proxy again.
 
-use crate::answer::{Body, BoxError};
-use crate::gateway::text;
+use crate::gateway::header_text;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{Response, StatusCode, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use kubus_http::{Body, BoxError};
 use regex::bytes::{Captures, Regex};
 use std::sync::LazyLock;
 
@@ -26,7 +26,7 @@ static ATTRIBUTE: LazyLock<Regex> =
 
 /// Prefixes the links of an HTML response with the proxy's path.
 pub(super) fn rewrite(mut response: Response<Body>, prefix: &str) -> Response<Body> {
-    let is_html = text(response.headers(), header::CONTENT_TYPE).starts_with("text/html");
+    let is_html = header_text(response.headers(), header::CONTENT_TYPE).starts_with("text/html");
     if !is_html
         || response.headers().contains_key(header::CONTENT_ENCODING)
         || response.status() == StatusCode::PARTIAL_CONTENT

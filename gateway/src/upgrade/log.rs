@@ -1,10 +1,10 @@
 //! A container's log over HTTP: bare text for as long as the node sends, or messages of a WebSocket.
 
-use super::handshake::{self, Wanted};
-use super::{Opener, spawn, stream_error, web_socket};
+use super::handshake::{self, UpgradeRequest};
+use super::{StreamOpener, spawn, stream_error, web_socket};
 use crate::Gateway;
-use crate::answer::{self, Body, BoxError};
-use crate::gateway::asked;
+use crate::gateway::api_request;
+use crate::response;
 use crate::route::not_allowed;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,6 +15,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
+use kubus_http::{Body, BoxError};
 use kubus_proto::ApiError;
 use kubus_proto::user::OnBehalf;
 use tokio_tungstenite::tungstenite::Message;
@@ -23,7 +24,7 @@ use tokio_tungstenite::tungstenite::Message;
 const PROTOCOLS: [&str; 2] = ["binary.k8s.io", "base64.binary.k8s.io"];
 
 /// Answers a request for a log.
-pub async fn answer(
+pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     mut request: Request<Incoming>,
@@ -31,28 +32,28 @@ pub async fn answer(
     if request.method() != Method::GET {
         return Err(not_allowed());
     }
-    let wanted = handshake::wanted(&request)?;
-    let opener = Opener::new(gateway, asked(on_behalf, &request)?)?;
-    let Some(Wanted::WebSocket { key, offered }) = wanted else {
+    let wanted = handshake::requested(&request)?;
+    let opener = StreamOpener::new(gateway, api_request(on_behalf, &request)?)?;
+    let Some(UpgradeRequest::WebSocket { key, offered }) = wanted else {
         let bus = opener.open().await.map_err(stream_error)?;
         let stop = gateway.stopping().clone();
         let text = text(bus).map(|data| data.map(Frame::data)).take_until(stop.cancelled_owned());
         let mut out = Response::new(StreamBody::new(text).boxed_unsync());
-        answer::set_type(&mut out, "text/plain");
+        response::set_content_type(&mut out, "text/plain");
         return Ok(out);
     };
     let slot = super::slot()?;
-    let protocol = handshake::choose(&offered, &PROTOCOLS, |name| name)?;
+    let protocol = handshake::negotiate(&offered, &PROTOCOLS, |name| name)?;
     let bus = opener.open().await.map_err(stream_error)?;
     let upgrade = hyper::upgrade::on(&mut request);
     let base64 = *protocol == PROTOCOLS[1];
-    let told = text(bus).map(move |data| {
+    let outgoing = text(bus).map(move |data| {
         data.map(|data| if base64 { Message::text(STANDARD.encode(&data)) } else { Message::Binary(data) })
     });
     spawn(gateway, slot, async move {
         let Ok(upgraded) = upgrade.await else { return };
         let socket = web_socket::socket(upgraded).await;
-        web_socket::serve(socket, |incoming, messages| web_socket::tell(told, incoming, messages)).await;
+        web_socket::serve(socket, |incoming, messages| web_socket::send_all(outgoing, incoming, messages)).await;
     });
     Ok(handshake::web_socket(&key, Some(*protocol).filter(|_| !offered.is_empty())))
 }

@@ -17,16 +17,20 @@ mod tunnel;
 mod web_socket;
 
 use crate::Gateway;
-use crate::answer::{self, Body};
 use crate::gateway::bus_error;
+use crate::response;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kubus_client::stream::{self, StreamError, StreamReceiver, StreamSender};
 use kubus_client::{Bus, BusError};
+use kubus_http::Body;
 use kubus_proto::proxy::ProxyPath;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, Reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
+
+#[doc(hidden)]
+pub use crate::compat::upgrade::*;
 
 /// Most connections that have changed their protocol, at a time.
 const UPGRADED_LIMIT: usize = 4_096;
@@ -35,25 +39,25 @@ const UPGRADED_LIMIT: usize = 4_096;
 static SLOTS: Semaphore = Semaphore::const_new(UPGRADED_LIMIT);
 
 /// Answers a request for a stream.
-pub async fn answer(
+pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, ApiError> {
     let path = request.uri().path();
     if ProxyPath::cut(path).is_some() {
-        return proxy::answer(gateway, on_behalf, request).await;
+        return proxy::handle(gateway, on_behalf, request).await;
     }
     match path.rsplit('/').next().unwrap_or_default() {
-        "log" => log::answer(gateway, on_behalf, request).await,
-        "portforward" => port_forward::answer(gateway, on_behalf, request).await,
-        "exec" | "attach" => process::answer(gateway, on_behalf, request).await,
-        _ => Err(nowhere()),
+        "log" => log::handle(gateway, on_behalf, request).await,
+        "portforward" => port_forward::handle(gateway, on_behalf, request).await,
+        "exec" | "attach" => process::handle(gateway, on_behalf, request).await,
+        _ => Err(not_found()),
     }
 }
 
 /// 404 for a path that leads to nothing.
-fn nowhere() -> ApiError {
+fn not_found() -> ApiError {
     ApiError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
@@ -78,35 +82,35 @@ fn spawn(gateway: &Gateway, slot: SemaphorePermit<'static>, serving: impl Future
 }
 
 /// Opens streams on the bus for one request of a client.
-struct Opener {
+struct StreamOpener {
     bus: Bus,
-    asked: ApiRequest,
+    request: ApiRequest,
 }
 
-impl Opener {
-    fn new(gateway: &Gateway, asked: ApiRequest) -> Result<Self, ApiError> {
-        Ok(Self { bus: gateway.bus()?.clone(), asked })
+impl StreamOpener {
+    fn new(gateway: &Gateway, request: ApiRequest) -> Result<Self, ApiError> {
+        Ok(Self { bus: gateway.bus()?.clone(), request })
     }
 
     /// The stream that the request asks for.
     async fn open(&self) -> Result<(StreamSender, StreamReceiver), StreamError> {
-        stream::open(&self.bus, self.asked.clone()).await
+        stream::open(&self.bus, self.request.clone()).await
     }
 
     /// Whether the client may forward ports at all.
     async fn check(&self) -> Result<(), BusError> {
-        stream::check(&self.bus, ApiRequest { query: String::new(), ..self.asked.clone() }).await
+        stream::check(&self.bus, ApiRequest { query: String::new(), ..self.request.clone() }).await
     }
 
     /// One connection to a port of the pod.
     async fn port(&self, port: u16) -> Result<(StreamSender, StreamReceiver), StreamError> {
         let (id, query) = (uuid::Uuid::new_v4(), format!("ports={port}"));
-        stream::open(&self.bus, ApiRequest { id, query, ..self.asked.clone() }).await
+        stream::open(&self.bus, ApiRequest { id, query, ..self.request.clone() }).await
     }
 
     /// Name of the pod.
     fn pod(&self) -> &str {
-        self.asked.path.rsplit('/').nth(1).unwrap_or_default()
+        self.request.path.rsplit('/').nth(1).unwrap_or_default()
     }
 }
 
@@ -126,8 +130,8 @@ fn stream_error(error: StreamError) -> ApiError {
 /// its own before them.
 fn failure(error: StreamError) -> Result<Response<Body>, ApiError> {
     let StreamError::Remote(text) = error else { return Err(stream_error(error)) };
-    let mut out = Response::new(answer::full(text));
+    let mut out = Response::new(kubus_http::full(text));
     *out.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-    answer::set_type(&mut out, "text/plain; charset=utf-8");
+    response::set_content_type(&mut out, "text/plain; charset=utf-8");
     Ok(out)
 }

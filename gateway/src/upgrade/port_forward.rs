@@ -1,17 +1,17 @@
 //! port-forward: a pair of SPDY streams for each connection, one for its bytes and one for what went wrong with it. SPDY
 //! comes bare, or inside a WebSocket.
 
-use super::handshake::{self, Wanted};
+use super::handshake::{self, UpgradeRequest};
 use super::spdy::{Connection, Stream};
 use super::tunnel::Tunnel;
-use super::{Opener, channel_ports, spawn, web_socket};
+use super::{StreamOpener, channel_ports, spawn, web_socket};
 use crate::Gateway;
-use crate::answer::Body;
-use crate::gateway::{asked, bus_error};
+use crate::gateway::{api_request, bus_error};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
+use kubus_http::Body;
 use kubus_proto::ApiError;
 use kubus_proto::stream::channel;
 use kubus_proto::user::OnBehalf;
@@ -26,10 +26,10 @@ const PROTOCOL: &str = "portforward.k8s.io";
 /// The same inside of a WebSocket.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 /// How long one stream of a pair waits for the other, in milliseconds.
-const PAIR_MS: u64 = 30_000;
+const PAIR_TIMEOUT_MS: u64 = 30_000;
 
 /// Answers a request to forward ports.
-pub async fn answer(
+pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     mut request: Request<Incoming>,
@@ -37,10 +37,10 @@ pub async fn answer(
     let wanted = handshake::required(&request)?;
     let slot = super::slot()?;
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let opener = Arc::new(Opener::new(gateway, asked(on_behalf, &request)?)?);
+    let opener = Arc::new(StreamOpener::new(gateway, api_request(on_behalf, &request)?)?);
     match wanted {
-        Wanted::Spdy { offered } => {
-            let protocol = handshake::choose(&offered, &[PROTOCOL], |name| name)?;
+        UpgradeRequest::Spdy { offered } => {
+            let protocol = handshake::negotiate(&offered, &[PROTOCOL], |name| name)?;
             opener.check().await.map_err(bus_error)?;
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
@@ -49,7 +49,7 @@ pub async fn answer(
             });
             Ok(handshake::spdy(Some(*protocol).filter(|_| !offered.is_empty())))
         }
-        Wanted::WebSocket { key, offered } if offered.iter().any(|offer| offer == TUNNEL) => {
+        UpgradeRequest::WebSocket { key, offered } if offered.iter().any(|offer| offer == TUNNEL) => {
             opener.check().await.map_err(bus_error)?;
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
@@ -58,8 +58,8 @@ pub async fn answer(
             });
             Ok(handshake::web_socket(&key, Some(TUNNEL)))
         }
-        Wanted::WebSocket { key, offered } => {
-            let protocol = handshake::choose(&offered, &channel_ports::PROTOCOLS, |protocol| protocol.name)?;
+        UpgradeRequest::WebSocket { key, offered } => {
+            let protocol = handshake::negotiate(&offered, &channel_ports::PROTOCOLS, |protocol| protocol.name)?;
             let ports = channel_ports::ports(&query)?;
             opener.check().await.map_err(bus_error)?;
             let upgrade = hyper::upgrade::on(&mut request);
@@ -80,13 +80,13 @@ struct Half {
 
 /// Which half of a pair a stream is, and of which one.
 #[derive(Debug, PartialEq, Eq)]
-struct Place {
+struct PairMember {
     request: String,
     is_data: bool,
     port: u16,
 }
 
-impl Place {
+impl PairMember {
     /// From a stream's headers; `None` for one that is no half of anything.
     fn of(stream_id: u32, kind: &str, port: &str, request: &str) -> Option<Self> {
         let is_data = match kind {
@@ -105,12 +105,12 @@ impl Place {
 }
 
 /// Forwards each pair of streams that the client opens, until it goes.
-async fn serve(mut connection: Connection, opener: Arc<Opener>) {
+async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
     let mut waiting: HashMap<String, Half> = HashMap::new();
     let mut forwards = JoinSet::new();
     loop {
-        let patience = Duration::from_millis(PAIR_MS);
-        let oldest = waiting.values().map(|half| half.since + patience).min();
+        let timeout = Duration::from_millis(PAIR_TIMEOUT_MS);
+        let oldest = waiting.values().map(|half| half.since + timeout).min();
         let stream = tokio::select! {
             stream = connection.next() => match stream {
                 Some(stream) => stream,
@@ -118,36 +118,37 @@ async fn serve(mut connection: Connection, opener: Arc<Opener>) {
             },
             Some(_) = forwards.join_next() => continue,
             () = tokio::time::sleep_until(oldest.unwrap_or_else(Instant::now)), if oldest.is_some() => {
-                waiting.retain(|_, half| half.since.elapsed() < patience);
+                waiting.retain(|_, half| half.since.elapsed() < timeout);
                 continue;
             }
         };
         let header = |name: &str| stream.headers.get(name);
-        let Some(place) = Place::of(stream.id(), header("streamtype"), header("port"), header("requestid")) else {
+        let Some(member) = PairMember::of(stream.id(), header("streamtype"), header("port"), header("requestid"))
+        else {
             tracing::debug!(headers = ?stream.headers, "a stream that belongs to no forwarded port");
             continue;
         };
         if stream.accept().await.is_err() {
             continue;
         }
-        match waiting.remove(&place.request) {
+        match waiting.remove(&member.request) {
             None => {
-                waiting.insert(place.request, Half { stream, since: Instant::now() });
+                waiting.insert(member.request, Half { stream, since: Instant::now() });
             }
             Some(other) => {
-                let (data, error) = if place.is_data { (stream, other.stream) } else { (other.stream, stream) };
-                forwards.spawn(forward(opener.clone(), place.port, data, error));
+                let (data, error) = if member.is_data { (stream, other.stream) } else { (other.stream, stream) };
+                forwards.spawn(forward(opener.clone(), member.port, data, error));
             }
         }
     }
 }
 
 /// One connection, from its beginning to its end.
-async fn forward(opener: Arc<Opener>, port: u16, mut data: Stream, mut error: Stream) {
+async fn forward(opener: Arc<StreamOpener>, port: u16, mut data: Stream, mut error: Stream) {
     // A client that is gone hears nothing of what follows.
     match opener.port(port).await {
         Ok(bus) => {
-            if carry(bus, &mut data).await {
+            if relay(bus, &mut data).await {
                 let _ = data.writer.finish().await;
             }
         }
@@ -161,7 +162,7 @@ async fn forward(opener: Arc<Opener>, port: u16, mut data: Stream, mut error: St
 }
 
 /// Carries bytes both ways; `true` where the pod's side ended well and the client is still to be told.
-async fn carry((mut sender, mut receiver): (StreamSender, StreamReceiver), data: &mut Stream) -> bool {
+async fn relay((mut sender, mut receiver): (StreamSender, StreamReceiver), data: &mut Stream) -> bool {
     let Stream { reader, writer, .. } = data;
     let up = async {
         loop {
@@ -201,8 +202,8 @@ async fn carry((mut sender, mut receiver): (StreamSender, StreamReceiver), data:
         }
     };
     tokio::select! {
-        told = down => told,
-        told = up => told,
+        finish = down => finish,
+        finish = up => finish,
         () = gone.cancelled() => false,
     }
 }
@@ -213,19 +214,19 @@ mod tests {
 
     #[test]
     fn streams_find_their_pairs() {
-        let place = |request: &str, is_data, port| Some(Place { request: request.to_owned(), is_data, port });
+        let member = |request: &str, is_data, port| Some(PairMember { request: request.to_owned(), is_data, port });
         for (id, kind, port, request, expected) in [
-            (1, "error", "80", "0", place("0", false, 80)),
-            (3, "data", "80", "0", place("0", true, 80)),
-            (5, "error", "80", "", place("5", false, 80)),
-            (7, "data", "80", "", place("5", true, 80)),
+            (1, "error", "80", "0", member("0", false, 80)),
+            (3, "data", "80", "0", member("0", true, 80)),
+            (5, "error", "80", "", member("5", false, 80)),
+            (7, "data", "80", "", member("5", true, 80)),
             (1, "data", "80", "", None),
             (1, "stdin", "80", "0", None),
             (1, "data", "0", "0", None),
             (1, "data", "65536", "0", None),
             (1, "data", "", "0", None),
         ] {
-            assert_eq!(Place::of(id, kind, port, request), expected, "{id} {kind} {port} {request}");
+            assert_eq!(PairMember::of(id, kind, port, request), expected, "{id} {kind} {port} {request}");
         }
     }
 }

@@ -1,17 +1,17 @@
 //! exec and attach: a process' ends on a node joined to a client's, whichever protocol the client speaks.
 
-use super::channels::{self, PROTOCOLS, Protocol, Said};
-use super::handshake::{self, Wanted};
+use super::channels::{self, Decoded, PROTOCOLS, Protocol};
+use super::handshake::{self, UpgradeRequest};
 use super::web_socket::{self, Incoming, Messages};
-use super::{Opener, failure, spawn, spdy_process};
+use super::{StreamOpener, failure, spawn, spdy_process};
 use crate::Gateway;
-use crate::answer::Body;
-use crate::gateway::asked;
+use crate::gateway::api_request;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http::{Request, Response};
 use hyper::body::Incoming as RequestBody;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
+use kubus_http::Body;
 use kubus_proto::ApiError;
 use kubus_proto::path::{is_on, query_pairs};
 use kubus_proto::stream::channel;
@@ -31,19 +31,19 @@ pub enum FromClient {
 
 /// The client takes nothing any more.
 #[derive(Clone, Copy, Debug)]
-pub struct Gone;
+pub struct Disconnected;
 
 /// Where the client hears of the process.
 pub trait ToClient {
     /// Output of a channel; waits while the client does not read.
-    fn output(&mut self, channel: u8, data: Bytes) -> impl Future<Output = Result<(), Gone>> + Send;
+    fn output(&mut self, channel: u8, data: Bytes) -> impl Future<Output = Result<(), Disconnected>> + Send;
     /// How the process ended, as a `Status`. The last thing to be said.
-    fn finish(self, status: &Value) -> impl Future<Output = Result<(), Gone>> + Send;
+    fn finish(self, status: &Value) -> impl Future<Output = Result<(), Disconnected>> + Send;
 }
 
 /// Which ends the client wants, from its query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Ends {
+pub struct StreamOptions {
     /// Input.
     pub stdin: bool,
     /// Output.
@@ -54,38 +54,38 @@ pub struct Ends {
     pub tty: bool,
 }
 
-impl Ends {
+impl StreamOptions {
     fn of(query: &str) -> (Self, Vec<String>) {
-        let (mut ends, mut command) = (Self::default(), Vec::new());
+        let (mut options, mut command) = (Self::default(), Vec::new());
         for (key, value) in query_pairs(query) {
             let flag = is_on(&value);
             match key.as_str() {
-                "stdin" => ends.stdin = flag,
-                "stdout" => ends.stdout = flag,
-                "stderr" => ends.stderr = flag,
-                "tty" => ends.tty = flag,
+                "stdin" => options.stdin = flag,
+                "stdout" => options.stdout = flag,
+                "stderr" => options.stderr = flag,
+                "tty" => options.tty = flag,
                 "command" => command.push(value),
                 _ => {}
             }
         }
-        ends.stderr &= !ends.tty;
-        (ends, command)
+        options.stderr &= !options.tty;
+        (options, command)
     }
 }
 
 /// Answers a request for exec or attach.
-pub async fn answer(
+pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     mut request: Request<RequestBody>,
 ) -> Result<Response<Body>, ApiError> {
     let wanted = handshake::required(&request)?;
     let slot = super::slot()?;
-    let opener = Opener::new(gateway, asked(on_behalf, &request)?)?;
-    let (ends, command) = Ends::of(&opener.asked.query);
+    let opener = StreamOpener::new(gateway, api_request(on_behalf, &request)?)?;
+    let (options, command) = StreamOptions::of(&opener.request.query);
     match wanted {
-        Wanted::WebSocket { key, offered } => {
-            let protocol = handshake::choose(&offered, &PROTOCOLS, |protocol| protocol.name)?;
+        UpgradeRequest::WebSocket { key, offered } => {
+            let protocol = handshake::negotiate(&offered, &PROTOCOLS, |protocol| protocol.name)?;
             let bus = match opener.open().await {
                 Ok(bus) => bus,
                 Err(error) => return failure(error),
@@ -94,13 +94,15 @@ pub async fn answer(
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
                 let socket = web_socket::socket(upgraded).await;
-                web_socket::serve(socket, |incoming, messages| talk(bus, ends, protocol, incoming, messages, &command))
-                    .await;
+                web_socket::serve(socket, |incoming, messages| {
+                    run_session(bus, options, protocol, incoming, messages, &command)
+                })
+                .await;
             });
             Ok(handshake::web_socket(&key, Some(protocol.name).filter(|_| !offered.is_empty())))
         }
-        Wanted::Spdy { offered } => {
-            let protocol = handshake::choose(&offered, &spdy_process::PROTOCOLS, |protocol| protocol.name)?;
+        UpgradeRequest::Spdy { offered } => {
+            let protocol = handshake::negotiate(&offered, &spdy_process::PROTOCOLS, |protocol| protocol.name)?;
             let bus = match opener.open().await {
                 Ok(bus) => bus,
                 Err(error) => return failure(error),
@@ -108,7 +110,7 @@ pub async fn answer(
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                spdy_process::serve(upgraded, bus, ends, protocol, &command).await;
+                spdy_process::serve(upgraded, bus, options, protocol, &command).await;
             });
             Ok(handshake::spdy(Some(protocol.name).filter(|_| !offered.is_empty())))
         }
@@ -116,17 +118,17 @@ pub async fn answer(
 }
 
 /// Joins a process and a WebSocket.
-async fn talk(
+async fn run_session(
     bus: (StreamSender, StreamReceiver),
-    ends: Ends,
+    options: StreamOptions,
     protocol: &'static Protocol,
     mut incoming: Incoming,
     messages: Messages,
     command: &[String],
 ) -> Incoming {
-    let first = if ends.stdout {
+    let first = if options.stdout {
         channel::STDOUT
-    } else if ends.stderr {
+    } else if options.stderr {
         channel::STDERR
     } else {
         channels::ERROR
@@ -137,12 +139,12 @@ async fn talk(
     }
     let input = incoming.messages().filter_map(|message| {
         std::future::ready(match protocol.decode(message) {
-            Said::Data { channel: channel::STDIN, data } if ends.stdin && !data.is_empty() => {
+            Decoded::Data { channel: channel::STDIN, data } if options.stdin && !data.is_empty() => {
                 Some(FromClient::Input(data))
             }
-            Said::Close { channel: channel::STDIN } if ends.stdin => Some(FromClient::InputEnd),
-            Said::Data { channel: channel::RESIZE, data } if ends.tty => Some(FromClient::Resize(data)),
-            Said::Data { .. } | Said::Close { .. } | Said::Nothing => None,
+            Decoded::Close { channel: channel::STDIN } if options.stdin => Some(FromClient::InputEnd),
+            Decoded::Data { channel: channel::RESIZE, data } if options.tty => Some(FromClient::Resize(data)),
+            Decoded::Data { .. } | Decoded::Close { .. } | Decoded::Nothing => None,
         })
     });
     join(bus, input, SocketOutput { protocol, messages }, command).await;
@@ -155,22 +157,24 @@ struct SocketOutput {
 }
 
 impl ToClient for SocketOutput {
-    async fn output(&mut self, channel: u8, data: Bytes) -> Result<(), Gone> {
-        self.messages.send(self.protocol.encode(channel, &data)).await.map_err(|_| Gone)
+    async fn output(&mut self, channel: u8, data: Bytes) -> Result<(), Disconnected> {
+        self.messages.send(self.protocol.encode(channel, &data)).await.map_err(|_| Disconnected)
     }
 
-    async fn finish(self, status: &Value) -> Result<(), Gone> {
-        match told(status, self.protocol.status) {
-            Some(text) => {
-                self.messages.send(self.protocol.encode(channels::ERROR, text.as_bytes())).await.map_err(|_| Gone)
-            }
+    async fn finish(self, status: &Value) -> Result<(), Disconnected> {
+        match exit_message(status, self.protocol.status) {
+            Some(text) => self
+                .messages
+                .send(self.protocol.encode(channels::ERROR, text.as_bytes()))
+                .await
+                .map_err(|_| Disconnected),
             None => Ok(()),
         }
     }
 }
 
 /// A process' end as the client's version of the protocol has it: a `Status`, or a text where it failed.
-pub fn told(status: &Value, as_status: bool) -> Option<String> {
+pub fn exit_message(status: &Value, as_status: bool) -> Option<String> {
     if as_status {
         return Some(status.to_string());
     }
@@ -187,12 +191,12 @@ pub async fn join(
     let up = async {
         let mut input = std::pin::pin!(input);
         let mut open = true;
-        while let Some(said) = input.next().await {
+        while let Some(message) = input.next().await {
             if !open {
                 // Read on only to see when the client goes.
                 continue;
             }
-            let sent = match said {
+            let sent = match message {
                 FromClient::Input(data) => sender.send(channel::STDIN, data).await,
                 FromClient::InputEnd => sender.close(channel::STDIN).await,
                 FromClient::Resize(data) => sender.send(channel::RESIZE, data).await,
@@ -263,28 +267,29 @@ mod tests {
 
     #[test]
     fn ends_are_read_from_the_query() {
-        let (ends, command) = Ends::of("command=sh&command=-c&command=a%20b&stdin=true&stdout=1&stderr=true&tty=false");
-        assert_eq!(ends, Ends { stdin: true, stdout: true, stderr: true, tty: false });
+        let (options, command) =
+            StreamOptions::of("command=sh&command=-c&command=a%20b&stdin=true&stdout=1&stderr=true&tty=false");
+        assert_eq!(options, StreamOptions { stdin: true, stdout: true, stderr: true, tty: false });
         assert_eq!(command, ["sh", "-c", "a b"]);
-        let (ends, _) = Ends::of("stdout=true&stderr=true&tty=true");
-        assert_eq!(ends, Ends { stdin: false, stdout: true, stderr: false, tty: true });
+        let (options, _) = StreamOptions::of("stdout=true&stderr=true&tty=true");
+        assert_eq!(options, StreamOptions { stdin: false, stdout: true, stderr: false, tty: true });
     }
 
     #[test]
-    fn a_processs_end_is_told_in_both_forms() {
+    fn the_exit_status_is_reported_in_both_formats() {
         let command = ["sh".to_owned(), "-c".to_owned(), "exit 7".to_owned()];
         let (good, bad, broken) = (status(Some(0), &command), status(Some(7), &command), failed("lost"));
         assert_eq!(bad["details"]["causes"][0], json!({"reason": "ExitCode", "message": "7"}));
         assert_eq!(bad["reason"], "NonZeroExitCode");
         assert_eq!(status(None, &command), good, "attach has no code");
-        assert_eq!(told(&good, true).as_deref(), Some(r#"{"metadata":{},"status":"Success"}"#));
-        assert_eq!(told(&good, false), None);
+        assert_eq!(exit_message(&good, true).as_deref(), Some(r#"{"metadata":{},"status":"Success"}"#));
+        assert_eq!(exit_message(&good, false), None);
         assert_eq!(
-            told(&bad, false).as_deref(),
+            exit_message(&bad, false).as_deref(),
             Some("command terminated with non-zero exit code: error executing command [sh -c exit 7], exit code 7")
         );
         assert_eq!(
-            told(&broken, false).as_deref(),
+            exit_message(&broken, false).as_deref(),
             Some("Internal error occurred: error executing command in container: lost")
         );
     }

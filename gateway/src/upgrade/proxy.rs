@@ -1,10 +1,9 @@
 //! proxy: an HTTP request handed to whoever listens on a pod's port, through a connection that the bus carries. What
 //! nodes tell of themselves needs no connection.
 
-use super::{Opener, links, node, nowhere, slot, spawn, stream_error};
+use super::{StreamOpener, links, node, not_found, slot, spawn, stream_error};
 use crate::Gateway;
-use crate::answer::{self, Body, BoxError};
-use crate::gateway::asked;
+use crate::gateway::api_request;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
 use http_body_util::BodyExt;
@@ -13,6 +12,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::anyone;
 use kubus_client::stream::{Connection, StreamError};
+use kubus_http::{Body, BoxError};
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, Reason};
@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// that passes.
 const DEADLINE_MS: u64 = 3_000;
 /// Headers that are about one connection, and those that are about who speaks to the cluster: neither is for the pod.
-const OWN: [HeaderName; 7] = [
+const STRIPPED_HEADERS: [HeaderName; 7] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
     header::PROXY_AUTHORIZATION,
@@ -34,31 +34,31 @@ const OWN: [HeaderName; 7] = [
 ];
 
 /// Answers a request to a proxy.
-pub async fn answer(
+pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, ApiError> {
     let path = request.uri().path().to_owned();
-    let cut = ProxyPath::cut(&path).ok_or_else(nowhere)?;
-    let mut asked = asked(on_behalf, &request)?;
-    (asked.path, asked.query) = (cut.resource.to_owned(), String::new());
-    let mut opener = Opener::new(gateway, asked)?;
+    let cut = ProxyPath::cut(&path).ok_or_else(not_found)?;
+    let mut api = api_request(on_behalf, &request)?;
+    (api.path, api.query) = (cut.resource.to_owned(), String::new());
+    let mut opener = StreamOpener::new(gateway, api)?;
     opener.bus = opener.bus.with_deadline(Duration::from_millis(DEADLINE_MS));
     if cut.resource.starts_with(node::PATH) {
         let method = request.method().clone();
         if !node::is_streamed(&method, &cut) {
-            return node::answer(&opener, &method, &cut).await;
+            return node::handle(&opener, &method, &cut).await;
         }
-        let (sender, receiver) = opener.port(KUBELET_PORT).await.map_err(unreached)?;
-        let target = ProxyTarget::parse(&cut.name).ok_or_else(nowhere)?;
+        let (sender, receiver) = opener.port(KUBELET_PORT).await.map_err(connect_error)?;
+        let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
         return exchange(gateway, Connection::new(sender, receiver), request, &cut, &target).await;
     }
-    let (sender, receiver) = opener.open().await.map_err(unreached)?;
+    let (sender, receiver) = opener.open().await.map_err(connect_error)?;
     if cut.rest.is_empty() && matches!(*request.method(), http::Method::GET | http::Method::HEAD) {
         return Ok(with_slash(request.uri()));
     }
-    let target = ProxyTarget::parse(&cut.name).ok_or_else(nowhere)?;
+    let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
     let connection = Connection::new(sender, receiver);
     if target.https {
         let connection = anyone::connect(connection).await.map_err(|error| failed(&error))?;
@@ -74,7 +74,7 @@ pub(super) fn failed(error: &dyn std::fmt::Display) -> ApiError {
 }
 
 /// Why nobody listens. Who waits for a service asks again on a 503, and on no other code.
-fn unreached(error: StreamError) -> ApiError {
+fn connect_error(error: StreamError) -> ApiError {
     match error {
         StreamError::Bus(_) => stream_error(error),
         other => failed(&other),
@@ -84,10 +84,10 @@ fn unreached(error: StreamError) -> ApiError {
 /// Relative links need a folder to be relative to.
 fn with_slash(uri: &Uri) -> Response<Body> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let mut out = Response::new(answer::full(""));
+    let mut out = Response::new(kubus_http::full(""));
     *out.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(place) = HeaderValue::from_str(&format!("{}/{query}", uri.path())) {
-        out.headers_mut().insert(header::LOCATION, place);
+    if let Ok(location) = HeaderValue::from_str(&format!("{}/{query}", uri.path())) {
+        out.headers_mut().insert(header::LOCATION, location);
     }
     out
 }
@@ -114,10 +114,10 @@ where
     let client = hyper::upgrade::on(&mut request);
     let upgrade = request.headers().get(header::UPGRADE).cloned();
     let forwarded = forwarded(request, cut, target, upgrade.as_ref())?;
-    let mut answered = sender.send_request(forwarded).await.map_err(|error| failed(&error))?;
-    let server = hyper::upgrade::on(&mut answered);
-    let switches = answered.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let (mut parts, body) = answered.into_parts();
+    let mut upstream = sender.send_request(forwarded).await.map_err(|error| failed(&error))?;
+    let server = hyper::upgrade::on(&mut upstream);
+    let switches = upstream.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let (mut parts, body) = upstream.into_parts();
     strip(&mut parts.headers);
     relocate(&mut parts.headers, cut.resource, target);
     if !switches {
@@ -132,7 +132,7 @@ where
             let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
         }
     });
-    Ok(Response::from_parts(parts, answer::full("")))
+    Ok(Response::from_parts(parts, kubus_http::full("")))
 }
 
 /// The request as the pod gets it.
@@ -146,14 +146,14 @@ fn forwarded(
     let host = parts.headers.get(header::HOST).cloned();
     let host = host.or_else(|| parts.uri.authority().and_then(|all| HeaderValue::from_str(all.as_str()).ok()));
     let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let place: PathAndQuery = format!("/{}{query}", cut.rest.strip_prefix('/').unwrap_or_default())
+    let location: PathAndQuery = format!("/{}{query}", cut.rest.strip_prefix('/').unwrap_or_default())
         .parse()
         .map_err(|error| failed(&error))?;
-    parts.uri = Uri::from(place);
+    parts.uri = Uri::from(location);
     parts.version = http::Version::HTTP_11;
     strip(&mut parts.headers);
     // Links in a compressed page could not be rewritten.
-    if crate::gateway::text(&parts.headers, header::ACCEPT).contains("text/html") {
+    if crate::gateway::header_text(&parts.headers, header::ACCEPT).contains("text/html") {
         parts.headers.remove(header::ACCEPT_ENCODING);
     }
     let mut set = |name: HeaderName, value: &str| {
@@ -186,21 +186,21 @@ fn strip(headers: &mut HeaderMap) {
         .filter_map(|name| name.trim().parse().ok())
         .filter(|name| name != header::UPGRADE)
         .collect();
-    for name in named.iter().chain(&OWN) {
+    for name in named.iter().chain(&STRIPPED_HEADERS) {
         headers.remove(name);
     }
 }
 
 /// A redirect to the pod's own place leads through the proxy again.
 fn relocate(headers: &mut HeaderMap, resource: &str, target: &ProxyTarget<'_>) {
-    let Some(place) = headers.get(header::LOCATION).and_then(|place| place.to_str().ok()) else { return };
-    let Ok(uri) = place.parse::<Uri>() else { return };
+    let Some(location) = headers.get(header::LOCATION).and_then(|location| location.to_str().ok()) else { return };
+    let Ok(uri) = location.parse::<Uri>() else { return };
     if uri.host().is_some_and(|host| host != target.name) || !uri.path().starts_with('/') {
         return;
     }
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    if let Ok(place) = HeaderValue::from_str(&format!("{resource}{}{query}", uri.path())) {
-        headers.insert(header::LOCATION, place);
+    if let Ok(location) = HeaderValue::from_str(&format!("{resource}{}{query}", uri.path())) {
+        headers.insert(header::LOCATION, location);
     }
 }
 
@@ -210,13 +210,13 @@ mod tests {
     use kubus_client::BusError;
 
     #[test]
-    fn who_does_not_listen_may_do_so_later() {
+    fn connection_failures_return_503() {
         for (error, code, message) in [
             (StreamError::Remote("refused".into()), 503, "error trying to reach service: refused"),
             (StreamError::Silent, 503, "error trying to reach service: the other side of the stream is silent"),
             (StreamError::Bus(BusError::Api(ApiError::not_found("", "pods", "x"))), 404, "pods \"x\" not found"),
         ] {
-            let error = unreached(error);
+            let error = connect_error(error);
             assert_eq!((error.reason.code(), error.message.as_str()), (code, message));
         }
     }

@@ -1,6 +1,6 @@
 //! exec and attach over SPDY: one stream for each of the process' ends, and one for how it ended.
 
-use super::process::{Ends, FromClient, Gone, ToClient, join, told};
+use super::process::{Disconnected, FromClient, StreamOptions, ToClient, exit_message, join};
 use super::spdy::{Connection, Stream, StreamReader, StreamWriter};
 use bytes::{Bytes, BytesMut};
 use futures::StreamExt;
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long the client may take to open its streams, in milliseconds.
-const STREAMS_MS: u64 = 30_000;
+const STREAM_CREATION_TIMEOUT_MS: u64 = 30_000;
 /// Longest text of a terminal's size, in bytes.
 const SIZE_LIMIT_BYTES: usize = 1_024;
 
@@ -25,7 +25,7 @@ pub struct Protocol {
     pub name: &'static str,
     /// Terminals have a stream for their sizes.
     resize: bool,
-    /// How a process ended is told as a `Status`, not as text.
+    /// How a process ended is exit_message as a `Status`, not as text.
     status: bool,
 }
 
@@ -38,13 +38,13 @@ pub static PROTOCOLS: [Protocol; 4] = [
 ];
 
 /// Names of the streams that the client is going to open.
-fn expected(ends: Ends, protocol: &Protocol) -> Vec<&'static str> {
+fn expected(options: StreamOptions, protocol: &Protocol) -> Vec<&'static str> {
     let all = [
         ("error", true),
-        ("stdin", ends.stdin),
-        ("stdout", ends.stdout),
-        ("stderr", ends.stderr),
-        ("resize", ends.tty && protocol.resize),
+        ("stdin", options.stdin),
+        ("stdout", options.stdout),
+        ("stderr", options.stderr),
+        ("resize", options.tty && protocol.resize),
     ];
     all.into_iter().filter(|(_, wanted)| *wanted).map(|(name, _)| name).collect()
 }
@@ -53,13 +53,15 @@ fn expected(ends: Ends, protocol: &Protocol) -> Vec<&'static str> {
 pub async fn serve(
     upgraded: Upgraded,
     bus: (StreamSender, StreamReceiver),
-    ends: Ends,
+    options: StreamOptions,
     protocol: &'static Protocol,
     command: &[String],
 ) {
     let mut connection = Connection::new(TokioIo::new(upgraded));
-    let collecting = collect(&mut connection, expected(ends, protocol));
-    let Ok(Some(mut streams)) = tokio::time::timeout(Duration::from_millis(STREAMS_MS), collecting).await else {
+    let collecting = collect(&mut connection, expected(options, protocol));
+    let Ok(Some(mut streams)) =
+        tokio::time::timeout(Duration::from_millis(STREAM_CREATION_TIMEOUT_MS), collecting).await
+    else {
         return;
     };
     let Some(error) = streams.remove("error") else { return };
@@ -73,7 +75,7 @@ pub async fn serve(
     let (stderr, _stderr) = writer("stderr").unzip();
     let output = Streams { protocol, stdout, stderr, error: error.writer };
     // What the client says ends with its connection and not before: the process may still have something to say.
-    let input = stream::select(said(stdin), sizes(resize)).chain(stream::pending());
+    let input = stream::select(stdin_input(stdin), sizes(resize)).chain(stream::pending());
     // Streams that the protocol does not have are reset; the last of them is the connection's end.
     let lasting = async { while connection.next().await.is_some() {} };
     tokio::select! {
@@ -102,7 +104,7 @@ async fn collect(
     Some(streams)
 }
 
-fn said(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
+fn stdin_input(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
     let Some(reader) = reader else { return stream::empty().boxed() };
     stream::unfold(Some(reader), |reader| async move {
         let mut reader = reader?;
@@ -148,20 +150,20 @@ struct Streams {
 }
 
 impl ToClient for Streams {
-    async fn output(&mut self, channel: u8, data: Bytes) -> Result<(), Gone> {
+    async fn output(&mut self, channel: u8, data: Bytes) -> Result<(), Disconnected> {
         let writer = if channel == channel::STDERR { &mut self.stderr } else { &mut self.stdout };
         match writer {
-            Some(writer) => writer.send(data).await.map_err(|_| Gone),
+            Some(writer) => writer.send(data).await.map_err(|_| Disconnected),
             None => Ok(()),
         }
     }
 
-    async fn finish(mut self, status: &Value) -> Result<(), Gone> {
-        let closed = |_| Gone;
+    async fn finish(mut self, status: &Value) -> Result<(), Disconnected> {
+        let closed = |_| Disconnected;
         for writer in [&mut self.stdout, &mut self.stderr].into_iter().flatten() {
             writer.finish().await.map_err(closed)?;
         }
-        if let Some(text) = told(status, self.protocol.status) {
+        if let Some(text) = exit_message(status, self.protocol.status) {
             self.error.send(text.into()).await.map_err(closed)?;
         }
         self.error.finish().await.map_err(closed)
@@ -174,16 +176,16 @@ mod tests {
 
     #[test]
     fn each_version_has_its_streams() {
-        let all = Ends { stdin: true, stdout: true, stderr: true, tty: false };
-        let terminal = Ends { stdin: true, stdout: true, stderr: false, tty: true };
-        for (ends, version, streams) in [
+        let all = StreamOptions { stdin: true, stdout: true, stderr: true, tty: false };
+        let terminal = StreamOptions { stdin: true, stdout: true, stderr: false, tty: true };
+        for (options, version, streams) in [
             (all, 0, "error stdin stdout stderr"),
             (all, 3, "error stdin stdout stderr"),
             (terminal, 1, "error stdin stdout"),
             (terminal, 2, "error stdin stdout resize"),
-            (Ends { stdout: true, ..Ends::default() }, 3, "error stdout"),
+            (StreamOptions { stdout: true, ..StreamOptions::default() }, 3, "error stdout"),
         ] {
-            assert_eq!(expected(ends, &PROTOCOLS[version]).join(" "), streams);
+            assert_eq!(expected(options, &PROTOCOLS[version]).join(" "), streams);
         }
     }
 

@@ -17,13 +17,13 @@ const MESSAGE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 /// Messages that may wait to be written.
 const MESSAGES_LIMIT: usize = 8;
 /// How often the client is asked whether it is there, in milliseconds.
-const PING_MS: u64 = 5_000;
+const PING_INTERVAL_MS: u64 = 5_000;
 /// A client that says nothing for so long is gone, in milliseconds. It is long since programs in Python answer pings
 /// only while they read, and may keep a shell open that they have no use for at the moment. A client whose host has
 /// vanished takes no pings, which the system notices by then.
-const SILENCE_MS: u64 = 15 * 60 * 1_000;
+const READ_TIMEOUT_MS: u64 = 15 * 60 * 1_000;
 /// How long the client may take to hear what is left to say when the socket is closed, in milliseconds.
-const CLOSE_MS: u64 = 5_000;
+const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
 /// What both halves come from.
 pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
@@ -60,19 +60,19 @@ where
         // last words with it.
         while incoming.next().await.is_some() {}
     };
-    let _ = tokio::time::timeout(Duration::from_millis(CLOSE_MS), ending).await;
+    let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), ending).await;
 }
 
 /// Sends the client what `told` has for it, until that ends or breaks off, or the client goes. What the client says is
 /// read only to see when it goes.
-pub async fn tell<E>(
-    told: impl Stream<Item = Result<Message, E>> + Send,
+pub async fn send_all<E>(
+    outgoing: impl Stream<Item = Result<Message, E>> + Send,
     mut incoming: Incoming,
     messages: Messages,
 ) -> Incoming {
     let sending = async {
-        let mut told = std::pin::pin!(told);
-        while let Some(Ok(message)) = told.next().await {
+        let mut outgoing = std::pin::pin!(outgoing);
+        while let Some(Ok(message)) = outgoing.next().await {
             if messages.send(message).await.is_err() {
                 return;
             }
@@ -94,7 +94,7 @@ pub struct Incoming {
 impl Incoming {
     /// The next message; `None` when the client has gone or is silent.
     pub async fn next(&mut self) -> Option<Message> {
-        match tokio::time::timeout(Duration::from_millis(SILENCE_MS), self.stream.next()).await {
+        match tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), self.stream.next()).await {
             Ok(Some(Ok(Message::Close(_)))) | Ok(Some(Err(_)) | None) | Err(_) => None,
             Ok(Some(Ok(message))) => Some(message),
         }
@@ -111,7 +111,7 @@ impl Incoming {
 
 /// Writes until nobody has anything to say any more, or the client has gone.
 async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>) {
-    let mut pings = tokio::time::interval(Duration::from_millis(PING_MS));
+    let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pings.tick().await;
     loop {
@@ -131,7 +131,7 @@ async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<M
             return;
         }
     }
-    let goodbye = CloseFrame { code: CloseCode::Normal, reason: "".into() };
+    let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
     // A client that has gone needs none.
-    let _ = sink.send(Message::Close(Some(goodbye))).await;
+    let _ = sink.send(Message::Close(Some(close))).await;
 }

@@ -1,7 +1,7 @@
 //! A SPDY connection at work: one task reads, one writes.
 
 use super::frame::{Decoder, Encoder, Frame, status};
-use super::streams::{Piece, Stream, Table};
+use super::streams::{Chunk, Stream, Table};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,11 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// What is read at once, in bytes.
 const READ_BYTES: usize = 32 * 1024;
 /// How often the client is asked whether it is there, in milliseconds.
-const PING_MS: u64 = 5_000;
+const PING_INTERVAL_MS: u64 = 5_000;
 /// A client that says nothing for so long, asked a dozen times, is gone, in milliseconds.
-const SILENCE_MS: u64 = 60_000;
+const READ_TIMEOUT_MS: u64 = 60_000;
 /// How long the client may take to hear what is left to say when the connection is closed, in milliseconds.
-const CLOSE_MS: u64 = 5_000;
+const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
 /// The server's side of a connection. Dropping it cuts it off; [`Connection::close`] lets the client hear the end.
 pub struct Connection {
@@ -40,7 +40,7 @@ pub struct Connection {
     /// Lets the writer end after what is queued.
     closing: CancellationToken,
     writer: JoinHandle<()>,
-    _cut: DropGuard,
+    _abort: DropGuard,
 }
 
 impl Connection {
@@ -50,14 +50,14 @@ impl Connection {
         let (frames, queue) = mpsc::channel(FRAMES_LIMIT);
         let (resets, reset_queue) = mpsc::unbounded_channel();
         let (opened, streams) = mpsc::channel(BACKLOG_LIMIT);
-        let (cut, closing) = (CancellationToken::new(), CancellationToken::new());
+        let (abort, closing) = (CancellationToken::new(), CancellationToken::new());
         let table = Arc::new(Table::new(frames.clone(), resets));
         let reader = Reader {
             read,
             table: table.clone(),
             frames,
             opened,
-            room: Arc::new(Semaphore::new(BUFFER_LIMIT_BYTES)),
+            budget: Arc::new(Semaphore::new(BUFFER_LIMIT_BYTES)),
             last: 0,
         };
         let writer = Writer {
@@ -68,7 +68,7 @@ impl Connection {
             encoder: Encoder::default(),
             buffer: BytesMut::new(),
         };
-        let (reading, writing) = (cut.clone(), cut.clone());
+        let (reading, writing) = (abort.clone(), abort.clone());
         let ended = closing.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -89,7 +89,7 @@ impl Connection {
                 writing.cancel();
             }
         });
-        Self { streams, closing, writer, _cut: cut.drop_guard() }
+        Self { streams, closing, writer, _abort: abort.drop_guard() }
     }
 
     /// The next stream that the client opens; `None` when the connection has ended.
@@ -106,7 +106,7 @@ impl Connection {
             // the last words with it.
             while self.streams.recv().await.is_some() {}
         };
-        let _ = tokio::time::timeout(Duration::from_millis(CLOSE_MS), ending).await;
+        let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), ending).await;
     }
 }
 
@@ -115,7 +115,7 @@ struct Reader<S> {
     table: Arc<Table>,
     frames: mpsc::Sender<Frame>,
     opened: mpsc::Sender<Stream>,
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     /// Number of the last stream.
     last: u32,
 }
@@ -135,16 +135,16 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
                     Ok(None) => break,
                     Err(error) => {
                         tracing::debug!(%error, "a SPDY connection cannot go on");
-                        let farewell = Frame::GoAway { last_stream: self.last, status: status::PROTOCOL_ERROR };
+                        let go_away = Frame::GoAway { last_stream: self.last, status: status::PROTOCOL_ERROR };
                         // A client that does not read hears nothing.
-                        let _ = self.frames.try_send(farewell);
+                        let _ = self.frames.try_send(go_away);
                         return;
                     }
                 }
             }
             buffer.reserve(READ_BYTES);
             let reading = self.read.read_buf(&mut buffer);
-            match tokio::time::timeout(Duration::from_millis(SILENCE_MS), reading).await {
+            match tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), reading).await {
                 Ok(Ok(read)) if read > 0 => {}
                 _ => return,
             }
@@ -163,9 +163,9 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
                     // read with it.
                     let wanted = u32::try_from(data.len().max(PIECE_COST_BYTES)).unwrap_or(u32::MAX);
                     let data = if data.len() < COPY_BYTES { Bytes::copy_from_slice(&data) } else { data };
-                    let Ok(room) = self.room.clone().acquire_many_owned(wanted).await else { return false };
+                    let Ok(permit) = self.budget.clone().acquire_many_owned(wanted).await else { return false };
                     // A reader that is gone wants nothing; its stream is being reset.
-                    let _ = sink.send(Piece { data, _room: room });
+                    let _ = sink.send(Chunk { data, _permit: permit });
                 }
                 if fin {
                     self.table.client_finished(stream);
@@ -187,8 +187,8 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
 
     async fn open(&mut self, id: u32, fin: bool, headers: super::Headers) -> bool {
         if id.is_multiple_of(2) || id <= self.last {
-            let farewell = Frame::GoAway { last_stream: self.last, status: status::PROTOCOL_ERROR };
-            let _ = self.frames.send(farewell).await;
+            let go_away = Frame::GoAway { last_stream: self.last, status: status::PROTOCOL_ERROR };
+            let _ = self.frames.send(go_away).await;
             return false;
         }
         self.last = id;
@@ -215,7 +215,7 @@ struct Writer<S> {
 impl<S: AsyncRead + AsyncWrite> Writer<S> {
     /// Writes until the connection is closed, and then what is queued; `false` where the client is gone.
     async fn run(mut self, closing: CancellationToken) -> bool {
-        let mut pings = tokio::time::interval(Duration::from_millis(PING_MS));
+        let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         pings.tick().await;
         let mut number: u32 = 0;
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reset_does_not_overtake_the_last_words() {
+    async fn a_reset_does_not_overtake_queued_data() {
         let (mut client, mut connection) = Client::new(64 * 1024);
         client.open(1).await;
         let mut stream = connection.next().await.expect("a stream");
@@ -451,8 +451,8 @@ mod tests {
                 Some(bytes) => client.io.write_all(bytes).await.expect("written"),
                 None => client.open(2).await,
             }
-            let farewell = Frame::GoAway { last_stream: 0, status: status::PROTOCOL_ERROR };
-            assert_eq!(client.next().await, Some(farewell), "{what}");
+            let go_away = Frame::GoAway { last_stream: 0, status: status::PROTOCOL_ERROR };
+            assert_eq!(client.next().await, Some(go_away), "{what}");
             assert!(connection.next().await.is_none(), "{what}");
         }
         let (mut client, mut connection) = Client::new(1024 * 1024);

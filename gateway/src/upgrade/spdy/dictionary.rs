@@ -38,7 +38,7 @@ mod tests {
 
     /// The checksum that every SPDY/3 header block begins with.
     #[test]
-    fn it_is_the_one_that_everybody_has() {
+    fn the_checksum_matches_the_specification() {
         let (mut a, mut b) = (1u32, 0u32);
         for byte in DICTIONARY.iter() {
             a = (a + u32::from(*byte)) % 65_521;

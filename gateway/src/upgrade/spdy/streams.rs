@@ -15,15 +15,15 @@ use tokio_util::sync::CancellationToken;
 pub struct StreamClosed;
 
 /// Data that waits for its reader, and the room that it takes in the connection's budget.
-pub(super) struct Piece {
+pub(super) struct Chunk {
     pub(super) data: Bytes,
-    pub(super) _room: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 /// What the connection knows of a stream.
 pub(super) struct Entry {
     /// Where its data goes; none once the client has said everything.
-    pub(super) pieces: Option<mpsc::UnboundedSender<Piece>>,
+    pub(super) pieces: Option<mpsc::UnboundedSender<Chunk>>,
     /// Cancelled when the stream is reset or the connection ends.
     closed: CancellationToken,
     /// This side has said everything.
@@ -64,7 +64,7 @@ impl Table {
     }
 
     /// Where a stream's data goes.
-    pub(super) fn sink(&self, id: u32) -> Option<mpsc::UnboundedSender<Piece>> {
+    pub(super) fn sink(&self, id: u32) -> Option<mpsc::UnboundedSender<Chunk>> {
         self.lock().get(&id).and_then(|entry| entry.pieces.clone())
     }
 
@@ -147,7 +147,7 @@ impl Stream {
 
 /// What the client says on a stream.
 pub struct StreamReader {
-    pieces: mpsc::UnboundedReceiver<Piece>,
+    pieces: mpsc::UnboundedReceiver<Chunk>,
     closed: CancellationToken,
     _held: Arc<Held>,
 }

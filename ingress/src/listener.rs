@@ -3,10 +3,9 @@
 
 use crate::proxy::{Peer, Proxy};
 use k8s_openapi::api::core::v1::Service;
-use kubus_gateway::activity::Activity;
-use kubus_gateway::listen::{accept, converse, shake_hands};
-use kubus_gateway::patience::{Paced, Patient, STALL_MS};
-use kubus_gateway::places::Places;
+use kubus_http::{
+    Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, accept, serve_connection, tls_handshake,
+};
 use rustls::ServerConfig;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,11 +16,11 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::task::TaskTracker;
 
 /// How long to wait before a port is tried again that could not be taken.
-const RETRY: Duration = Duration::from_secs(1);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One port.
 #[derive(Clone)]
-pub struct Door {
+pub struct Listener {
     /// Where it listens.
     pub address: SocketAddr,
     /// None for plain HTTP.
@@ -29,13 +28,13 @@ pub struct Door {
     /// Where its requests go.
     pub proxy: Proxy,
     /// Places for connections, shared by all doors.
-    pub places: Arc<Places>,
+    pub places: Arc<ConnectionLimit>,
     /// Everyone who is in.
     pub connections: TaskTracker,
 }
 
 /// Whether a service of type LoadBalancer has `port` at an address of this host.
-pub fn is_taken(services: &[Arc<Service>], port: u16, is_own: impl Fn(IpAddr) -> bool) -> bool {
+pub fn is_used_by_load_balancer(services: &[Arc<Service>], port: u16, is_own: impl Fn(IpAddr) -> bool) -> bool {
     services.iter().any(|service| {
         let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
@@ -46,27 +45,27 @@ pub fn is_taken(services: &[Arc<Service>], port: u16, is_own: impl Fn(IpAddr) ->
 }
 
 /// Whether an address is one of this host: nobody can listen at others.
-pub fn is_of_host(address: IpAddr) -> bool {
+pub fn is_local_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
-impl Door {
+impl Listener {
     /// Lets clients in for as long as `open` says.
     pub async fn run(self, mut open: watch::Receiver<bool>) {
-        let mut said = String::new();
+        let mut last_error = String::new();
         while open.wait_for(|open| *open).await.is_ok() {
             let socket = match TcpListener::bind(self.address).await {
                 Ok(socket) => socket,
                 Err(error) => {
-                    if said != error.to_string() {
+                    if last_error != error.to_string() {
                         tracing::error!(address = %self.address, %error, "clients of Ingresses cannot be let in; trying again");
-                        said = error.to_string();
+                        last_error = error.to_string();
                     }
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(BIND_RETRY_INTERVAL).await;
                     continue;
                 }
             };
-            said.clear();
+            last_error.clear();
             tracing::info!(address = %self.address, "listening");
             let serve = |stream, address, place| self.clone().serve(stream, address, place);
             tokio::select! {
@@ -81,18 +80,18 @@ impl Door {
         let activity = Arc::new(Activity::new());
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
         let peer = Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place });
-        let stream = Patient::new(stream, Duration::from_millis(STALL_MS), Paced::default());
+        let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), TimeoutSwitch::default());
         match self.tls.clone() {
-            None => self.converse(stream, address, peer, activity).await,
+            None => self.serve_http(stream, address, peer, activity).await,
             Some(tls) => {
-                if let Ok(stream) = shake_hands(stream, address, tls, &activity, &self.places).await {
-                    self.converse(stream, address, peer, activity).await;
+                if let Ok(stream) = tls_handshake(stream, address, tls, &activity, &self.places).await {
+                    self.serve_http(stream, address, peer, activity).await;
                 }
             }
         }
     }
 
-    async fn converse<S>(self, stream: S, address: SocketAddr, peer: Arc<Peer>, activity: Arc<Activity>)
+    async fn serve_http<S>(self, stream: S, address: SocketAddr, peer: Arc<Peer>, activity: Arc<Activity>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -103,7 +102,7 @@ impl Door {
             let (proxy, peer) = (proxy.clone(), peer.clone());
             async move { proxy.handle(peer, request).await }
         };
-        converse(stream, address, handle, activity, &self.places, &stop).await;
+        serve_connection(stream, address, handle, activity, &self.places, &stop).await;
         connections.dec();
     }
 }
@@ -127,8 +126,8 @@ mod tests {
             (service(80, "TCP", "192.0.2.2"), false),
         ] {
             let is_own = |address: IpAddr| address.to_string() == "192.0.2.1";
-            assert_eq!(is_taken(std::slice::from_ref(&service), 80, is_own), expected, "{service:?}");
+            assert_eq!(is_used_by_load_balancer(std::slice::from_ref(&service), 80, is_own), expected, "{service:?}");
         }
-        assert!(is_of_host(IpAddr::from([127, 0, 0, 1])) && !is_of_host(IpAddr::from([192, 0, 2, 1])));
+        assert!(is_local_address(IpAddr::from([127, 0, 0, 1])) && !is_local_address(IpAddr::from([192, 0, 2, 1])));
     }
 }

@@ -1,11 +1,11 @@
 //! Who sends a request: what the connection and the headers show. Rights are the apiserver's business, and tokens too:
 //! it has their keys.
 
-use crate::patience::Paced;
-use crate::tls::clients::Shown;
+use crate::tls::clients::ClientCertificate;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderValue, header};
+use kubus_http::TimeoutSwitch;
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
@@ -22,9 +22,9 @@ pub struct Peer {
     /// Where it is.
     pub address: SocketAddr,
     /// What its certificate is worth.
-    pub shown: Shown,
+    pub shown: ClientCertificate,
     /// Whether it may be slow.
-    pub paced: Paced,
+    pub paced: TimeoutSwitch,
 }
 
 /// 401, in Kubernetes' words, which tell nobody what was wrong.
@@ -37,19 +37,19 @@ pub fn unauthorized() -> ApiError {
 pub fn on_behalf(peer: &Peer, headers: &HeaderMap) -> Result<OnBehalf, ApiError> {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let credential = match (&peer.shown, bearer(headers)) {
-        (Shown::Subject { name, groups, not_after_s }, _) if now_s <= *not_after_s => {
+        (ClientCertificate::Subject { name, groups, not_after_s }, _) if now_s <= *not_after_s => {
             Credential::Certificate { name: name.clone(), groups: groups.clone() }
         }
         (_, Some(token)) => Credential::Bearer(token),
-        (Shown::Nothing, None) => Credential::Anonymous,
-        (Shown::Subject { .. } | Shown::Refused(_), None) => return Err(unauthorized()),
+        (ClientCertificate::Nothing, None) => Credential::Anonymous,
+        (ClientCertificate::Subject { .. } | ClientCertificate::Refused(_), None) => return Err(unauthorized()),
     };
     Ok(OnBehalf { credential, impersonate: impersonate(headers), source_address: peer.address.ip().to_string() })
 }
 
 /// Puts a token where tokens belong. A page in a browser can set no header of a WebSocket but its protocols, so
 /// Kubernetes takes a token among these; nobody else is to see it there.
-pub fn reveal_token(headers: &mut HeaderMap) {
+pub fn move_websocket_token(headers: &mut HeaderMap) {
     let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let (tokens, others): (Vec<&str>, Vec<&str>) =
         offered.flat_map(|value| value.split(',')).map(str::trim).partition(|word| word.starts_with(TOKEN_PREFIX));
@@ -103,17 +103,18 @@ mod tests {
 
     #[test]
     fn credentials_have_an_order() {
-        let good = Shown::Subject { name: "kate".into(), groups: vec!["dev".into()], not_after_s: i64::MAX };
-        let old = Shown::Subject { name: "kate".into(), groups: vec![], not_after_s: 1 };
-        let bad = Shown::Refused("unknown authority".into());
+        let good =
+            ClientCertificate::Subject { name: "kate".into(), groups: vec!["dev".into()], not_after_s: i64::MAX };
+        let old = ClientCertificate::Subject { name: "kate".into(), groups: vec![], not_after_s: 1 };
+        let bad = ClientCertificate::Refused("unknown authority".into());
         let kate = Credential::Certificate { name: "kate".into(), groups: vec!["dev".into()] };
         let token = Credential::Bearer("t".into());
         for (shown, authorization, expected) in [
-            (&Shown::Nothing, None, Some(Credential::Anonymous)),
-            (&Shown::Nothing, Some("Bearer t"), Some(token.clone())),
-            (&Shown::Nothing, Some("bearer  t "), Some(token.clone())),
-            (&Shown::Nothing, Some("Bearer "), Some(Credential::Anonymous)),
-            (&Shown::Nothing, Some("Basic dTpw"), Some(Credential::Anonymous)),
+            (&ClientCertificate::Nothing, None, Some(Credential::Anonymous)),
+            (&ClientCertificate::Nothing, Some("Bearer t"), Some(token.clone())),
+            (&ClientCertificate::Nothing, Some("bearer  t "), Some(token.clone())),
+            (&ClientCertificate::Nothing, Some("Bearer "), Some(Credential::Anonymous)),
+            (&ClientCertificate::Nothing, Some("Basic dTpw"), Some(Credential::Anonymous)),
             (&good, None, Some(kate.clone())),
             (&good, Some("Bearer t"), Some(kate.clone())),
             (&old, None, None),
@@ -121,7 +122,8 @@ mod tests {
             (&bad, None, None),
             (&bad, Some("Bearer t"), Some(token.clone())),
         ] {
-            let peer = Peer { address: ([10, 0, 0, 7], 4).into(), shown: shown.clone(), paced: Paced::default() };
+            let peer =
+                Peer { address: ([10, 0, 0, 7], 4).into(), shown: shown.clone(), paced: TimeoutSwitch::default() };
             let sent: Vec<_> = authorization.map(|value| ("authorization", value)).into_iter().collect();
             let got = on_behalf(&peer, &headers(&sent));
             assert_eq!(got.as_ref().ok().map(|g| &g.credential), expected.as_ref(), "{shown:?} {authorization:?}");
@@ -143,7 +145,7 @@ mod tests {
             ("a,base64url.bearer.authorization.k8s.io.!", None, "a,base64url.bearer.authorization.k8s.io.!"),
         ] {
             let mut headers = headers(&[(PROTOCOL, sent)]);
-            reveal_token(&mut headers);
+            move_websocket_token(&mut headers);
             assert_eq!(bearer(&headers).as_deref(), token, "{sent}");
             assert_eq!(headers[PROTOCOL], left, "{sent}");
         }

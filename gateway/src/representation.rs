@@ -7,18 +7,18 @@ use serde_json::{Value, json};
 
 /// What a client wants an object to look like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum Representation {
     /// As it is.
     Whole,
     /// Only its metadata, as `meta.k8s.io` of this version.
     Metadata(&'static str),
     /// A Table of this version of `meta.k8s.io` with one row.
-    Table(&'static str, Include),
+    Table(&'static str, IncludeObject),
 }
 
 /// What stands in a Table's rows beside the cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Include {
+pub enum IncludeObject {
     /// Nothing.
     None,
     /// The metadata.
@@ -27,7 +27,7 @@ pub enum Include {
     Object,
 }
 
-impl Shape {
+impl Representation {
     /// The first shape of an `Accept` header that is known here.
     pub fn of(accept: &str, include_object: &str) -> Self {
         for alternative in accept.split(',') {
@@ -37,36 +37,38 @@ impl Shape {
             };
             let version = if parameter("v") == Some("v1beta1") { "v1beta1" } else { "v1" };
             match parameter("as") {
-                None => return Shape::Whole,
+                None => return Representation::Whole,
                 Some("Table") => {
-                    return Shape::Table(
+                    return Representation::Table(
                         version,
                         match include_object {
-                            "None" => Include::None,
-                            "Object" => Include::Object,
-                            _ => Include::Metadata,
+                            "None" => IncludeObject::None,
+                            "Object" => IncludeObject::Object,
+                            _ => IncludeObject::Metadata,
                         },
                     );
                 }
-                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => return Shape::Metadata(version),
+                Some("PartialObjectMetadata" | "PartialObjectMetadataList") => {
+                    return Representation::Metadata(version);
+                }
                 Some(_) => {}
             }
         }
-        Shape::Whole
+        Representation::Whole
     }
 
     /// The object of an event; `columns` says whether a Table names its columns.
     pub fn of_event(self, row: &KindRow, object: Value, columns: bool) -> Value {
         match self {
-            Shape::Whole => object,
-            Shape::Metadata(version) => partial(object, version),
-            Shape::Table(version, include) => {
+            Representation::Whole => object,
+            Representation::Metadata(version) => partial(object, version),
+            Representation::Table(version, include) => {
                 let cells = row.cells_of(&object, Timestamp::now());
                 let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
                 let shown = match include {
-                    Include::None => Value::Null,
-                    Include::Metadata => partial(object, version),
-                    Include::Object => object,
+                    IncludeObject::None => Value::Null,
+                    IncludeObject::Metadata => partial(object, version),
+                    IncludeObject::Object => object,
                 };
                 let mut table = kubus_proto::table::table(row.columns, vec![(cells, shown)], "", Value::Null);
                 table["metadata"] = metadata;
@@ -94,16 +96,24 @@ mod tests {
         let kubectl =
             "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1,application/json";
         for (accept, include, expected) in [
-            ("", "", Shape::Whole),
-            ("application/json", "", Shape::Whole),
-            (kubectl, "", Shape::Table("v1", Include::Metadata)),
-            (kubectl, "Object", Shape::Table("v1", Include::Object)),
-            ("application/json;as=Table;v=v1beta1;g=meta.k8s.io", "None", Shape::Table("v1beta1", Include::None)),
-            ("application/json; as=PartialObjectMetadata; v=v1", "", Shape::Metadata("v1")),
-            ("application/json;as=Surprise,application/json;as=Table", "", Shape::Table("v1", Include::Metadata)),
-            ("application/json,application/json;as=Table", "", Shape::Whole),
+            ("", "", Representation::Whole),
+            ("application/json", "", Representation::Whole),
+            (kubectl, "", Representation::Table("v1", IncludeObject::Metadata)),
+            (kubectl, "Object", Representation::Table("v1", IncludeObject::Object)),
+            (
+                "application/json;as=Table;v=v1beta1;g=meta.k8s.io",
+                "None",
+                Representation::Table("v1beta1", IncludeObject::None),
+            ),
+            ("application/json; as=PartialObjectMetadata; v=v1", "", Representation::Metadata("v1")),
+            (
+                "application/json;as=Surprise,application/json;as=Table",
+                "",
+                Representation::Table("v1", IncludeObject::Metadata),
+            ),
+            ("application/json,application/json;as=Table", "", Representation::Whole),
         ] {
-            assert_eq!(Shape::of(accept, include), expected, "{accept}");
+            assert_eq!(Representation::of(accept, include), expected, "{accept}");
         }
     }
 
@@ -111,15 +121,15 @@ mod tests {
     fn events_become_tables_and_metadata() {
         let row = kubus_proto::kinds::by_name("configmaps").expect("row");
         let object = json!({"metadata": {"name": "a", "resourceVersion": "7"}, "data": {"x": "1"}});
-        let table = Shape::Table("v1", Include::Metadata).of_event(row, object.clone(), true);
+        let table = Representation::Table("v1", IncludeObject::Metadata).of_event(row, object.clone(), true);
         assert_eq!((&table["kind"], &table["apiVersion"]), (&json!("Table"), &json!("meta.k8s.io/v1")));
         assert_eq!(table["metadata"], json!({"resourceVersion": "7"}));
         assert_eq!(table["columnDefinitions"].as_array().map(Vec::len), Some(row.columns.len()));
         assert_eq!(table["rows"][0]["cells"][0], "a");
         assert_eq!(table["rows"][0]["object"]["kind"], "PartialObjectMetadata");
-        let later = Shape::Table("v1", Include::Object).of_event(row, object.clone(), false);
+        let later = Representation::Table("v1", IncludeObject::Object).of_event(row, object.clone(), false);
         assert_eq!((&later["columnDefinitions"], &later["rows"][0]["object"]), (&Value::Null, &object));
-        let partial = Shape::Metadata("v1").of_event(row, object, false);
+        let partial = Representation::Metadata("v1").of_event(row, object, false);
         assert_eq!(
             partial,
             json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",

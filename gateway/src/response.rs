@@ -4,17 +4,11 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
 use kubus_client::{etag, transcode};
+use kubus_http::{Body, full};
 use kubus_proto::codec::{self, JSON};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use std::io::Write;
-
-/// An error of a body that is sent while it is made.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-/// Body of every answer.
-pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 
 /// Content type of YAML.
 const YAML: &str = "application/yaml";
@@ -29,7 +23,7 @@ const WARNING_BYTES: usize = 4_096;
 
 /// What an answer is written as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum Format {
     /// JSON.
     Json,
     /// YAML.
@@ -38,28 +32,28 @@ pub enum Form {
     AsIs,
 }
 
-impl Form {
+impl Format {
     /// The form a client accepts for what is at `path`: the first of its list that is known. Objects have no other
     /// forms than those known here; other documents may have.
-    pub fn of(accept: &str, path: &str) -> Result<Self, ApiError> {
+    pub fn negotiate(accept: &str, path: &str) -> Result<Self, ApiError> {
         if accept.trim().is_empty() {
-            return Ok(Form::Json);
+            return Ok(Format::Json);
         }
         for alternative in accept.split(',') {
             match alternative.split(';').next().unwrap_or_default().trim() {
-                "application/json" | "*/*" | "application/*" => return Ok(Form::Json),
-                YAML => return Ok(Form::Yaml),
+                "application/json" | "*/*" | "application/*" => return Ok(Format::Json),
+                YAML => return Ok(Format::Yaml),
                 _ => {}
             }
         }
-        if is_object(path) { Err(not_acceptable("application/json, application/yaml")) } else { Ok(Form::AsIs) }
+        if is_object(path) { Err(not_acceptable("application/json, application/yaml")) } else { Ok(Format::AsIs) }
     }
 
     /// Watches are told in JSON alone.
-    pub fn of_watch(self) -> Result<(), ApiError> {
+    pub fn check_watchable(self) -> Result<(), ApiError> {
         match self {
-            Form::Json => Ok(()),
-            Form::Yaml | Form::AsIs => Err(not_acceptable(JSON)),
+            Format::Json => Ok(()),
+            Format::Yaml | Format::AsIs => Err(not_acceptable(JSON)),
         }
     }
 }
@@ -75,29 +69,13 @@ fn not_acceptable(known: &str) -> ApiError {
     ApiError::new(Reason::NotAcceptable, format!("only the following media types are accepted: {known}"))
 }
 
-/// A body that is there already.
-pub fn full(bytes: impl Into<Bytes>) -> Body {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
-}
-
-/// The same answer, which keeps `counted` until its body has been sent or given up.
-pub fn counted<T: Send + 'static>(answer: Response<Body>, counted: T) -> Response<Body> {
-    answer.map(|body| {
-        body.map_frame(move |frame| {
-            let _kept = &counted;
-            frame
-        })
-        .boxed_unsync()
-    })
-}
-
 /// The answer of an apiserver, for a client that sent `headers`.
 ///
 /// `tagged` answers (documents that many clients ask for again and again) have a tag by their content, and are not sent
 /// to a client that has them already.
-pub async fn of(
+pub async fn from_api(
     response: ApiResponse,
-    form: Form,
+    format: Format,
     headers: &HeaderMap,
     tagged: bool,
 ) -> Result<Response<Body>, ApiError> {
@@ -106,25 +84,27 @@ pub async fn of(
         304 => HeaderValue::from_bytes(&response.body).ok(),
         _ => None,
     };
-    if let Some(tag) = tag.as_ref().filter(|tag| has(headers, tag)) {
+    if let Some(tag) = tag.as_ref().filter(|tag| matches_etag(headers, tag)) {
         let mut out = Response::new(full(""));
         *out.status_mut() = StatusCode::NOT_MODIFIED;
         out.headers_mut().insert(header::ETAG, tag.clone());
         return Ok(out);
     }
     let code = StatusCode::from_u16(response.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let (warnings, gzip) = (response.warnings.clone(), takes_gzip(headers));
+    let (warnings, gzip) = (response.warnings.clone(), accepts_gzip(headers));
     let retry_after = retry_after(&response);
     // Other requests must not wait for a large answer to be written.
-    let written = if response.body.len() > INLINE_BYTES {
-        tokio::task::spawn_blocking(move || write(response, form, gzip)).await.map_err(|error| damaged(&error))??
+    let encoded = if response.body.len() > INLINE_BYTES {
+        tokio::task::spawn_blocking(move || encode(response, format, gzip))
+            .await
+            .map_err(|error| encoding_error(&error))??
     } else {
-        write(response, form, gzip)?
+        encode(response, format, gzip)?
     };
-    let mut out = Response::new(full(written.body));
+    let mut out = Response::new(full(encoded.body));
     *out.status_mut() = code;
-    set_type(&mut out, &written.content_type);
-    if written.gzip {
+    set_content_type(&mut out, &encoded.content_type);
+    if encoded.gzip {
         out.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         out.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
@@ -135,7 +115,7 @@ pub async fn of(
     if let Some(seconds) = retry_after {
         out.headers_mut().insert(header::RETRY_AFTER, seconds.into());
     }
-    warn(&mut out, &warnings);
+    add_warnings(&mut out, &warnings);
     Ok(out)
 }
 
@@ -145,34 +125,34 @@ fn tag(body: &[u8]) -> HeaderValue {
 }
 
 /// Whether a client says that it has what `tag` stands for.
-fn has(headers: &HeaderMap, tag: &HeaderValue) -> bool {
+fn matches_etag(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     let mut known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     known.any(|value| etag::matches(value, tag.to_str().unwrap_or_default()))
 }
 
-struct Written {
+struct Encoded {
     body: Bytes,
     content_type: String,
     gzip: bool,
 }
 
-fn write(response: ApiResponse, form: Form, gzip: bool) -> Result<Written, ApiError> {
+fn encode(response: ApiResponse, format: Format, gzip: bool) -> Result<Encoded, ApiError> {
     let (body, content_type) = if !response.content_type.is_empty() {
         (response.body, response.content_type)
-    } else if form == Form::Yaml {
-        let value: serde_json::Value = codec::decode(&response.body).map_err(|error| damaged(&error))?;
-        (serde_saphyr::to_string(&value).map_err(|error| damaged(&error))?.into(), YAML.to_owned())
+    } else if format == Format::Yaml {
+        let value: serde_json::Value = codec::decode(&response.body).map_err(|error| encoding_error(&error))?;
+        (serde_saphyr::to_string(&value).map_err(|error| encoding_error(&error))?.into(), YAML.to_owned())
     } else {
         let mut json = Vec::with_capacity(response.body.len() + response.body.len() / 4 + 1);
         if !response.body.is_empty() {
-            transcode::append_json(&response.body, &mut json).map_err(|error| damaged(&error))?;
+            transcode::append_json(&response.body, &mut json).map_err(|error| encoding_error(&error))?;
             json.push(b'\n');
         }
         (json.into(), JSON.to_owned())
     };
     let gzip = gzip && body.len() > GZIP_BYTES;
-    let body = if gzip { compress(&body).map_err(|error| damaged(&error))? } else { body };
-    Ok(Written { body, content_type, gzip })
+    let body = if gzip { compress(&body).map_err(|error| encoding_error(&error))? } else { body };
+    Ok(Encoded { body, content_type, gzip })
 }
 
 fn compress(body: &[u8]) -> std::io::Result<Bytes> {
@@ -181,7 +161,7 @@ fn compress(body: &[u8]) -> std::io::Result<Bytes> {
     Ok(encoder.finish()?.into())
 }
 
-fn takes_gzip(headers: &HeaderMap) -> bool {
+fn accepts_gzip(headers: &HeaderMap) -> bool {
     headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).any(|value| {
         value.split(',').any(|one| {
             let mut parts = one.split(';').map(str::trim);
@@ -199,17 +179,17 @@ fn retry_after(response: &ApiResponse) -> Option<u32> {
     ApiError::from_status(&status).retry_after_seconds
 }
 
-fn damaged(error: &dyn std::fmt::Display) -> ApiError {
+fn encoding_error(error: &dyn std::fmt::Display) -> ApiError {
     ApiError::new(Reason::InternalError, format!("Internal error occurred: the answer is damaged: {error}"))
 }
 
 /// An error as Kubernetes sends it.
-pub fn refusal(error: &ApiError) -> Response<Body> {
+pub fn from_error(error: &ApiError) -> Response<Body> {
     let mut text = error.to_status().to_string();
     text.push('\n');
     let mut out = Response::new(full(text));
     *out.status_mut() = StatusCode::from_u16(error.reason.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    set_type(&mut out, JSON);
+    set_content_type(&mut out, JSON);
     if let Some(seconds) = error.retry_after_seconds {
         out.headers_mut().insert(header::RETRY_AFTER, seconds.into());
     }
@@ -217,7 +197,7 @@ pub fn refusal(error: &ApiError) -> Response<Body> {
 }
 
 /// Names what the body is.
-pub fn set_type(response: &mut Response<Body>, content_type: &str) {
+pub fn set_content_type(response: &mut Response<Body>, content_type: &str) {
     if let Ok(value) = HeaderValue::from_str(content_type) {
         response.headers_mut().insert(header::CONTENT_TYPE, value);
     }
@@ -226,7 +206,7 @@ pub fn set_type(response: &mut Response<Body>, content_type: &str) {
 }
 
 /// Adds texts as `Warning` headers, each once; a text that no header can hold is left out.
-pub fn warn(response: &mut Response<Body>, warnings: &[String]) {
+pub fn add_warnings(response: &mut Response<Body>, warnings: &[String]) {
     for (position, warning) in warnings.iter().enumerate().take(WARNINGS_LIMIT) {
         if warning.len() > WARNING_BYTES || warnings[..position].contains(warning) {
             continue;
@@ -242,30 +222,31 @@ pub fn warn(response: &mut Response<Body>, warnings: &[String]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use http_body_util::BodyExt;
 
     #[test]
-    fn the_first_known_form_wins() {
+    fn the_first_supported_format_wins() {
         let (object, document) = ("/api/v1/pods", "/openapi/v2");
         for (accept, path, expected) in [
-            ("", object, Some(Form::Json)),
-            ("*/*", object, Some(Form::Json)),
-            ("application/json;as=Table;v=v1;g=meta.k8s.io,application/json", object, Some(Form::Json)),
-            ("application/vnd.kubernetes.protobuf,application/json", object, Some(Form::Json)),
-            ("application/vnd.kubernetes.protobuf, */*", object, Some(Form::Json)),
-            ("application/yaml", object, Some(Form::Yaml)),
-            ("application/com.github.proto-openapi.spec.v2@v1.0+protobuf", document, Some(Form::AsIs)),
-            ("text/plain", "/apis/apps/v1", Some(Form::AsIs)),
+            ("", object, Some(Format::Json)),
+            ("*/*", object, Some(Format::Json)),
+            ("application/json;as=Table;v=v1;g=meta.k8s.io,application/json", object, Some(Format::Json)),
+            ("application/vnd.kubernetes.protobuf,application/json", object, Some(Format::Json)),
+            ("application/vnd.kubernetes.protobuf, */*", object, Some(Format::Json)),
+            ("application/yaml", object, Some(Format::Yaml)),
+            ("application/com.github.proto-openapi.spec.v2@v1.0+protobuf", document, Some(Format::AsIs)),
+            ("text/plain", "/apis/apps/v1", Some(Format::AsIs)),
             ("text/plain", "/apis/apps/v1/deployments", None),
             ("application/vnd.kubernetes.protobuf", object, None),
         ] {
-            let got = Form::of(accept, path);
+            let got = Format::negotiate(accept, path);
             assert_eq!(got.as_ref().ok(), expected.as_ref(), "{accept}");
             assert!(got.err().is_none_or(|error| error.reason == Reason::NotAcceptable));
         }
     }
 
     #[tokio::test]
-    async fn large_answers_are_compressed_for_those_who_take_it() {
+    async fn large_responses_are_compressed_if_the_client_accepts_gzip() {
         let headers =
             |value: &'static str| HeaderMap::from_iter([(header::ACCEPT_ENCODING, HeaderValue::from_static(value))]);
         for (size, accept, compressed) in [
@@ -278,9 +259,9 @@ mod tests {
             let text = "x".repeat(size);
             let body = codec::encode(&text).expect("encode").into();
             let response = ApiResponse { code: 200, body, ..ApiResponse::default() };
-            let answer = of(response, Form::Json, &headers(accept), false).await.expect("answer");
-            assert_eq!(answer.headers().contains_key(header::CONTENT_ENCODING), compressed, "{size} {accept}");
-            let mut sent = answer.into_body().collect().await.expect("body").to_bytes().to_vec();
+            let reply = from_api(response, Format::Json, &headers(accept), false).await.expect("answer");
+            assert_eq!(reply.headers().contains_key(header::CONTENT_ENCODING), compressed, "{size} {accept}");
+            let mut sent = reply.into_body().collect().await.expect("body").to_bytes().to_vec();
             if compressed {
                 assert!(sent.len() < size / 10);
                 let mut plain = Vec::new();
@@ -292,34 +273,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn documents_are_not_sent_to_those_who_have_them() {
+    async fn a_matching_etag_returns_304() {
         let response =
             || ApiResponse { code: 200, content_type: "x/y".into(), body: "text".into(), ..ApiResponse::default() };
-        let first = of(response(), Form::AsIs, &HeaderMap::new(), true).await.expect("answer");
+        let first = from_api(response(), Format::AsIs, &HeaderMap::new(), true).await.expect("answer");
         let tag = first.headers()[header::ETAG].clone();
         for (known, code) in [(tag.clone(), 304), (HeaderValue::from_static("\"other\""), 200)] {
             let headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, known)]);
-            let answer = of(response(), Form::AsIs, &headers, true).await.expect("answer");
-            assert_eq!((answer.status().as_u16(), &answer.headers()[header::ETAG]), (code, &tag));
+            let reply = from_api(response(), Format::AsIs, &headers, true).await.expect("answer");
+            assert_eq!((reply.status().as_u16(), &reply.headers()[header::ETAG]), (code, &tag));
         }
-        let failed = of(ApiResponse { code: 403, ..response() }, Form::AsIs, &HeaderMap::new(), true).await;
+        let failed = from_api(ApiResponse { code: 403, ..response() }, Format::AsIs, &HeaderMap::new(), true).await;
         assert!(!failed.expect("answer").headers().contains_key(header::ETAG));
     }
 
     #[tokio::test]
-    async fn an_answer_says_when_to_come_again() {
+    async fn retry_after_becomes_a_header() {
         let error = ApiError { retry_after_seconds: Some(3), ..ApiError::new(Reason::TooManyRequests, "busy") };
         let body = codec::encode(&error.to_status()).expect("encode").into();
         let response = ApiResponse { code: 429, body, ..ApiResponse::default() };
-        let answer = of(response, Form::Json, &HeaderMap::new(), false).await.expect("answer");
-        assert_eq!((answer.status().as_u16(), &answer.headers()[header::RETRY_AFTER]), (429, &HeaderValue::from(3)));
+        let reply = from_api(response, Format::Json, &HeaderMap::new(), false).await.expect("answer");
+        assert_eq!((reply.status().as_u16(), &reply.headers()[header::RETRY_AFTER]), (429, &HeaderValue::from(3)));
     }
 
     #[test]
     fn warnings_are_quoted_once_and_bounded() {
         let mut response = Response::new(full(""));
         let texts = ["unknown field \"spec.x\"", "a\\b", "unknown field \"spec.x\"", "line\nbreak"].map(str::to_owned);
-        warn(&mut response, &texts);
+        add_warnings(&mut response, &texts);
         let got: Vec<_> = response.headers().get_all(header::WARNING).iter().collect();
         assert_eq!(got, ["299 - \"unknown field \\\"spec.x\\\"\"", "299 - \"a\\\\b\"", "299 - \"line break\""]);
     }

@@ -10,50 +10,50 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 /// How long a connection may have bytes to send that nobody takes, in milliseconds.
-pub const STALL_MS: u64 = 30_000;
+pub const WRITE_TIMEOUT_MS: u64 = 30_000;
 
 /// Switches the limit off for a connection that carries a stream: a user may read a log as slowly as they like, and its
 /// writer waits for them.
 #[derive(Clone, Debug, Default)]
-pub struct Paced(Arc<AtomicBool>);
+pub struct TimeoutSwitch(Arc<AtomicBool>);
 
-impl Paced {
+impl TimeoutSwitch {
     /// From now on the connection is waited for.
-    pub fn set(&self) {
+    pub fn disable(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 /// Passes bytes on, and fails once a write has waited for `limit`.
-pub struct Patient<T> {
+pub struct WriteTimeout<T> {
     inner: T,
-    limit: Duration,
-    paced: Paced,
+    timeout: Duration,
+    switch: TimeoutSwitch,
     /// Set while a write waits.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<T> Patient<T> {
+impl<T> WriteTimeout<T> {
     /// Waits for `limit` at most, unless it is `paced`.
-    pub fn new(inner: T, limit: Duration, paced: Paced) -> Self {
-        Self { inner, limit, paced, timer: None }
+    pub fn new(inner: T, timeout: Duration, switch: TimeoutSwitch) -> Self {
+        Self { inner, timeout, switch, timer: None }
     }
 
     /// Lets a finished write pass and counts the time of one that waits.
-    fn judge<R>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
+    fn check_timeout<R>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
         if written.is_ready() {
             self.timer = None;
             return written;
         }
-        let limit = self.limit;
-        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + limit)));
+        let timeout = self.timeout;
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + timeout)));
         match timer.as_mut().poll(context) {
-            Poll::Ready(()) if self.paced.0.load(Ordering::Relaxed) => {
+            Poll::Ready(()) if self.switch.0.load(Ordering::Relaxed) => {
                 self.timer = None;
                 Poll::Pending
             }
             Poll::Ready(()) => {
-                let text = format!("the other end has taken nothing for {} ms", limit.as_millis());
+                let text = format!("the other end has taken nothing for {} ms", timeout.as_millis());
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
             }
             Poll::Pending => Poll::Pending,
@@ -61,7 +61,7 @@ impl<T> Patient<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Patient<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for WriteTimeout<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -71,10 +71,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for Patient<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Patient<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<T> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(context, bytes);
-        self.judge(context, written)
+        self.check_timeout(context, written)
     }
 
     fn poll_write_vectored(
@@ -83,7 +83,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Patient<T> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write_vectored(context, parts);
-        self.judge(context, written)
+        self.check_timeout(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -105,9 +105,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test(start_paused = true)]
-    async fn a_write_that_nobody_takes_fails_and_a_slow_reader_is_waited_for() {
+    async fn a_blocked_write_times_out_and_a_slow_one_does_not() {
         let (near, mut far) = tokio::io::duplex(64);
-        let mut near = Patient::new(near, Duration::from_millis(100), Paced::default());
+        let mut near = WriteTimeout::new(near, Duration::from_millis(100), TimeoutSwitch::default());
         let reading = tokio::spawn(async move {
             let mut taken = 0;
             while taken < 500 {
@@ -118,10 +118,10 @@ mod tests {
         });
         near.write_all(&[7; 500]).await.expect("slow but steady");
         let (_, _far) = reading.await.expect("reader");
-        near.paced.set();
+        near.switch.disable();
         let waited = tokio::time::timeout(Duration::from_secs(9), near.write_all(&[7; 500])).await;
         assert!(waited.is_err(), "still waiting");
-        near.paced = Paced::default();
+        near.switch = TimeoutSwitch::default();
         let error = near.write_all(&[7; 500]).await.expect_err("nobody reads");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use kubus_http::BoxError;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,11 +10,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// Errors of bodies.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
 /// One loan. Clones are of the same body.
-pub struct Lent<B> {
+pub struct RetryableBody<B> {
     shared: Arc<Mutex<Shared<B>>>,
 }
 
@@ -21,50 +19,54 @@ struct Shared<B> {
     body: B,
     /// There was nothing to read from the beginning.
     is_empty: bool,
-    is_touched: bool,
+    was_polled: bool,
     /// How long the client may send nothing; for ever where its connection is looked after otherwise.
-    patience: Option<Duration>,
+    client_timeout: Option<Duration>,
     /// Set while the client is waited for.
     timer: Option<Pin<Box<Sleep>>>,
     /// When something of it was handed over last.
-    moved: Option<Instant>,
+    last_frame: Option<Instant>,
 }
 
-impl<B> Clone for Lent<B> {
+impl<B> Clone for RetryableBody<B> {
     fn clone(&self) -> Self {
         Self { shared: self.shared.clone() }
     }
 }
 
-impl<B> Lent<B> {
+impl<B> RetryableBody<B> {
     fn lock(&self) -> MutexGuard<'_, Shared<B>> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<B: Body> Lent<B> {
+impl<B: Body> RetryableBody<B> {
     /// Lends `body`, and gives up once its client has sent nothing for `patience`.
-    pub fn new(body: B, patience: Option<Duration>) -> Self {
+    pub fn new(body: B, client_timeout: Option<Duration>) -> Self {
         let is_empty = body.is_end_stream();
-        let shared = Shared { body, is_empty, is_touched: false, patience, timer: None, moved: None };
+        let shared = Shared { body, is_empty, was_polled: false, client_timeout, timer: None, last_frame: None };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
 
     /// Whether another attempt can still have all of it.
-    pub fn is_whole(&self) -> bool {
+    pub fn can_retry(&self) -> bool {
         let shared = self.lock();
-        shared.is_empty || !shared.is_touched
+        shared.is_empty || !shared.was_polled
     }
 
     /// Ready once whoever has it was silent for `limit`: nothing of it was taken, and not because the client sent nothing.
-    pub async fn rests(&self, limit: Duration) {
+    pub async fn backend_timeout(&self, limit: Duration) {
         let mut since = Instant::now();
         // A limit beyond all time is none.
         while let Some(due) = since.checked_add(limit) {
             tokio::time::sleep_until(due).await;
             let newest = {
                 let shared = self.lock();
-                if shared.timer.is_some() { due } else { shared.moved.map_or(since, |moved| moved.max(since)) }
+                if shared.timer.is_some() {
+                    due
+                } else {
+                    shared.last_frame.map_or(since, |last_frame| last_frame.max(since))
+                }
             };
             if newest == since {
                 return;
@@ -75,22 +77,23 @@ impl<B: Body> Lent<B> {
     }
 }
 
-impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for Lent<B> {
+impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBody<B> {
     type Data = Bytes;
     type Error = BoxError;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let mut shared = self.lock();
-        shared.is_touched = true;
+        shared.was_polled = true;
         if let Poll::Ready(frame) = Pin::new(&mut shared.body).poll_frame(context) {
-            (shared.timer, shared.moved) = (None, Some(Instant::now()));
+            (shared.timer, shared.last_frame) = (None, Some(Instant::now()));
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        let Some(patience) = shared.patience else { return Poll::Pending };
-        let timer = shared.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + patience)));
+        let Some(client_timeout) = shared.client_timeout else { return Poll::Pending };
+        let timer =
+            shared.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep_until(Instant::now() + client_timeout)));
         ready!(timer.as_mut().poll(context));
         shared.timer = None;
-        let text = format!("the client has sent nothing for {} ms", patience.as_millis());
+        let text = format!("the client has sent nothing for {} ms", client_timeout.as_millis());
         Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::TimedOut, text).into())))
     }
 
@@ -110,34 +113,34 @@ mod tests {
     use http_body_util::{BodyExt, Empty, Full, StreamBody};
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_body_is_no_silence() {
+    async fn upload_progress_resets_the_backend_timeout() {
         // Four frames and then the end, with pauses; how long it takes until a minute of silence is over.
-        for (pause_s, patience_s, expected_s) in [(50, None, 310), (80, None, 60), (80, Some(90), 460)] {
+        for (pause_s, timeout_s, expected_s) in [(50, None, 310), (80, None, 60), (80, Some(90), 460)] {
             let frames = stream::unfold(0, move |count| async move {
                 tokio::time::sleep(Duration::from_secs(pause_s)).await;
                 (count < 4).then(|| (Ok::<_, io::Error>(Frame::data(Bytes::from("x"))), count + 1))
             });
-            let lent = Lent::new(StreamBody::new(Box::pin(frames)), patience_s.map(Duration::from_secs));
-            let (begun, taking) = (Instant::now(), tokio::spawn(lent.clone().collect()));
-            lent.rests(Duration::from_secs(60)).await;
+            let body = RetryableBody::new(StreamBody::new(Box::pin(frames)), timeout_s.map(Duration::from_secs));
+            let (begun, taking) = (Instant::now(), tokio::spawn(body.clone().collect()));
+            body.backend_timeout(Duration::from_secs(60)).await;
             assert_eq!(begun.elapsed().as_secs(), expected_s, "{pause_s} s between frames");
             taking.abort();
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_is_whole_until_somebody_reads() {
-        let lent = Lent::new(Full::new(Bytes::from("abc")), None);
-        let again = lent.clone();
-        assert!(lent.is_whole() && again.size_hint().exact() == Some(3));
-        drop(lent);
+    async fn a_body_is_retryable_until_it_is_polled() {
+        let body = RetryableBody::new(Full::new(Bytes::from("abc")), None);
+        let again = body.clone();
+        assert!(body.can_retry() && again.size_hint().exact() == Some(3));
+        drop(body);
         assert_eq!(again.clone().collect().await.expect("a body").to_bytes(), "abc");
-        assert!(again.is_end_stream() && !again.is_whole());
-        assert!(Lent::new(Empty::<Bytes>::new(), None).is_whole());
+        assert!(again.is_end_stream() && !again.can_retry());
+        assert!(RetryableBody::new(Empty::<Bytes>::new(), None).can_retry());
 
         let silent = StreamBody::new(stream::pending::<Result<Frame<Bytes>, io::Error>>());
-        let lent = Lent::new(silent, Some(Duration::from_secs(9)));
-        let error = lent.clone().collect().await.expect_err("nothing comes");
-        assert_eq!((error.to_string().as_str(), lent.is_whole()), ("the client has sent nothing for 9000 ms", false));
+        let body = RetryableBody::new(silent, Some(Duration::from_secs(9)));
+        let error = body.clone().collect().await.expect_err("nothing comes");
+        assert_eq!((error.to_string().as_str(), body.can_retry()), ("the client has sent nothing for 9000 ms", false));
     }
 }

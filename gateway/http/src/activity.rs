@@ -7,54 +7,54 @@ use tokio::sync::watch;
 /// Requests in work on one connection.
 #[derive(Debug)]
 pub struct Activity {
-    in_work: Arc<watch::Sender<usize>>,
+    in_flight: Arc<watch::Sender<usize>>,
 }
 
 /// One request in work: ends when it is dropped.
 #[derive(Debug)]
-pub struct Busy {
-    in_work: Arc<watch::Sender<usize>>,
+pub struct RequestGuard {
+    in_flight: Arc<watch::Sender<usize>>,
 }
 
-impl Drop for Busy {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
-        self.in_work.send_modify(|count| *count -= 1);
+        self.in_flight.send_modify(|count| *count -= 1);
     }
 }
 
 impl Activity {
     /// Nothing in work.
     pub fn new() -> Self {
-        Self { in_work: Arc::new(watch::Sender::new(0)) }
+        Self { in_flight: Arc::new(watch::Sender::new(0)) }
     }
 
     /// A request has begun.
-    pub fn begin(&self) -> Busy {
-        self.in_work.send_modify(|count| *count += 1);
-        Busy { in_work: self.in_work.clone() }
+    pub fn begin(&self) -> RequestGuard {
+        self.in_flight.send_modify(|count| *count += 1);
+        RequestGuard { in_flight: self.in_flight.clone() }
     }
 
     /// Whether nothing is in work.
-    pub fn is_none(&self) -> bool {
-        *self.in_work.borrow() == 0
+    pub fn is_idle(&self) -> bool {
+        *self.in_flight.borrow() == 0
     }
 
     /// Ready when nothing is in work.
-    pub async fn none(&self) {
+    pub async fn until_idle(&self) {
         // The sender lives as long as `self`.
-        let _ = self.in_work.subscribe().wait_for(|count| *count == 0).await;
+        let _ = self.in_flight.subscribe().wait_for(|count| *count == 0).await;
     }
 
     /// Ready when something is in work.
-    pub async fn some(&self) {
-        let _ = self.in_work.subscribe().wait_for(|count| *count > 0).await;
+    pub async fn until_busy(&self) {
+        let _ = self.in_flight.subscribe().wait_for(|count| *count > 0).await;
     }
 
     /// Ready when nothing has been in work for `limit`.
-    pub async fn idle(&self, limit: Duration) {
+    pub async fn idle_for(&self, limit: Duration) {
         loop {
-            self.none().await;
-            if tokio::time::timeout(limit, self.some()).await.is_err() {
+            self.until_idle().await;
+            if tokio::time::timeout(limit, self.until_busy()).await.is_err() {
                 return;
             }
         }
@@ -73,7 +73,7 @@ mod tests {
     use tokio::time::Instant;
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_has_nothing_to_do_is_idle() {
+    async fn idle_time_restarts_after_each_request() {
         let (activity, begun) = (Arc::new(Activity::new()), Instant::now());
         tokio::spawn({
             let activity = activity.clone();
@@ -86,7 +86,7 @@ mod tests {
                 }
             }
         });
-        activity.idle(Duration::from_secs(90)).await;
+        activity.idle_for(Duration::from_secs(90)).await;
         assert_eq!(begun.elapsed(), Duration::from_secs(3 * 250 + 90));
     }
 }

@@ -1,0 +1,16 @@
+//! The HTTP server that the gateway and the Ingress controller share: accept loop, TLS handshake, connection limit,
+//! timeouts and the response body type. It knows nothing of Kubernetes or NATS.
+#![forbid(unsafe_code)]
+
+mod activity;
+mod body;
+mod compat;
+mod limit;
+mod server;
+mod write_timeout;
+
+pub use activity::{Activity, RequestGuard};
+pub use body::{Body, BoxError, full, with_guard};
+pub use limit::ConnectionLimit;
+pub use server::{DEFAULT_CONNECTION_LIMIT, accept, drain, max_connections, serve_connection, tls_handshake};
+pub use write_timeout::{TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout};
