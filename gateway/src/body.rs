@@ -1,4 +1,4 @@
-//! Bodies of requests: read within limits, and turned from JSON or YAML into the bus' MessagePack.
+//! Reads request bodies within size and time limits, and converts JSON, YAML or protobuf to MessagePack.
 
 use crate::body_budget::BodyBudget;
 use crate::document::{self, Document};
@@ -12,34 +12,34 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-/// Largest body in bytes, as in Kubernetes: 3 MiB.
+/// Maximum size of a request body: 3 MiB, as in Kubernetes.
 pub const BODY_LIMIT_BYTES: usize = 3 * 1024 * 1024;
-/// Largest body that is taken to its end before it is refused, in bytes.
+/// An oversized body is read and discarded up to this size before it is rejected.
 const DISCARD_LIMIT_BYTES: usize = 32 * 1024 * 1024;
-/// How long a whole body may take to arrive, in milliseconds.
+/// Timeout for receiving a whole body.
 const BODY_TIMEOUT_MS: u64 = 60_000;
 
-/// A body larger than this needs a place of its own while it is held, in bytes.
+/// A larger body needs a permit from [`LARGE`] while it is in memory.
 const SMALL_BYTES: usize = 64 * 1024;
-/// Most larger ones at a time; the next one is not read on before there is a place for it.
+/// Maximum number of large bodies in memory. Reading pauses until a permit is free.
 const LARGE_LIMIT: usize = 128;
-/// So much must come of one for it not to count as silent, in bytes: a byte now and then would keep a place as well.
+/// Bytes that count as progress. Otherwise a client could keep its permit by sending an occasional byte.
 const PROGRESS_BYTES: usize = 16 * 1024;
-/// When a client should try again whose body had to give way, in seconds.
+/// `Retry-After` for a client whose upload was evicted.
 const RETRY_AFTER_SECONDS: u32 = 1;
 
-/// Places for large bodies: what is held of bodies is bounded, however many come at once and however slowly.
+/// Bounds the memory used by request bodies, regardless of their number and speed.
 static LARGE: BodyBudget = BodyBudget::new(LARGE_LIMIT);
 
-/// A body that has arrived.
+/// A fully received request body.
 #[derive(Debug)]
 pub struct Content {
-    /// All of it.
+    /// The raw body.
     pub bytes: Bytes,
     _permit: Option<SemaphorePermit<'static>>,
 }
 
-/// What a body is written in.
+/// The serialization format of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
     Json,
@@ -47,8 +47,8 @@ enum Format {
     Protobuf,
 }
 
-/// Reads the whole body. What is too much is still taken, up to a limit, and thrown away: a client that is cut off
-/// while it sends does not see why.
+/// Reads a whole body. An oversized one is drained first, up to a limit, because a client that is disconnected while
+/// sending never sees the error.
 pub async fn read<B>(body: B) -> Result<Content, ApiError>
 where
     B: Body<Data = Bytes, Error: std::fmt::Display>,
@@ -63,7 +63,7 @@ where
     let mut body = std::pin::pin!(body);
     let reading = async {
         let (mut whole, mut received, mut permit) = (BytesMut::new(), 0_usize, None);
-        // When the last piece had come, and how much that was by then.
+        // The time of the last progress, and the bytes received by then.
         let (mut since, mut counted) = (Instant::now(), 0);
         loop {
             let frame = tokio::select! {
@@ -72,8 +72,8 @@ where
                 () = budget.evicted(since), if permit.is_some() => return Err(too_slow()),
             };
             let Some(frame) = frame else { break };
-            let frame = frame.map_err(|error| bad(format!("the body cannot be read: {error}")))?;
-            // Trailers say nothing here.
+            let frame = frame.map_err(|error| bad(format!("cannot read the request body: {error}")))?;
+            // Ignore trailers.
             let Ok(data) = frame.into_data() else { continue };
             received = received.saturating_add(data.len());
             if received > DISCARD_LIMIT_BYTES {
@@ -99,7 +99,7 @@ where
     };
     tokio::time::timeout(Duration::from_millis(BODY_TIMEOUT_MS), reading)
         .await
-        .unwrap_or_else(|_| Err(ApiError::new(Reason::Timeout, "the body took too long to arrive")))
+        .unwrap_or_else(|_| Err(ApiError::new(Reason::Timeout, "timed out reading the request body")))
 }
 
 fn too_large() -> ApiError {
@@ -107,7 +107,7 @@ fn too_large() -> ApiError {
 }
 
 fn too_slow() -> ApiError {
-    let message = "too many large bodies on their way, and nothing came of this one; please send it again";
+    let message = "too many large uploads are in progress and this one stalled; retry the request";
     ApiError { retry_after_seconds: Some(RETRY_AFTER_SECONDS), ..ApiError::new(Reason::TooManyRequests, message) }
 }
 
@@ -115,7 +115,7 @@ fn bad(message: String) -> ApiError {
     ApiError::new(Reason::BadRequest, message)
 }
 
-/// Turns a body into MessagePack by what the client says it is, and names the fields that it gives twice.
+/// Converts a body to MessagePack according to its content type. Also returns the paths of duplicate fields.
 pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes, Vec<String>), ApiError> {
     let Document { value, duplicates } = match format(method, content_type)? {
         Format::Json => document::json(&body)
@@ -128,7 +128,7 @@ pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes,
             Document { value, duplicates: Vec::new() }
         }
         Format::Yaml => {
-            let text = std::str::from_utf8(&body).map_err(|error| bad(format!("the body is not UTF-8: {error}")))?;
+            let text = std::str::from_utf8(&body).map_err(|error| bad(format!("the request body is not UTF-8: {error}")))?;
             document::yaml(text).map_err(|error| bad(format!("error converting YAML to JSON: yaml: {error}")))?
         }
     };
@@ -136,7 +136,7 @@ pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes,
     Ok((encoded.into(), duplicates))
 }
 
-/// Refuses a strict apply whose YAML repeats a key. Only the gateway still knows the line.
+/// Rejects a strict apply whose YAML repeats a key. Only the gateway still knows the line number.
 pub(crate) fn check_applied(request: &kubus_proto::ApiRequest, body: &[u8]) -> Result<(), ApiError> {
     let is_checked = !request.duplicate_fields.is_empty()
         && request.content_type.starts_with("application/apply-patch+yaml")
@@ -226,14 +226,14 @@ mod tests {
             read_into(budget, http_body_util::StreamBody::new(Box::pin(pieces)))
         };
         let large = SMALL_BYTES + 1;
-        // One is as good as silent, the other one comes slowly but steadily.
+        // One upload is effectively stalled; the other is slow but steady.
         let silent = tokio::spawn(body(large, 900, 60, 1));
         let slow = tokio::spawn(body(large, 900, 20, PROGRESS_BYTES));
         tokio::time::sleep(Duration::from_millis(1)).await;
         let begun = Instant::now();
         assert!(body(large, 0, 1, 0).await.is_ok());
         assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
-        let error = silent.await.expect("a result").expect_err("it gives way");
+        let error = silent.await.expect("a result").expect_err("it is evicted");
         assert_eq!((error.reason, error.retry_after_seconds), (Reason::TooManyRequests, Some(1)));
         assert!(slow.await.expect("a result").is_ok());
     }

@@ -1,36 +1,36 @@
-//! Room for large bodies that are on their way. Where all of it is taken, the body that has been silent for longest gives way
-//! to the next one: nobody can keep others out by beginning what they do not end.
+//! Limits how many large request bodies are buffered. At the limit, a new upload evicts the one that has been stalled
+//! longest, so unfinished uploads cannot lock others out.
 
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// How long a body may be silent before it gives way, in milliseconds: those of honest clients come in pieces too.
+/// How long an upload may stall before it can be evicted. Well-behaved clients also pause between chunks.
 const STALL_MS: u64 = 1_000;
-/// How often who waits asks again for a body to give way, in milliseconds: a moment ago none may have been silent.
+/// How often a waiting upload repeats its eviction request, since none may have been stalled the last time.
 const EVICTION_INTERVAL_MS: u64 = 100;
 
-/// Places for bodies.
+/// Permits for buffered request bodies.
 #[derive(Debug)]
 pub struct BodyBudget {
     free: Semaphore,
-    /// Wakes the body that has been silent for longest.
+    /// Wakes the upload that has been stalled longest.
     eviction: Notify,
 }
 
 impl BodyBudget {
-    /// For as many as `count`.
+    /// Allows `count` bodies at a time.
     pub const fn new(count: usize) -> Self {
         Self { free: Semaphore::const_new(count), eviction: Notify::const_new() }
     }
 
-    /// A place for a body, until it is dropped.
+    /// Waits for a permit for one body.
     pub async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
         let mut permit = std::pin::pin!(self.free.acquire());
         loop {
             tokio::select! {
                 biased;
-                // Nobody closes it.
+                // The semaphore is never closed.
                 permit = permit.as_mut() => return permit.ok(),
                 () = self.request_eviction() => {}
             }
@@ -42,12 +42,12 @@ impl BodyBudget {
         tokio::time::sleep(Duration::from_millis(EVICTION_INTERVAL_MS)).await;
     }
 
-    /// Ready when a body that has been silent since then has to give way.
+    /// Completes when an upload that has made no progress after `since` must release its permit.
     pub async fn evicted(&self, since: Instant) {
         tokio::time::sleep_until(since + Duration::from_millis(STALL_MS)).await;
         loop {
             self.eviction.notified().await;
-            // Whoever asked may have got a place meanwhile.
+            // The waiter may have obtained a permit in the meantime.
             if self.free.available_permits() == 0 {
                 return;
             }

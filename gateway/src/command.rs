@@ -1,4 +1,4 @@
-//! `kubus-gateway`: one process that speaks HTTPS on one side and the bus on the other.
+//! The `kubus-gateway` command: flags, startup and shutdown.
 
 use crate::tls::serving::{ServingCertificate, ServingFiles};
 use crate::{Gateway, listen, tls};
@@ -11,38 +11,48 @@ use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// How long a serving certificate is good for where nothing else is said, in seconds: a year.
+/// Default lifetime of a serving certificate: one year.
 const CERTIFICATE_LIFE_S: u64 = 365 * 24 * 3_600;
 
-/// The gateway of a Kubus cluster: HTTPS for kubectl, helm and client libraries.
+const EXAMPLES: &str = "\
+Examples:
+  # Serve on port 6443, with a certificate that is also valid for api.example.com
+  kubus-gateway --credentials gateway-1.json --listen 0.0.0.0:6443 \\
+    --authority ca.crt --authority-key ca.key \\
+    --certificate gateway-1.crt --key gateway-1.key --name api.example.com";
+
+/// Serve the Kubernetes API over HTTPS for kubectl, Helm and client libraries
+///
+/// The gateway terminates TLS and forwards requests to the API servers over NATS. It is stateless, so a cluster can run
+/// several. `kubus up` normally starts it.
 #[derive(Debug, Parser)]
-#[command(name = "kubus-gateway", version)]
+#[command(name = "kubus-gateway", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// File that lets this gateway onto the bus.
+    /// NATS credentials file of this gateway
     #[arg(long, value_name = "FILE")]
     credentials: PathBuf,
-    /// Address and port to serve on; may be given several times.
+    /// Address and port to listen on (repeatable)
     #[arg(long, value_name = "ADDRESS:PORT", required = true)]
     listen: Vec<SocketAddr>,
-    /// Certificate of the cluster's authority: clients that show one of its certificates are known.
+    /// Cluster CA certificate, used to verify client certificates
     #[arg(long, value_name = "FILE")]
     authority: PathBuf,
-    /// Key of the authority: this gateway makes and renews its own certificate with it.
+    /// Cluster CA private key, used to issue and renew the serving certificate
     #[arg(long, value_name = "FILE")]
     authority_key: PathBuf,
-    /// This gateway's certificate; made where there is none. Read again whenever it changes.
+    /// Serving certificate; created if missing and reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     certificate: PathBuf,
-    /// Its key.
+    /// Private key of the serving certificate
     #[arg(long, value_name = "FILE")]
     key: PathBuf,
-    /// More names and addresses that clients may use for this gateway.
+    /// Additional DNS name or IP address for the serving certificate (repeatable)
     #[arg(long, value_name = "NAME")]
     name: Vec<String>,
-    /// How long a certificate it makes is good for, in seconds.
+    /// Lifetime of serving certificates that the gateway issues
     #[arg(long, value_name = "SECONDS", default_value_t = CERTIFICATE_LIFE_S)]
     certificate_life_s: u64,
-    /// Most connections of clients at a time; another one takes the place of one that has nothing to do.
+    /// Maximum concurrent client connections; at the limit, a new connection evicts the one that has been idle longest
     #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]
     connections: usize,
 }
@@ -56,8 +66,8 @@ async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     let stop = CancellationToken::new();
     let file_limit = open_files::raise_limit().context("cannot raise the open file limit")?;
     let connections = kubus_http::max_connections(arguments.connections, file_limit);
@@ -70,8 +80,8 @@ async fn run() -> anyhow::Result<()> {
         names: arguments.name,
         life_s: arguments.certificate_life_s,
     };
-    let serving = Arc::new(ServingCertificate::start(files).context("cannot get a serving certificate")?);
-    let tls = tls::configuration(&serving).context("cannot set TLS up")?;
+    let serving = Arc::new(ServingCertificate::start(files).context("cannot load or issue the serving certificate")?);
+    let tls = tls::configuration(&serving).context("cannot configure TLS")?;
     let mut sockets = Vec::new();
     for address in arguments.listen {
         sockets.push(listen::bind(address).await.with_context(|| format!("cannot listen on {address}"))?);
@@ -91,13 +101,13 @@ async fn run() -> anyhow::Result<()> {
     let failure = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
-        ended = &mut serving => Some(format!("the server ended: {ended:?}")),
+        ended = &mut serving => Some(format!("the HTTPS server exited unexpectedly: {ended:?}")),
     };
     tracing::info!("stopping");
     connecting.abort();
     stop.cancel();
     match failure {
         Some(failure) => anyhow::bail!(failure),
-        None => serving.await.context("the server failed"),
+        None => serving.await.context("the HTTPS server failed"),
     }
 }

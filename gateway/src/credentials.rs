@@ -1,5 +1,5 @@
-//! Who sends a request: what the connection and the headers show. Rights are the apiserver's business, and tokens too:
-//! it has their keys.
+//! Extracts a request's credentials from its connection and headers. The API server verifies tokens, because it has the
+//! keys, and does all authorization.
 
 use crate::tls::clients::ClientCertificate;
 use base64::Engine;
@@ -11,29 +11,29 @@ use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Prefix of the headers that name further properties of the user to act as.
+/// Prefix of the headers that carry extra attributes of an impersonated user.
 const EXTRA_PREFIX: &str = "impersonate-extra-";
-/// Prefix of the subprotocol that is no protocol but a token.
+/// Prefix of the WebSocket subprotocol that carries a bearer token.
 const TOKEN_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// The other end of a connection.
+/// The client side of a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Where it is.
+    /// The remote address.
     pub address: SocketAddr,
-    /// What its certificate is worth.
+    /// The result of verifying the client certificate.
     pub shown: ClientCertificate,
-    /// Whether it may be slow.
+    /// Disables the connection's write timeout.
     pub paced: TimeoutSwitch,
 }
 
-/// 401, in Kubernetes' words, which tell nobody what was wrong.
+/// The Kubernetes 401 error, which deliberately gives no reason.
 pub fn unauthorized() -> ApiError {
     ApiError::new(Reason::Unauthorized, "Unauthorized")
 }
 
-/// For whom a request is made. A certificate counts more than a token, a token more than a certificate that is not
-/// believed; who shows nothing is anonymous.
+/// Returns the credentials to forward. A valid certificate takes precedence over a token. An invalid certificate
+/// without a token is a 401, and a request with neither is anonymous.
 pub fn on_behalf(peer: &Peer, headers: &HeaderMap) -> Result<OnBehalf, ApiError> {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let credential = match (&peer.shown, bearer(headers)) {
@@ -47,8 +47,8 @@ pub fn on_behalf(peer: &Peer, headers: &HeaderMap) -> Result<OnBehalf, ApiError>
     Ok(OnBehalf { credential, impersonate: impersonate(headers), source_address: peer.address.ip().to_string() })
 }
 
-/// Puts a token where tokens belong. A page in a browser can set no header of a WebSocket but its protocols, so
-/// Kubernetes takes a token among these; nobody else is to see it there.
+/// Moves a bearer token from `Sec-WebSocket-Protocol` to `Authorization`. Browsers cannot set other headers on a
+/// WebSocket, so Kubernetes accepts a token there. It must not be echoed or forwarded as a protocol.
 pub fn move_websocket_token(headers: &mut HeaderMap) {
     let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let (tokens, others): (Vec<&str>, Vec<&str>) =
@@ -68,7 +68,7 @@ fn bearer(headers: &HeaderMap) -> Option<String> {
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then(|| token.to_owned())
 }
 
-/// The user the headers ask to act as. A name may be missing; the apiserver says what is wrong with that.
+/// Parses the `Impersonate-*` headers. The API server rejects a missing user name.
 fn impersonate(headers: &HeaderMap) -> Option<UserInfo> {
     let texts = |name: &str| -> Vec<String> {
         headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()

@@ -1,22 +1,22 @@
-//! Reads JSON and YAML, and notices fields that are given twice: after this nobody can see them any more.
+//! Parses JSON and YAML and records duplicate fields, which cannot be detected after parsing.
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 use std::fmt;
 
-/// Most fields given twice that are told.
+/// Maximum number of duplicate fields reported.
 const DUPLICATES_LIMIT: usize = 32;
 
-/// A document and what is odd about it.
+/// A parsed document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
-    /// What it says; of a field given twice what it says last.
+    /// The content. For a duplicate field, the last value wins.
     pub value: Value,
-    /// Paths of fields given twice, such as `spec.containers[0].image`.
+    /// Paths of duplicate fields, such as `spec.containers[0].image`.
     pub duplicates: Vec<String>,
 }
 
-/// Reads one JSON document.
+/// Parses one JSON document.
 pub fn json(text: &[u8]) -> Result<Document, serde_json::Error> {
     let mut reader = serde_json::Deserializer::from_slice(text);
     let document = read(&mut reader)?;
@@ -24,7 +24,7 @@ pub fn json(text: &[u8]) -> Result<Document, serde_json::Error> {
     Ok(document)
 }
 
-/// Reads one YAML document as Kubernetes does, with YAML 1.1's octals. The error is a text of one line.
+/// Parses one YAML document as Kubernetes does, including YAML 1.1 octals. The error is a single line.
 pub fn yaml(text: &str) -> Result<Document, String> {
     let options = serde_saphyr::options! {
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
@@ -56,7 +56,7 @@ fn read<'de, D: Deserializer<'de>>(reader: D) -> Result<Document, D::Error> {
     Ok(Document { value, duplicates: found.duplicates })
 }
 
-/// Where reading is, and what was found.
+/// The current field path and the duplicates found so far.
 #[derive(Default)]
 struct Found {
     path: String,
@@ -64,7 +64,7 @@ struct Found {
 }
 
 impl Found {
-    /// Goes below a place for as long as `read` takes.
+    /// Runs `read` with `place` appended to the path.
     fn below<T>(&mut self, place: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
         if length > 0 && !place.starts_with('[') {
@@ -83,7 +83,7 @@ impl Found {
     }
 }
 
-/// One value.
+/// Deserializes one value.
 struct Node<'a>(&'a mut Found);
 
 impl<'de> DeserializeSeed<'de> for Node<'_> {
@@ -98,7 +98,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value of JSON")
+        f.write_str("a JSON value")
     }
 
     fn visit_unit<E: Error>(self) -> Result<Value, E> {
@@ -126,7 +126,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
-        // JSON has no word for what is no number; YAML's `.nan` is refused as Kubernetes refuses it.
+        // JSON cannot represent NaN or infinity. Kubernetes also rejects YAML's `.nan`.
         Number::from_f64(value).map(Value::Number).ok_or_else(|| E::custom(format!("unsupported value: {value}")))
     }
 

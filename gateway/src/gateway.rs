@@ -1,4 +1,4 @@
-//! One request from its head to its answer's head. Holds nothing but the connection to the bus.
+//! The request handler: routes an HTTP request and forwards it to an API server over NATS.
 
 use crate::credentials::{self, Peer};
 use crate::metrics::{self, Metrics};
@@ -21,16 +21,16 @@ use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
 pub use crate::compat::gateway::*;
 
-/// Most requests in work at a time that are no watches or streams; what comes beyond them is told to come again.
+/// Maximum in-flight requests, excluding watches and streams. Further requests get 429.
 const IN_FLIGHT_LIMIT: usize = 2_048;
-/// When a client should try again while the bus is not there yet, in seconds.
+/// `Retry-After` for transient errors: overload, no NATS connection, no leader.
 const RETRY_AFTER_SECONDS: u32 = 1;
-/// Longest `Audit-ID` of a client's own that is taken over, in bytes.
+/// Maximum length of a client-supplied `Audit-ID`. A longer one is replaced.
 const AUDIT_ID_BYTES: usize = 64;
-/// Name of the header that joins a request with the lines of the audit log.
+/// The header that correlates a request with its audit log entries.
 pub const AUDIT_ID: header::HeaderName = header::HeaderName::from_static("audit-id");
 
-/// Everything a request needs. Clones share it.
+/// The state shared by all requests. Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway {
     inner: Arc<Inner>,
@@ -45,7 +45,7 @@ struct Inner {
 }
 
 impl Gateway {
-    /// A gateway that is not connected yet and ends with `stop`.
+    /// Creates a gateway that is not yet connected to NATS. Cancelling `stop` shuts it down.
     pub fn new(stop: CancellationToken) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -58,47 +58,47 @@ impl Gateway {
         }
     }
 
-    /// The same with the certificate that is shown, for its health.
+    /// Sets the serving certificate that the health checks examine.
     pub fn with_certificate(self, certificate: Arc<ServingCertificate>) -> Self {
         let _ = self.inner.certificate.set(certificate);
         self
     }
 
-    /// Whether the certificate that is shown is good at this moment.
+    /// Whether the serving certificate is within its validity period.
     pub fn certificate_is_valid(&self) -> bool {
         self.inner.certificate.get().is_none_or(|certificate| certificate.is_valid())
     }
 
-    /// What is counted.
+    /// The gateway's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
 
-    /// From now on requests go over `bus`.
+    /// Sets the NATS connection that requests are forwarded over.
     pub fn connected(&self, bus: Bus) {
-        tracing::info!(identity = bus.identity(), servers = bus.servers(), "on the bus");
-        // A second connection has no use; the first one lives as long as the process.
+        tracing::info!(identity = bus.identity(), servers = bus.servers(), "connected to NATS");
+        // The first connection lasts as long as the process, so a second one is ignored.
         let _ = self.inner.bus.set(bus);
     }
 
-    /// Cancelled when the gateway stops: whatever has no end of its own ends then.
+    /// Cancelled on shutdown, which ends watches and streams.
     pub fn stopping(&self) -> &CancellationToken {
         &self.inner.stop
     }
 
-    /// The bus; 503 while there is none.
+    /// Returns the NATS connection, or 503 before it is established.
     pub fn bus(&self) -> Result<&Bus, ApiError> {
         self.inner.bus.get().ok_or_else(|| ApiError {
             retry_after_seconds: Some(RETRY_AFTER_SECONDS),
-            ..ApiError::new(Reason::ServiceUnavailable, "the gateway has not reached the bus yet")
+            ..ApiError::new(Reason::ServiceUnavailable, "the gateway is not connected to NATS yet")
         })
     }
 
-    /// Answers a request, whatever it is.
+    /// Handles a request. Errors become `Status` responses.
     pub async fn handle(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
         credentials::move_websocket_token(request.headers_mut());
         let audit_id = audit_id(request.headers());
-        // Whoever passes the request on finds it there.
+        // The handlers read it from the headers when they forward the request.
         request.headers_mut().insert(AUDIT_ID, audit_id.clone());
         let mut response = match self.dispatch(peer, request).await {
             Ok(response) => response,
@@ -150,14 +150,14 @@ impl Gateway {
         }
     }
 
-    /// One question, one answer.
+    /// Forwards a request that is neither a watch nor a stream.
     async fn forward(&self, peer: &Peer, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
         let on_behalf = credentials::on_behalf(peer, request.headers())?;
         let mut api = api_request(on_behalf, &request)?;
         let form = response::Format::negotiate(&api.accept, &api.path)?;
         let (parts, content) = request.into_parts();
         let content = body::read(content).await?;
-        // Who is still sending takes nobody's place.
+        // Acquired after the body has arrived, so that slow uploads do not use up the limit.
         let _permit = self.inner.in_flight.try_acquire().map_err(|_| busy())?;
         if !content.bytes.is_empty() {
             let bytes = content.bytes.clone();
@@ -177,7 +177,7 @@ impl Gateway {
     }
 }
 
-/// Whether a path leads to what is served, which clients keep and ask for again.
+/// Whether `path` is a discovery or OpenAPI document, which clients cache.
 fn is_document(path: &str) -> bool {
     path.starts_with("/openapi/") || matches!(path.trim_end_matches('/'), "/api" | "/apis")
 }
@@ -193,15 +193,15 @@ fn code(result: &Result<Response<Body>, ApiError>) -> u16 {
     }
 }
 
-/// 429 of a gateway that has all the work it takes.
+/// The 429 error for exceeding [`IN_FLIGHT_LIMIT`].
 fn busy() -> ApiError {
     ApiError {
         retry_after_seconds: Some(RETRY_AFTER_SECONDS),
-        ..ApiError::new(Reason::TooManyRequests, "too many requests in work, please try again later")
+        ..ApiError::new(Reason::TooManyRequests, "too many requests in flight, please try again later")
     }
 }
 
-/// The request as the bus carries it, still without a body.
+/// Converts an HTTP request to an [`ApiRequest`] without a body.
 pub fn api_request<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRequest, ApiError> {
     let mut api = ApiRequest::new(route::method(request.method())?, request.uri().path());
     api.query = request.uri().query().unwrap_or_default().to_owned();
@@ -214,7 +214,7 @@ pub fn api_request<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRe
     Ok(api)
 }
 
-/// What a failure of the bus is to a client.
+/// Maps a NATS client error to an API error.
 pub fn bus_error(error: BusError) -> ApiError {
     let retry = |reason: Reason, message: String| ApiError {
         retry_after_seconds: Some(RETRY_AFTER_SECONDS),
@@ -228,7 +228,7 @@ pub fn bus_error(error: BusError) -> ApiError {
     }
 }
 
-/// A header's text, empty where there is none.
+/// Returns a header's value, or an empty string if it is missing or not ASCII.
 pub fn header_text(headers: &HeaderMap, name: header::HeaderName) -> String {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }

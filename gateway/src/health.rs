@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz` and `/healthz`, as Kubernetes words them. Everyone may ask, with or without a bus.
+//! `/livez`, `/readyz` and `/healthz` in the Kubernetes format. They need no authentication and respond without NATS.
 //! <https://kubernetes.io/docs/reference/using-api/health-checks/>
 
 use crate::Gateway;
@@ -15,33 +15,33 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::compat::health::*;
 
-/// How long an apiserver may take to say how it is, in milliseconds.
+/// Timeout of the API server status request.
 const STATUS_TIMEOUT_MS: u64 = 2_000;
-/// Content type of the answers.
+/// Content type of the responses.
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// One thing that can be in order or not.
+/// One health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
-    /// This process answers.
+    /// This process responds.
     Ping,
-    /// Its certificate is good for now.
+    /// The serving certificate is valid.
     Certificate,
-    /// It has reached the bus.
+    /// The gateway is connected to NATS.
     Bus,
-    /// An apiserver answers and knows a leader.
+    /// An API server responds and knows the leader.
     Apiserver,
-    /// It is not about to end.
+    /// The gateway is not shutting down.
     Shutdown,
 }
 
-/// A group of checks with a path of its own.
+/// A health endpoint and its checks.
 struct Group {
     name: &'static str,
     checks: &'static [Check],
 }
 
-/// A gateway lives while it can serve at all; it is ready while it can answer.
+/// Liveness covers only this process. Readiness also needs NATS and an API server.
 const GROUPS: [Group; 3] = [
     Group { name: "livez", checks: &[Check::Ping, Check::Certificate] },
     Group { name: "readyz", checks: &[Check::Ping, Check::Certificate, Check::Bus, Check::Apiserver, Check::Shutdown] },
@@ -76,13 +76,13 @@ async fn apiserver(gateway: &Gateway) -> bool {
     match bus.request_ok(ApiRequest::new(Method::Get, STATUS_PATH)).await {
         Ok(body) => codec::decode::<ServerStatus>(&body).is_ok_and(|status| status.leader.is_some()),
         Err(error) => {
-            tracing::debug!(%error, "no apiserver says how it is");
+            tracing::debug!(%error, "API server status request failed");
             false
         }
     }
 }
 
-/// The answer to a health path; `None` where it is none.
+/// Handles a health request. Returns `None` if `path` is not a health endpoint.
 pub async fn handle(gateway: &Gateway, path: &str, query: &str) -> Option<Response<Body>> {
     let (name, one) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
     let group = GROUPS.iter().find(|group| group.name == name)?;
@@ -105,7 +105,7 @@ pub async fn handle(gateway: &Gateway, path: &str, query: &str) -> Option<Respon
     Some(text(code, body))
 }
 
-/// What is said of the checks' results.
+/// Formats check results as a status code and body.
 fn report(name: &str, results: &[(Check, bool)], verbose: bool) -> (StatusCode, String) {
     let good = results.iter().all(|(_, good)| *good);
     if good && !verbose {
@@ -113,7 +113,7 @@ fn report(name: &str, results: &[(Check, bool)], verbose: bool) -> (StatusCode, 
     }
     let mut body = String::new();
     for (check, good) in results {
-        // Writing into a string does not fail.
+        // Writing to a string cannot fail.
         let _ = match good {
             true => writeln!(body, "[+]{} ok", check.name()),
             false => writeln!(body, "[-]{} failed: reason withheld", check.name()),

@@ -1,6 +1,7 @@
-//! HTTPS for kubectl, helm and client libraries: turns HTTP into requests on the bus, and watches into streams.
+//! The HTTPS endpoint for kubectl, Helm and client libraries. It translates HTTP into NATS requests and streams.
 //!
-//! It holds no state: several may run, and one that is started again has lost nothing but its connections.
+//! [`listen`] accepts connections, [`route`] classifies each request, and [`Gateway`] forwards it or passes it to
+//! [`watch`] or [`upgrade`]. The gateway is stateless: several can run, and a restart loses only open connections.
 #![forbid(unsafe_code)]
 
 pub mod body;

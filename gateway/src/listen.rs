@@ -1,4 +1,4 @@
-//! Sockets, handshakes and connections, each with its limit: whoever is slow or silent costs little and not for long.
+//! The gateway's HTTPS listeners. [`kubus_http`] provides the accept loop, limits and timeouts.
 
 use crate::Gateway;
 use crate::credentials::Peer;
@@ -15,12 +15,12 @@ use tokio_util::task::TaskTracker;
 #[doc(hidden)]
 pub use crate::compat::listen::*;
 
-/// Takes an address.
+/// Binds a listening socket.
 pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Serves `limit` connections at a time until the gateway stops, and then until the requests in work have ended.
+/// Serves up to `max` concurrent connections until the gateway stops, then drains them.
 pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: usize) {
     let connections = TaskTracker::new();
     let limit = Arc::new(ConnectionLimit::new(max));
@@ -46,7 +46,7 @@ pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: u
     kubus_http::drain(&connections).await;
 }
 
-/// One connection from its handshake to its end.
+/// Serves one connection: TLS handshake, client certificate verification, then HTTP.
 async fn connection(stream: TcpStream, address: SocketAddr, tls: &Tls, gateway: Gateway, limit: &ConnectionLimit) {
     let switch = TimeoutSwitch::default();
     let (metrics, activity) = (gateway.metrics(), Arc::new(Activity::new()));

@@ -1,4 +1,4 @@
-//! What this gateway counts, and the way to what other processes count.
+//! The gateway's Prometheus metrics, and the proxy to the metrics of other components.
 
 use crate::Gateway;
 use crate::gateway::bus_error;
@@ -16,55 +16,55 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::compat::metrics::*;
 
-/// Where metrics are: this gateway's own, and below it by identity those of other processes
-/// (`/metrics/apiserver-1`, `/metrics/node:n1`).
+/// The path of the gateway's own metrics. Those of other components are below it, by identity: `/metrics/apiserver-1`,
+/// `/metrics/node:n1`.
 pub const PATH: &str = "/metrics";
 
-/// How a handshake ended.
+/// Labels of the TLS handshake counter.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Handshake {
     result: &'static str,
 }
 
-/// Everything this gateway counts.
+/// The gateway's metrics.
 pub struct Metrics {
     registry: Arc<Registry>,
-    /// Requests of clients.
+    /// Client request metrics.
     pub requests: RequestMetrics,
     connections: Gauge,
     handshakes: Family<Handshake, Counter>,
 }
 
 impl Metrics {
-    /// Nothing counted yet.
+    /// Registers all metrics.
     pub fn new() -> Self {
         let mut registry = metrics::registry();
         let requests = RequestMetrics::register(&mut registry);
         let (connections, handshakes) = (Gauge::default(), Family::default());
         let own = registry.sub_registry_with_prefix("kubus_gateway");
-        own.register("connections", "Connections of clients", connections.clone());
-        own.register("tls_handshakes", "TLS handshakes, by how they ended", handshakes.clone());
+        own.register("connections", "Number of open client connections", connections.clone());
+        own.register("tls_handshakes", "Number of TLS handshakes, by result", handshakes.clone());
         Self { registry: Arc::new(registry), requests, connections, handshakes }
     }
 
-    /// A handshake has ended: `ok`, `failed`, `timeout`, `displaced` by a newer connection.
+    /// Counts a TLS handshake. `result` is `ok`, `failed`, `timeout` or `displaced` (evicted by a newer connection).
     pub fn record_handshake(&self, result: &'static str) {
         self.handshakes.get_or_create(&Handshake { result }).inc();
     }
 
-    /// A connection stands, until what this gives is dropped.
+    /// Counts an open connection until the guard is dropped.
     pub fn track_connection(&self) -> ConnectionGuard {
         self.connections.inc();
         ConnectionGuard(self.connections.clone())
     }
 
-    /// What is told over the bus too.
+    /// The registry, which is also served over NATS.
     pub fn registry(&self) -> Arc<Registry> {
         self.registry.clone()
     }
 }
 
-/// A connection that is counted until this is dropped.
+/// Decrements the connection gauge on drop.
 pub struct ConnectionGuard(Gauge);
 
 impl Drop for ConnectionGuard {
@@ -79,7 +79,7 @@ impl Default for Metrics {
     }
 }
 
-/// Answers with the metrics that `path` names, to users whom an apiserver lets read that path.
+/// Returns the metrics of the component that the path names, after an API server has authorized the request.
 pub async fn handle(gateway: &Gateway, request: ApiRequest) -> Result<Response<Body>, ApiError> {
     let path = request.path.clone();
     let identity = path.strip_prefix(PATH).unwrap_or_default().trim_matches('/');
@@ -89,7 +89,7 @@ pub async fn handle(gateway: &Gateway, request: ApiRequest) -> Result<Response<B
         metrics::text(&gateway.metrics().registry)
     } else {
         metrics::of(bus, &kubus_proto::path::decode(identity)).await.map_err(bus_error)?.ok_or_else(|| {
-            ApiError::new(Reason::NotFound, format!("no process with the identity {identity:?} tells its metrics"))
+            ApiError::new(Reason::NotFound, format!("no component with the identity {identity:?} serves metrics"))
         })?
     };
     let mut out = Response::new(kubus_http::full(text));

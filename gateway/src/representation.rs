@@ -1,22 +1,22 @@
-//! Other shapes than the object itself: Tables for people, metadata alone. Answers come shaped from the apiserver;
-//! events are shaped here, since an event is published once for all who watch.
+//! Alternate representations of objects: `Table` and `PartialObjectMetadata`. The API server converts ordinary
+//! responses. The gateway converts watch events, because each is published once for all watchers.
 
 use jiff::Timestamp;
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 
-/// What a client wants an object to look like.
+/// The representation that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Representation {
-    /// As it is.
+    /// The full object.
     Whole,
-    /// Only its metadata, as `meta.k8s.io` of this version.
+    /// `PartialObjectMetadata` in this version of `meta.k8s.io`.
     Metadata(&'static str),
-    /// A Table of this version of `meta.k8s.io` with one row.
+    /// A one-row `Table` in this version of `meta.k8s.io`.
     Table(&'static str, IncludeObject),
 }
 
-/// What stands in a Table's rows beside the cells.
+/// The `includeObject` parameter: what a table row carries besides its cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncludeObject {
     /// Nothing.
@@ -28,7 +28,7 @@ pub enum IncludeObject {
 }
 
 impl Representation {
-    /// The first shape of an `Accept` header that is known here.
+    /// Picks the first supported representation in an `Accept` header.
     pub fn of(accept: &str, include_object: &str) -> Self {
         for alternative in accept.split(',') {
             let parameter = |name: &str| {
@@ -57,7 +57,7 @@ impl Representation {
         Representation::Whole
     }
 
-    /// The object of an event; `columns` says whether a Table names its columns.
+    /// Converts the object of a watch event. `columns` selects whether a `Table` includes column definitions.
     pub fn of_event(self, row: &KindRow, object: Value, columns: bool) -> Value {
         match self {
             Representation::Whole => object,

@@ -1,4 +1,5 @@
-//! Answers: MessagePack from the bus becomes JSON, errors become `Status` objects, warnings become headers.
+//! Builds HTTP responses: MessagePack from the API server becomes JSON or YAML, errors become `Status` objects, and
+//! warnings become headers.
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -10,31 +11,31 @@ use kubus_proto::codec::{self, JSON};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use std::io::Write;
 
-/// Content type of YAML.
+/// The YAML content type.
 const YAML: &str = "application/yaml";
-/// Larger answers are compressed for clients that take that, as in Kubernetes: 128 KiB.
+/// Larger responses are compressed if the client accepts gzip. The same threshold as in Kubernetes.
 const GZIP_BYTES: usize = 128 * 1024;
-/// Larger ones are written aside.
+/// Larger responses are encoded on a blocking thread.
 const INLINE_BYTES: usize = 256 * 1024;
-/// Most texts that become `Warning` headers.
+/// Maximum number of `Warning` headers.
 const WARNINGS_LIMIT: usize = 64;
-/// Most bytes of one of them.
+/// Maximum length of one warning.
 const WARNING_BYTES: usize = 4_096;
 
-/// What an answer is written as.
+/// The serialization format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// JSON.
     Json,
     /// YAML.
     Yaml,
-    /// Whatever the apiserver makes (OpenAPI in protobuf, texts).
+    /// Whatever the API server produces, such as protobuf OpenAPI or plain text.
     AsIs,
 }
 
 impl Format {
-    /// The form a client accepts for what is at `path`: the first of its list that is known. Objects have no other
-    /// forms than those known here; other documents may have.
+    /// Picks the first supported format in an `Accept` header. Without one, a resource path gets 406 and any other path
+    /// is left to the API server.
     pub fn negotiate(accept: &str, path: &str) -> Result<Self, ApiError> {
         if accept.trim().is_empty() {
             return Ok(Format::Json);
@@ -49,7 +50,7 @@ impl Format {
         if is_object(path) { Err(not_acceptable("application/json, application/yaml")) } else { Ok(Format::AsIs) }
     }
 
-    /// Watches are told in JSON alone.
+    /// Returns 406 unless the format is JSON, the only one that watches support.
     pub fn check_watchable(self) -> Result<(), ApiError> {
         match self {
             Format::Json => Ok(()),
@@ -58,21 +59,21 @@ impl Format {
     }
 }
 
-/// Whether a path leads below a group's version, where objects are.
+/// Whether `path` is below a group version, and so names a resource.
 fn is_object(path: &str) -> bool {
     let parts: Vec<&str> = path.trim_matches('/').splitn(5, '/').collect();
     matches!(parts.as_slice(), ["api", _, _, ..] | ["apis", _, _, _, ..])
 }
 
-/// 406 with what would have been acceptable.
+/// A 406 error that lists the supported media types.
 fn not_acceptable(known: &str) -> ApiError {
     ApiError::new(Reason::NotAcceptable, format!("only the following media types are accepted: {known}"))
 }
 
-/// The answer of an apiserver, for a client that sent `headers`.
+/// Converts an API server response for a client that sent `headers`.
 ///
-/// `tagged` answers (documents that many clients ask for again and again) have a tag by their content, and are not sent
-/// to a client that has them already.
+/// `tagged` is for discovery and OpenAPI documents, which clients fetch repeatedly. They get an `ETag`, and a matching
+/// `If-None-Match` returns 304.
 pub async fn from_api(
     response: ApiResponse,
     format: Format,
@@ -93,7 +94,7 @@ pub async fn from_api(
     let code = StatusCode::from_u16(response.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let (warnings, gzip) = (response.warnings.clone(), accepts_gzip(headers));
     let retry_after = retry_after(&response);
-    // Other requests must not wait for a large answer to be written.
+    // Encoding a large response must not block other requests.
     let encoded = if response.body.len() > INLINE_BYTES {
         tokio::task::spawn_blocking(move || encode(response, format, gzip))
             .await
@@ -119,12 +120,12 @@ pub async fn from_api(
     Ok(out)
 }
 
-/// A tag by the content before it is compressed or turned into another form, in quotes as HTTP wants it.
+/// The quoted `ETag` of a body, computed before transcoding and compression.
 fn tag(body: &[u8]) -> HeaderValue {
     HeaderValue::from_str(&etag::of(body)).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
 }
 
-/// Whether a client says that it has what `tag` stands for.
+/// Whether `If-None-Match` matches `tag`.
 fn matches_etag(headers: &HeaderMap, tag: &HeaderValue) -> bool {
     let mut known = headers.get_all(header::IF_NONE_MATCH).iter().filter_map(|value| value.to_str().ok());
     known.any(|value| etag::matches(value, tag.to_str().unwrap_or_default()))
@@ -170,7 +171,7 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// When to try again, in the answers that may say so.
+/// The `Retry-After` value, for the status codes that may carry one.
 fn retry_after(response: &ApiResponse) -> Option<u32> {
     if !matches!(response.code, 429 | 500 | 503 | 504) {
         return None;
@@ -180,10 +181,10 @@ fn retry_after(response: &ApiResponse) -> Option<u32> {
 }
 
 fn encoding_error(error: &dyn std::fmt::Display) -> ApiError {
-    ApiError::new(Reason::InternalError, format!("Internal error occurred: the answer is damaged: {error}"))
+    ApiError::new(Reason::InternalError, format!("Internal error occurred: cannot encode the response: {error}"))
 }
 
-/// An error as Kubernetes sends it.
+/// Converts an error to a Kubernetes `Status` response.
 pub fn from_error(error: &ApiError) -> Response<Body> {
     let mut text = error.to_status().to_string();
     text.push('\n');
@@ -196,22 +197,22 @@ pub fn from_error(error: &ApiError) -> Response<Body> {
     out
 }
 
-/// Names what the body is.
+/// Sets `Content-Type` and `Cache-Control`.
 pub fn set_content_type(response: &mut Response<Body>, content_type: &str) {
     if let Ok(value) = HeaderValue::from_str(content_type) {
         response.headers_mut().insert(header::CONTENT_TYPE, value);
     }
-    // Answers differ by who asks and change at any time.
+    // Responses depend on the user and can change at any time.
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
 }
 
-/// Adds texts as `Warning` headers, each once; a text that no header can hold is left out.
+/// Adds a `Warning` header for each distinct warning. Skips those that are too long or not valid header values.
 pub fn add_warnings(response: &mut Response<Body>, warnings: &[String]) {
     for (position, warning) in warnings.iter().enumerate().take(WARNINGS_LIMIT) {
         if warning.len() > WARNING_BYTES || warnings[..position].contains(warning) {
             continue;
         }
-        // A policy's warning may quote an expression of several lines.
+        // A policy's warning may quote a multi-line expression.
         let quoted = warning.replace('\n', " ").replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
             response.headers_mut().append(header::WARNING, value);
@@ -259,7 +260,7 @@ mod tests {
             let text = "x".repeat(size);
             let body = codec::encode(&text).expect("encode").into();
             let response = ApiResponse { code: 200, body, ..ApiResponse::default() };
-            let reply = from_api(response, Format::Json, &headers(accept), false).await.expect("answer");
+            let reply = from_api(response, Format::Json, &headers(accept), false).await.expect("a response");
             assert_eq!(reply.headers().contains_key(header::CONTENT_ENCODING), compressed, "{size} {accept}");
             let mut sent = reply.into_body().collect().await.expect("body").to_bytes().to_vec();
             if compressed {
@@ -276,15 +277,15 @@ mod tests {
     async fn a_matching_etag_returns_304() {
         let response =
             || ApiResponse { code: 200, content_type: "x/y".into(), body: "text".into(), ..ApiResponse::default() };
-        let first = from_api(response(), Format::AsIs, &HeaderMap::new(), true).await.expect("answer");
+        let first = from_api(response(), Format::AsIs, &HeaderMap::new(), true).await.expect("a response");
         let tag = first.headers()[header::ETAG].clone();
         for (known, code) in [(tag.clone(), 304), (HeaderValue::from_static("\"other\""), 200)] {
             let headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, known)]);
-            let reply = from_api(response(), Format::AsIs, &headers, true).await.expect("answer");
+            let reply = from_api(response(), Format::AsIs, &headers, true).await.expect("a response");
             assert_eq!((reply.status().as_u16(), &reply.headers()[header::ETAG]), (code, &tag));
         }
         let failed = from_api(ApiResponse { code: 403, ..response() }, Format::AsIs, &HeaderMap::new(), true).await;
-        assert!(!failed.expect("answer").headers().contains_key(header::ETAG));
+        assert!(!failed.expect("a response").headers().contains_key(header::ETAG));
     }
 
     #[tokio::test]
@@ -292,7 +293,7 @@ mod tests {
         let error = ApiError { retry_after_seconds: Some(3), ..ApiError::new(Reason::TooManyRequests, "busy") };
         let body = codec::encode(&error.to_status()).expect("encode").into();
         let response = ApiResponse { code: 429, body, ..ApiResponse::default() };
-        let reply = from_api(response, Format::Json, &HeaderMap::new(), false).await.expect("answer");
+        let reply = from_api(response, Format::Json, &HeaderMap::new(), false).await.expect("a response");
         assert_eq!((reply.status().as_u16(), &reply.headers()[header::RETRY_AFTER]), (429, &HeaderValue::from(3)));
     }
 

@@ -1,30 +1,30 @@
-//! Which way a request goes, by its method and its address alone.
+//! Classifies a request by its method and URI.
 
 use http::Uri;
 use kubus_proto::path::{ResourcePath, asks_to_watch, decode};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, Reason};
 
-/// Subresources that are streams, or may become one.
+/// Subresources that stream or upgrade the connection.
 const STREAMS: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
 
-/// Where a request goes.
+/// Which handler serves a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// Logs, terminals, forwarded ports, proxies.
+    /// Logs, exec, attach, port-forward or proxy.
     Upgrade,
-    /// A watch of what `path` names.
+    /// A watch.
     Watch {
-        /// The collection or object, without the old `/watch` in it.
+        /// The collection or object, without the legacy `/watch` segment.
         path: String,
-        /// Query as the client sent it.
+        /// The query string as the client sent it.
         query: String,
     },
-    /// Everything else: one question, one answer.
+    /// Any other request, which has a single response.
     Request,
 }
 
-/// The method in the bus' words; 405 for those Kubernetes does not know.
+/// Converts an HTTP method. Returns 405 for methods that Kubernetes does not use.
 pub fn method(method: &http::Method) -> Result<Method, ApiError> {
     Ok(match *method {
         http::Method::GET | http::Method::HEAD => Method::Get,
@@ -36,12 +36,12 @@ pub fn method(method: &http::Method) -> Result<Method, ApiError> {
     })
 }
 
-/// 405 for a method that has no meaning where it is sent.
+/// The Kubernetes 405 error.
 pub fn not_allowed() -> ApiError {
     ApiError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
 }
 
-/// Decides. A path that could be read in two ways is refused.
+/// Classifies a request. Rejects ambiguous paths.
 pub fn route(method: &http::Method, uri: &Uri) -> Result<Route, ApiError> {
     let path = uri.path();
     check(path)?;
@@ -60,8 +60,8 @@ pub fn route(method: &http::Method, uri: &Uri) -> Result<Route, ApiError> {
     Ok(Route::Request)
 }
 
-/// Refuses what Kubernetes' paths never hold and what two readers might read differently: empty and relative segments,
-/// encoded dots and slashes that make such, control characters.
+/// Rejects paths that Kubernetes never uses and that two parsers might read differently: empty or dot segments,
+/// percent-encoded dots and slashes, and control characters.
 fn check(path: &str) -> Result<(), ApiError> {
     let refuse = |why: &str| Err(ApiError::new(Reason::BadRequest, format!("the path {path:?} {why}")));
     let Some(rest) = path.strip_prefix('/') else { return refuse("does not begin with a slash") };
@@ -72,10 +72,10 @@ fn check(path: &str) -> Result<(), ApiError> {
             return refuse("has an empty segment");
         }
         if plain == "." || plain == ".." {
-            return refuse("is relative");
+            return refuse("has a \".\" or \"..\" segment");
         }
         if plain.chars().any(char::is_control) || plain.contains('\u{fffd}') {
-            return refuse("holds characters that no name has");
+            return refuse("contains control characters or invalid UTF-8");
         }
         if plain.contains('/') {
             return refuse("has a slash inside a segment");
@@ -84,8 +84,8 @@ fn check(path: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The segments that are read here: what stands below a `proxy` is for whoever is behind it. Only the core group has proxies;
-/// elsewhere that is a name like any other.
+/// The segments that address the API. Those after `proxy` belong to the backend. Only the core group has proxy
+/// subresources; in other groups `proxy` is an ordinary name.
 fn own_segments(path: &str) -> impl Iterator<Item = &str> {
     let (mut proxied, is_core) = (false, path.starts_with("api/"));
     path.split('/').enumerate().map_while(move |(position, segment)| {
@@ -95,7 +95,7 @@ fn own_segments(path: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether the path is a stream's: below an object, and for `proxy` further below.
+/// Whether `path` names a streaming subresource, or anything below `proxy`.
 fn is_stream(path: &str) -> bool {
     let parts: Vec<&str> = path.trim_start_matches('/').splitn(8, '/').collect();
     let tail = match parts.as_slice() {
@@ -114,7 +114,7 @@ fn is_resource(path: &str) -> bool {
     path.starts_with("/api/") || path.starts_with("/apis/")
 }
 
-/// `/api/v1/pods` for `/api/v1/watch/pods`, the old way to ask for a watch.
+/// Strips the legacy watch segment: `/api/v1/watch/pods` becomes `/api/v1/pods`.
 fn without_watch(path: &str) -> Option<String> {
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
     let head = match parts.as_slice() {

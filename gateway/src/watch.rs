@@ -1,7 +1,7 @@
-//! A watch over HTTP: one JSON document a line, or a message of a WebSocket, for as long as the client stays.
+//! Serves watches as lines of JSON or as WebSocket messages.
 //!
-//! Nothing is kept for a client that does not read: its watch is only moved on when the connection takes more, changes
-//! it misses meanwhile are asked for later, and a connection that takes nothing at all is cut off (see `listen`).
+//! Nothing is buffered for a slow client. Its watch advances only when the connection accepts more data, and missed
+//! events are fetched later. The write timeout closes a connection that accepts nothing.
 
 use crate::Gateway;
 use crate::gateway::{AUDIT_ID, api_request, bus_error, header_text};
@@ -26,12 +26,12 @@ use serde_json::json;
 #[doc(hidden)]
 pub use crate::compat::watch::*;
 
-/// How long a watch lasts at least where the client names no time, in seconds; at most it is twice as long. Clients
-/// that were spread over gateways once are spread again, and do not come back all at once.
+/// A watch without `timeoutSeconds` lasts a random time between this and twice this. That rebalances clients across
+/// gateways and keeps them from reconnecting all at once.
 const MIN_TIMEOUT_SECONDS: u64 = 1_800;
 
-/// Opens a watch and answers with its lines. A revision that is too old is told as the first line, other refusals with
-/// their code.
+/// Opens a watch and streams its events. An expired resource version is reported as the first event; other failures use
+/// the HTTP status code.
 pub async fn handle<B>(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -64,7 +64,7 @@ pub async fn handle<B>(
         Err(WatchError::Expired(error)) => return Err(error),
         Err(WatchError::Bus(error)) => return Err(bus_error(error)),
     };
-    // Any other protocol is nothing to a watch, which goes on as it is.
+    // Other upgrades are ignored, and the watch is served over plain HTTP.
     if let Ok(Some(UpgradeRequest::WebSocket { key, offered })) = handshake::requested(request) {
         return events::handle(gateway, request, &key, &offered, outgoing);
     }
@@ -75,11 +75,11 @@ pub async fn handle<B>(
     Ok(out)
 }
 
-/// Turns events into lines.
+/// Encodes watch events as lines of JSON.
 struct EventEncoder {
     representation: Representation,
     row: Option<&'static KindRow>,
-    /// Only the first Table names its columns.
+    /// Only the first `Table` has column definitions.
     first: bool,
 }
 
@@ -94,7 +94,7 @@ impl EventEncoder {
         out.extend_from_slice(event.event.as_str().as_bytes());
         out.extend_from_slice(b"\",\"object\":");
         let damaged = |error: serde_json::Error| {
-            BusError::Api(ApiError::new(Reason::InternalError, format!("an event is damaged: {error}")))
+            BusError::Api(ApiError::new(Reason::InternalError, format!("cannot encode a watch event: {error}")))
         };
         match (self.representation, self.row) {
             (Representation::Whole, _) | (_, None) => event.append_json(&mut out).map_err(damaged)?,

@@ -1,5 +1,5 @@
-//! The access log: a line for each request, as ingress-nginx writes them. A thread of its own writes, so that no request waits
-//! for a disk; what it cannot keep up with is dropped and counted.
+//! The access log, with one line per request in ingress-nginx's format. A dedicated thread writes it, so that requests
+//! never wait for the disk. Lines are dropped and counted if it falls behind.
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/log-format/>
 
 use kubus_client::log_file::{FileLimits, LogFile, OpenError};
@@ -10,39 +10,39 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// Most lines that wait.
+/// Maximum number of queued lines.
 const QUEUE_COUNT: usize = 10_000;
-/// Pause between two writes.
+/// Delay between writes, which batches lines.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
-/// How much is kept: a file of 32 MiB and two old ones.
+/// Rotation: files of 32 MiB, with two backups.
 const LIMITS: FileLimits = FileLimits { size_bytes: 32 << 20, backup_count: 2, age: Duration::ZERO };
 
-/// One request and what came of it.
+/// One access log entry.
 #[derive(Clone, Debug, Default)]
 pub struct Line {
     /// The client's address.
     pub client: String,
-    /// `GET /a?b HTTP/1.1`
+    /// The request line, such as `GET /a?b HTTP/1.1`.
     pub request: String,
     /// `Referer` of the request.
     pub referrer: String,
     /// `User-Agent` of the request.
     pub agent: String,
-    /// Code of the answer.
+    /// The response status code.
     pub code: u16,
-    /// Bytes of its body.
+    /// Size of the response body.
     pub bytes: u64,
-    /// From the request's head to the end of the answer.
+    /// Time from the request headers to the end of the response.
     pub duration: Duration,
-    /// `default-web-80`; empty where it went nowhere.
+    /// The upstream, such as `default-web-80`. Empty if no route matched.
     pub service: String,
-    /// The pod that answered.
+    /// The last backend that was tried.
     pub backend: Option<SocketAddr>,
-    /// Joins it with lines of the pod's own log.
+    /// The `X-Request-ID`, for correlation with the pod's log.
     pub id: String,
 }
 
-/// What stands between quotes must not end them, nor the line.
+/// Escapes quotes, backslashes and control characters. An empty string becomes `-`.
 fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
@@ -71,16 +71,16 @@ impl Line {
     }
 }
 
-/// Hands lines to the thread, which ends when the last of these is dropped.
+/// A handle to the writer thread, which exits when the last clone is dropped.
 #[derive(Clone)]
 pub struct AccessLog {
     queue: SyncSender<String>,
-    /// Lines that were dropped.
+    /// Counts dropped lines.
     pub lost: Counter,
 }
 
 impl AccessLog {
-    /// Begins to write to the file at `path`.
+    /// Opens the file at `path` and starts the writer thread.
     pub fn start(path: &Path) -> Result<Self, OpenError> {
         let file = LogFile::open(path, LIMITS)?;
         let (queue, lines) = sync_channel(QUEUE_COUNT);
@@ -93,7 +93,7 @@ impl AccessLog {
         Ok(Self { queue, lost })
     }
 
-    /// Takes a line; never waits.
+    /// Queues a line without blocking.
     pub fn append(&self, line: &Line) {
         if self.queue.try_send(line.text(jiff::Timestamp::now())).is_err() {
             self.lost.inc();
@@ -112,7 +112,7 @@ fn write(mut file: LogFile, lines: &Receiver<String>, lost: &Counter) {
         }
         if let Err(error) = file.write(text.as_bytes()) {
             lost.inc_by(count);
-            tracing::debug!(%error, count, "the access log cannot be written");
+            tracing::debug!(%error, count, "failed to write the access log");
         }
         std::thread::sleep(FLUSH_INTERVAL);
     }
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn lines_reach_the_file() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("access.log");
         let log = AccessLog::start(&path).expect("starts");
         (0..9).for_each(|_| log.append(&Line::default()));

@@ -1,4 +1,4 @@
-//! The pods behind the services that Ingresses name. Pure.
+//! Resolves the Services that Ingresses name to pod addresses. No I/O.
 
 use crate::settings::BackendProtocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
@@ -13,20 +13,20 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::compat::backends::*;
 
-/// Services with what is behind them, by namespace and name.
+/// Services and their EndpointSlices, indexed by namespace and name.
 pub struct Backends<'a> {
     services: HashMap<(&'a str, &'a str), &'a Service>,
     slices: HashMap<(&'a str, &'a str), Vec<&'a EndpointSlice>>,
 }
 
-/// What an Ingress leads to.
+/// A Service port resolved to its endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolvedBackend {
-    /// `web:80`
+    /// The Service and port, such as `web:80`.
     pub name: String,
-    /// Where pods listen.
+    /// The endpoint addresses.
     pub addresses: Vec<SocketAddr>,
-    /// How the service says that they are spoken with.
+    /// The protocol from the port's `appProtocol`.
     pub speech: BackendProtocol,
 }
 
@@ -39,7 +39,7 @@ fn is_tcp(protocol: &Option<String>) -> bool {
 }
 
 impl<'a> Backends<'a> {
-    /// Knows these.
+    /// Builds the index.
     pub fn new(services: &'a [Arc<Service>], slices: &'a [Arc<EndpointSlice>]) -> Self {
         let services = services.iter().map(|service| {
             let metadata = &service.metadata;
@@ -55,7 +55,7 @@ impl<'a> Backends<'a> {
         Self { services: services.collect(), slices: by_service }
     }
 
-    /// What is behind a service of `namespace`; no addresses where it is not there or has no such port.
+    /// Resolves a backend in `namespace`. The result has no addresses if the Service or port does not exist.
     pub fn find(&self, namespace: &str, wanted: &IngressServiceBackend) -> ResolvedBackend {
         let (number, name) = wanted.port.as_ref().map_or((None, None), |port| (port.number, port.name.as_deref()));
         let shown = name.map_or_else(|| number.unwrap_or_default().to_string(), str::to_owned);
@@ -78,7 +78,8 @@ impl<'a> Backends<'a> {
     }
 }
 
-/// Pods behind a port that answer. One with addresses of both families is there once: with that of IPv4.
+/// The ready endpoints of a port, or else the terminating ones that still serve. IPv4 is preferred, so that a
+/// dual-stack pod appears once.
 fn addresses(slices: &[&EndpointSlice], port: &str) -> Vec<SocketAddr> {
     fn found<A: FromStr + Ord + Into<IpAddr>>(slices: &[&EndpointSlice], port: &str) -> [Vec<SocketAddr>; 2] {
         let Endpoints::<A> { ready, ending } = Endpoints::find(slices, Some(port), None, |_| true);

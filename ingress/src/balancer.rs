@@ -1,22 +1,22 @@
-//! Which pod is asked: any that has not failed a moment ago, and never one twice while there are others. Pure.
+//! Picks a backend for each attempt, preferring those that have not failed recently. No I/O.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long a pod that could not be reached is left alone while others answer. Whoever stays away leaves the table anyway.
+/// How long an unreachable backend is avoided. One that stays down is removed from its EndpointSlice anyway.
 const COOLDOWN: Duration = Duration::from_secs(3);
-/// Most pods that are remembered.
+/// Maximum number of failed backends remembered.
 const FAILURES_LIMIT: usize = 4_096;
 
-/// Pods that could not be reached lately.
+/// A load balancer that remembers recent connection failures.
 #[derive(Debug, Default)]
 pub struct Balancer {
     since: HashMap<SocketAddr, Instant>,
 }
 
 impl Balancer {
-    /// A pod could not be reached.
+    /// Records a failure to connect to `backend`.
     pub fn mark_failed(&mut self, backend: SocketAddr, now: Instant) {
         if self.since.len() >= FAILURES_LIMIT {
             self.since.retain(|_, since| now.duration_since(*since) < COOLDOWN);
@@ -30,7 +30,7 @@ impl Balancer {
         self.since.get(backend).is_some_and(|since| now.duration_since(*since) < COOLDOWN)
     }
 
-    /// One of `backends`, beginning anywhere (`seed`); none where all were tried.
+    /// Picks a backend that is not in `tried`, starting at the offset `seed`. Returns `None` if all were tried.
     pub fn choose(
         &self,
         backends: &[SocketAddr],
@@ -60,7 +60,7 @@ mod tests {
         assert_eq!(chosen(&balancer, &[1], 1, now), Some(2));
         balancer.mark_failed(pods[2], now);
         assert_eq!(chosen(&balancer, &[1], 1, now), Some(0));
-        assert_eq!(chosen(&balancer, &[0, 1], 1, now), Some(2), "there is nobody else");
+        assert_eq!(chosen(&balancer, &[0, 1], 1, now), Some(2), "no other backend is left");
         assert_eq!(chosen(&balancer, &[0, 1, 2], 1, now), None);
         assert_eq!(chosen(&balancer, &[], 2, now + COOLDOWN), Some(2));
         assert_eq!(balancer.choose(&[], &[], 7, now), None);

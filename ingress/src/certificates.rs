@@ -1,5 +1,5 @@
-//! Certificates that clients are shown: those of Secrets, as they are at the moment of each handshake, and one of our own for
-//! hosts that have none.
+//! Selects the TLS certificate for each handshake by SNI. Certificates come from Secrets, with a self-signed default
+//! for other hosts.
 
 use crate::table::{Key, Table};
 use arc_swap::ArcSwap;
@@ -12,28 +12,28 @@ use rustls::sign::CertifiedKey;
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Name in the certificate that is shown where there is none; nobody believes it.
+/// Common name of the self-signed default certificate.
 const DEFAULT_COMMON_NAME: &str = "Kubernetes Ingress Controller Fake Certificate";
 
-/// A certificate is of no use.
+/// Why a certificate cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// The Secret lacks a part.
-    #[error("it has no {0}")]
+    /// The Secret lacks this key.
+    #[error("the Secret has no {0}")]
     Missing(&'static str),
-    /// A part is no PEM.
-    #[error("{part} cannot be read: {error}")]
+    /// A value is not valid PEM.
+    #[error("{part} is not valid PEM: {error}")]
     Unreadable {
-        /// Which.
+        /// The key in the Secret.
         part: &'static str,
-        /// Why.
+        /// The cause.
         error: rustls::pki_types::pem::Error,
     },
-    /// Certificate and key are no pair, or of no use.
+    /// The certificate and key do not match or are unsupported.
     #[error(transparent)]
     Unusable(#[from] rustls::Error),
-    /// Our own cannot be made.
-    #[error("a certificate cannot be made: {0}")]
+    /// The default certificate cannot be generated.
+    #[error("cannot generate a certificate: {0}")]
     Unmade(#[from] rcgen::Error),
 }
 
@@ -41,7 +41,7 @@ fn provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// Reads a Secret of the type `kubernetes.io/tls`.
+/// Parses a Secret of type `kubernetes.io/tls`.
 pub fn read(secret: &Secret) -> Result<CertifiedKey, CertificateError> {
     let part = |name: &'static str| {
         let found = secret.data.as_ref().and_then(|data| data.get(name)).filter(|part| !part.0.is_empty());
@@ -68,7 +68,7 @@ fn default_certificate() -> Result<CertifiedKey, CertificateError> {
     Ok(CertifiedKey::from_der(vec![certificate.der().clone()], key, &provider())?)
 }
 
-/// All certificates by their Secrets.
+/// The loaded certificates, by Secret.
 #[derive(Debug)]
 pub struct Certificates {
     table: Arc<ArcSwap<Table>>,
@@ -77,12 +77,12 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// None yet; `table` says which host has which.
+    /// Creates an empty store. `table` maps hosts to Secrets.
     pub fn new(table: Arc<ArcSwap<Table>>) -> Result<Self, CertificateError> {
         Ok(Self { table, known: RwLock::default(), default_certificate: Arc::new(default_certificate()?) })
     }
 
-    /// From now on the Secret `key` holds this certificate, or none.
+    /// Sets or removes the certificate of the Secret `key`.
     pub fn put(&self, key: &Key, certificate: Option<CertifiedKey>) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         match certificate {
@@ -100,12 +100,12 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Names come in lower case.
+        // rustls lowercases the server name.
         Some(self.of_host(hello.server_name().unwrap_or_default()))
     }
 }
 
-/// TLS for clients.
+/// Builds the TLS configuration of the HTTPS listener.
 pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig>, CertificateError> {
     let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()?
@@ -131,10 +131,10 @@ mod tests {
         let (one, other) = (pair(), pair());
         let (certificate, key) = (one.cert.pem(), one.signing_key.serialize_pem());
         for (parts, expected) in [
-            (&[("tls.crt", "")][..], "it has no tls.crt"),
-            (&[("tls.crt", "x"), ("tls.key", &key)], "it has no tls.crt"),
-            (&[("tls.crt", &certificate)], "it has no tls.key"),
-            (&[("tls.crt", &certificate), ("tls.key", "x")], "tls.key cannot be read"),
+            (&[("tls.crt", "")][..], "the Secret has no tls.crt"),
+            (&[("tls.crt", "x"), ("tls.key", &key)], "the Secret has no tls.crt"),
+            (&[("tls.crt", &certificate)], "the Secret has no tls.key"),
+            (&[("tls.crt", &certificate), ("tls.key", "x")], "tls.key is not valid PEM"),
             (
                 &[("tls.crt", &certificate), ("tls.key", &other.signing_key.serialize_pem())],
                 "keys may not be consistent",

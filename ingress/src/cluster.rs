@@ -1,4 +1,5 @@
-//! Follows what the cluster says of Ingresses and what they lead to. While the bus is away, what was heard last holds.
+//! Watches Ingresses, IngressClasses, Services and EndpointSlices. The last known state stays in effect while NATS is
+//! unreachable.
 
 use crate::rules::Observed;
 use futures::stream::{self, BoxStream};
@@ -17,7 +18,7 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// How long changes are gathered before something is made of them.
+/// How long changes are batched before the routing table is rebuilt.
 const DEBOUNCE: Duration = Duration::from_millis(5);
 
 trait Kind: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + Send + Sync + 'static {}
@@ -43,7 +44,7 @@ impl Source for Client {
     }
 }
 
-/// Keeps a cache of a kind; the stream has an item for each change, and must be read for the cache to stay new.
+/// Returns a cache of one kind and a stream with an item per change. The cache updates only while the stream is polled.
 fn cache<K>(source: &impl Source) -> (Store<K>, BoxStream<'static, ()>)
 where
     K: Kind,
@@ -51,7 +52,7 @@ where
     let (store, mut writer) = reflector::store::<K>();
     let changes = source.events::<K>().filter_map(move |mut event| {
         if let Ok(Event::Apply(object) | Event::InitApply(object)) = &mut event {
-            // Who wrote which field is half of an object, and nothing to a proxy.
+            // Managed fields are about half of an object's size, and the proxy does not need them.
             object.managed_fields_mut().clear();
         }
         event.iter().for_each(|event| writer.apply_watcher_event(event));
@@ -59,7 +60,7 @@ where
             Ok(Event::Apply(_) | Event::Delete(_) | Event::InitDone) => true,
             Ok(Event::Init | Event::InitApply(_)) => false,
             Err(error) => {
-                tracing::warn!(%error, kind = &*K::kind(&()), "a watch failed; it is begun again");
+                tracing::warn!(%error, kind = &*K::kind(&()), "watch failed; restarting it");
                 false
             }
         };
@@ -68,12 +69,12 @@ where
     (store, changes.boxed())
 }
 
-/// Gives everything to `publish` whenever something has changed, from the moment that all of it is known.
+/// Calls `publish` once all caches have synced, and again after each batch of changes.
 pub async fn follow(client: Client, publish: impl FnMut(Observed)) {
     follow_source(client, publish).await;
 }
 
-/// The same straight from the bus, where an object that cannot be decoded does not fail its list.
+/// Like [`follow`], but directly over NATS, where one undecodable object does not fail the whole list.
 pub(crate) async fn follow_bus(bus: Bus, publish: impl FnMut(Observed)) {
     follow_source(bus, publish).await;
 }

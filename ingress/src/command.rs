@@ -1,4 +1,4 @@
-//! `kubus-ingress`: one process that takes HTTP from outside and leads it to pods, as Ingresses say.
+//! The `kubus-ingress` command: flags, startup and shutdown.
 
 use crate::access_log::AccessLog;
 use crate::certificates::{self, Certificates};
@@ -23,26 +23,37 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The Ingress controller of a Kubus cluster.
+const EXAMPLES: &str = "\
+Examples:
+  # Serve on ports 80 and 443 of all addresses
+  kubus-ingress --credentials ingress-1.json
+
+  # Use unprivileged ports and print the access log
+  kubus-ingress --credentials ingress-1.json --http-port 8080 --https-port 8443 --access-log -";
+
+/// Route external HTTP and HTTPS traffic to pods according to Ingress resources
+///
+/// The ports are open only while the controller serves at least one Ingress. It is stateless, so a cluster can run
+/// several. `kubus up` normally starts it.
 #[derive(Debug, Parser)]
-#[command(name = "kubus-ingress", version)]
+#[command(name = "kubus-ingress", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// File that lets this process onto the bus.
+    /// NATS credentials file of this controller
     #[arg(long, value_name = "FILE")]
     credentials: PathBuf,
-    /// Address to listen at; all of the host's where it is not given.
+    /// IP address to listen on; the default is all addresses of the host
     #[arg(long, value_name = "IP", default_value = "::")]
     address: IpAddr,
-    /// Port for HTTP.
+    /// Port for HTTP
     #[arg(long, value_name = "PORT", default_value_t = 80)]
     http_port: u16,
-    /// Port for HTTPS.
+    /// Port for HTTPS
     #[arg(long, value_name = "PORT", default_value_t = 443)]
     https_port: u16,
-    /// File for a line about each request; `-` for standard output.
+    /// Write an access log to this file, or to standard output with `-`
     #[arg(long, value_name = "FILE")]
     access_log: Option<PathBuf>,
-    /// Most connections of clients at a time; another one takes the place of one that has nothing to do.
+    /// Maximum concurrent client connections; at the limit, a new connection evicts the one that has been idle longest
     #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]
     connections: usize,
 }
@@ -56,17 +67,17 @@ async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     let file_limit = open_files::raise_limit().context("cannot raise the open file limit")?;
-    // A connection of a client needs another one to a pod.
+    // Each client connection may need a second file descriptor for its backend connection.
     let max = kubus_http::max_connections(2 * arguments.connections, file_limit) / 2;
 
     let log = arguments.access_log.as_deref().map(AccessLog::start).transpose()?;
     let metrics = Arc::new(Metrics::new(log.as_ref().map(|log| log.lost.clone())));
     let table = Arc::new(ArcSwap::from_pointee(Table::default()));
-    let certificates = Arc::new(Certificates::new(table.clone()).context("cannot make a certificate")?);
-    let tls = certificates::configuration(certificates.clone()).context("cannot set TLS up")?;
+    let certificates = Arc::new(Certificates::new(table.clone()).context("cannot create the default TLS certificate")?);
+    let tls = certificates::configuration(certificates.clone()).context("cannot configure TLS")?;
     let stop = CancellationToken::new();
     let records = Recorder { metrics: metrics.clone(), log };
     let proxy = Proxy::new(table.clone(), records, arguments.https_port, stop.clone());
@@ -83,7 +94,7 @@ async fn run() -> anyhow::Result<()> {
     }
     let following = async {
         let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
-        tracing::info!(servers = bus.servers(), "on the bus");
+        tracing::info!(servers = bus.servers(), "connected to NATS");
         let (wanted, names) = watch::channel(BTreeSet::new());
         let publish = |observed: Observed| {
             let new = observed.table();
@@ -92,7 +103,7 @@ async fn run() -> anyhow::Result<()> {
             table.store(Arc::new(new));
             for (port, open) in &listeners {
                 let is_free = || !is_used_by_load_balancer(&observed.services, *port, is_local_address);
-                // Whoever has it keeps it.
+                // An open listener keeps its port.
                 open.send_if_modified(|open| replace(open, has_any && (*open || is_free())));
             }
         };
@@ -105,7 +116,7 @@ async fn run() -> anyhow::Result<()> {
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
-        () = following => anyhow::bail!("the connection to the bus has ended"),
+        () = following => anyhow::bail!("the NATS connection closed"),
     }
     tracing::info!("stopping");
     listening.shutdown().await;
@@ -114,14 +125,14 @@ async fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Puts the new value there; whether it is another one.
+/// Stores `new` and returns whether the value changed.
 fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
     let is_other = *old != new;
     *old = new;
     is_other
 }
 
-/// The same address, or all of IPv4 where all are meant and the host has no IPv6.
+/// Falls back from `::` to `0.0.0.0` on a host without IPv6.
 fn address(wanted: IpAddr) -> IpAddr {
     let has_six = std::net::UdpSocket::bind((wanted, 0)).is_ok();
     if wanted.is_unspecified() && !has_six { IpAddr::from([0, 0, 0, 0]) } else { wanted }

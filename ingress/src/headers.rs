@@ -1,10 +1,10 @@
-//! What of a message's head goes on to the other side: nothing that is about one connection alone, and who the client is. Pure.
+//! Rewrites headers for forwarding: removes hop-by-hop headers and adds `X-Forwarded-*`. No I/O.
 //! <https://www.rfc-editor.org/rfc/rfc9110#name-message-forwarding>
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::net::IpAddr;
 
-/// Headers about one connection, beside those that `Connection` names.
+/// Hop-by-hop headers, in addition to those that `Connection` lists.
 const HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -15,25 +15,25 @@ const HOP_BY_HOP: [HeaderName; 8] = [
     header::TRANSFER_ENCODING,
     header::UPGRADE,
 ];
-/// Joins the lines of logs about one request.
+/// The header that correlates the log entries of one request.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// Longest id of a client's own that is taken over, in bytes.
+/// Maximum length of a client-supplied request ID. A longer one is replaced.
 const REQUEST_ID_BYTES: usize = 128;
 
-/// What pods are told of a request beside what its client said.
+/// The connection details that the backend receives in `X-Forwarded-*` headers.
 #[derive(Clone, Debug)]
 pub struct Origin<'a> {
     /// The client's address.
     pub address: IpAddr,
-    /// Port that it came to.
+    /// The listener's port.
     pub port: u16,
-    /// Whether over TLS.
+    /// Whether the client used TLS.
     pub is_tls: bool,
-    /// The host as the client wrote it.
+    /// The host as the client sent it.
     pub host: &'a str,
 }
 
-/// Takes away what was meant for the connection it came over. Gives the protocol that it is to change to, if any.
+/// Removes hop-by-hop headers. Returns the upgrade protocol, if any.
 pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
     let names = |headers: &HeaderMap| -> Vec<String> {
         let values = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
@@ -46,23 +46,23 @@ pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
         headers.remove(name);
     }
     if takes_trailers {
-        // gRPC insists on them.
+        // gRPC requires this header.
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
     protocol
 }
 
-/// Asks for another protocol, or agrees to it.
+/// Adds the headers that request or confirm an upgrade to `protocol`.
 pub fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, protocol);
 }
 
-/// Makes the head of a request one for a pod. What clients say of their own origin is not believed.
+/// Prepares request headers for the backend. Forwarding headers from the client are not trusted and are replaced.
 pub fn forward(headers: &mut HeaderMap, origin: &Origin<'_>) {
-    // Answered already, when the body is read.
+    // hyper sends `100 Continue` itself when the body is read.
     headers.remove(header::EXPECT);
-    // HTTP/2 clients may send cookies one by one; HTTP/1.1 has one line for them.
+    // HTTP/2 clients may split cookies across headers, but HTTP/1.1 allows only one.
     let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
         && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))

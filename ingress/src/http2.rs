@@ -1,5 +1,5 @@
-//! Connections to pods over HTTP/2. Each pod has a client of its own: hyper's would otherwise tell every pod its address for
-//! the name that the request was sent to.
+//! HTTP/2 clients for backends. Each pod has its own, because a shared hyper client connects to the request's
+//! `:authority`, which would then have to be the pod's address instead of the requested host.
 
 use crate::proxy::{KEEPALIVE_INTERVAL, client_builder, connector};
 use crate::retryable_body::RetryableBody;
@@ -17,10 +17,10 @@ use tower::Service;
 #[doc(hidden)]
 pub use crate::compat::http2::*;
 
-/// How long a client is kept for a pod that nobody asks. Requests that are under way go on without it.
+/// How long an unused client is cached. Dropping it does not affect in-flight requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Connects to one pod, whatever the request calls it.
+/// Connects to a fixed pod, regardless of the request's URI.
 #[derive(Clone)]
 pub struct PodConnector {
     connector: HttpConnector,
@@ -41,15 +41,15 @@ impl Service<Uri> for PodConnector {
     }
 }
 
-/// A client of one pod.
+/// An HTTP/2 client for one pod.
 pub type PodClient = Client<PodConnector, RetryableBody<Incoming>>;
 
-/// The clients of all pods that were asked lately.
+/// A cache of clients by pod address.
 #[derive(Default)]
 pub struct Clients(Mutex<HashMap<SocketAddr, (PodClient, Instant)>>);
 
 impl Clients {
-    /// The client of a pod.
+    /// Returns the client for `pod`, creating it if necessary.
     pub fn of(&self, pod: SocketAddr, now: Instant) -> PodClient {
         let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((client, used)) = clients.get_mut(&pod) {
@@ -58,7 +58,7 @@ impl Clients {
         }
         clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
         let to_pod = Uri::builder().scheme("http").authority(pod.to_string()).path_and_query("/").build();
-        // It is made of parts that are good each.
+        // All parts are valid, so building the URI cannot fail.
         let to_pod = PodConnector { connector: connector(), pod: to_pod.unwrap_or_default() };
         let client: PodClient =
             client_builder().http2_only(true).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(to_pod);

@@ -1,7 +1,8 @@
-//! Carries out Ingresses: leads HTTP from outside to pods by host and path.
+//! The Ingress controller: a reverse proxy that routes external HTTP traffic to pods by host and path.
 //!
-//! `rules` makes a `table` of what the cluster says (`cluster`, `secrets`), `proxy` leads each request by it, `doors` lets clients
-//! in. It holds no state: several may run, and one that is started again has lost nothing but its connections.
+//! [`cluster`] and [`secrets`] watch the API, [`rules`] builds the routing [`table`], [`listener`] accepts connections,
+//! and [`proxy`] forwards requests. The controller is stateless: several can run, and a restart loses only open
+//! connections.
 #![forbid(unsafe_code)]
 
 pub mod access_log;

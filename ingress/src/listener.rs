@@ -1,5 +1,5 @@
-//! The ports for clients. They are open only while there is an Ingress, and not where a service of type LoadBalancer has the same
-//! port at this host's addresses: whoever came first has it.
+//! The HTTP and HTTPS listeners. A port is open only while an Ingress exists. If a LoadBalancer Service uses the same
+//! port on this host, the first to claim it keeps it.
 
 use crate::proxy::{Peer, Proxy};
 use k8s_openapi::api::core::v1::Service;
@@ -15,25 +15,25 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio_util::task::TaskTracker;
 
-/// How long to wait before a port is tried again that could not be taken.
+/// Delay after a failed `bind`.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One port.
+/// A listener on one port.
 #[derive(Clone)]
 pub struct Listener {
-    /// Where it listens.
+    /// The address to bind.
     pub address: SocketAddr,
-    /// None for plain HTTP.
+    /// The TLS configuration, or `None` for plain HTTP.
     pub tls: Option<Arc<ServerConfig>>,
-    /// Where its requests go.
+    /// Handles the requests.
     pub proxy: Proxy,
-    /// Places for connections, shared by all doors.
+    /// The connection limit, shared by all listeners.
     pub places: Arc<ConnectionLimit>,
-    /// Everyone who is in.
+    /// Tracks open connections for draining.
     pub connections: TaskTracker,
 }
 
-/// Whether a service of type LoadBalancer has `port` at an address of this host.
+/// Whether a LoadBalancer Service uses TCP `port` on an address for which `is_own` is true.
 pub fn is_used_by_load_balancer(services: &[Arc<Service>], port: u16, is_own: impl Fn(IpAddr) -> bool) -> bool {
     services.iter().any(|service| {
         let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
@@ -44,13 +44,13 @@ pub fn is_used_by_load_balancer(services: &[Arc<Service>], port: u16, is_own: im
     })
 }
 
-/// Whether an address is one of this host: nobody can listen at others.
+/// Whether `address` belongs to this host, which is the case if it can be bound.
 pub fn is_local_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
 impl Listener {
-    /// Lets clients in for as long as `open` says.
+    /// Accepts connections whenever `open` is true.
     pub async fn run(self, mut open: watch::Receiver<bool>) {
         let mut last_error = String::new();
         while open.wait_for(|open| *open).await.is_ok() {
@@ -58,7 +58,7 @@ impl Listener {
                 Ok(socket) => socket,
                 Err(error) => {
                     if last_error != error.to_string() {
-                        tracing::error!(address = %self.address, %error, "clients of Ingresses cannot be let in; trying again");
+                        tracing::error!(address = %self.address, %error, "failed to open the Ingress listener; retrying");
                         last_error = error.to_string();
                     }
                     tokio::time::sleep(BIND_RETRY_INTERVAL).await;
@@ -72,7 +72,7 @@ impl Listener {
                 () = accept(&socket, &self.connections, &self.places, serve) => {}
                 _ = open.wait_for(|open| !*open) => {}
             }
-            tracing::info!(address = %self.address, "closed");
+            tracing::info!(address = %self.address, "listener closed");
         }
     }
 

@@ -1,4 +1,4 @@
-//! What this process counts.
+//! The Ingress controller's Prometheus metrics.
 
 use crate::table::Route;
 use kubus_client::metrics::{self, Registry};
@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Whose request it is. Names come from Ingresses alone, so that no client can make new ones up.
+/// Labels that identify a route. Their values come only from Ingresses, so clients cannot increase cardinality.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct RouteLabels {
     namespace: String,
@@ -25,35 +25,35 @@ struct RequestLabels {
     status: u16,
 }
 
-/// Everything that is counted.
+/// The controller's metrics.
 pub struct Metrics {
     registry: Arc<Registry>,
     requests: Family<RequestLabels, Counter>,
     duration: Family<RouteLabels, Histogram, fn() -> Histogram>,
-    /// Connections of clients.
+    /// Open client connections.
     pub connections: Gauge,
-    /// Attempts beyond the first one.
+    /// Backend attempts after the first.
     pub retries: Counter,
 }
 
 impl Metrics {
-    /// Nothing counted yet. `lost` counts lines that the access log has lost.
+    /// Registers all metrics. `lost` counts dropped access log lines.
     pub fn new(lost: Option<Counter>) -> Self {
         let mut registry = metrics::registry();
         let (requests, connections, retries) = (Family::default(), Gauge::default(), Counter::default());
         let duration = Family::new_with_constructor(metrics::durations as fn() -> Histogram);
         let own = registry.sub_registry_with_prefix("kubus_ingress");
-        own.register("requests", "Requests, by the Ingress they fell under and how they ended", requests.clone());
-        own.register("request_duration_seconds", "Time to the end of the answer", duration.clone());
-        own.register("connections", "Connections of clients", connections.clone());
-        own.register("retries", "Attempts at another pod, since one did not answer", retries.clone());
+        own.register("requests", "Number of requests, by Ingress, Service and status code", requests.clone());
+        own.register("request_duration_seconds", "Request latency in seconds, including the response body", duration.clone());
+        own.register("connections", "Number of open client connections", connections.clone());
+        own.register("retries", "Number of retries after a backend failed", retries.clone());
         if let Some(lost) = lost {
-            own.register("access_log_lost", "Lines that the access log has lost", lost);
+            own.register("access_log_lost", "Number of access log lines dropped", lost);
         }
         Self { registry: Arc::new(registry), requests, duration, connections, retries }
     }
 
-    /// A request has ended; `route` is none where it went nowhere.
+    /// Records a finished request. `route` is `None` if no route matched.
     pub fn record_request(&self, route: Option<&Route>, status: u16, duration: Duration) {
         let labels = route.map(|route| RouteLabels {
             namespace: route.ingress.0.clone(),
@@ -65,7 +65,7 @@ impl Metrics {
         self.requests.get_or_create(&RequestLabels { labels, status }).inc();
     }
 
-    /// What is told over the bus.
+    /// The registry, which is served over NATS.
     pub fn registry(&self) -> Arc<Registry> {
         self.registry.clone()
     }

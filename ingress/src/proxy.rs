@@ -1,5 +1,4 @@
-//! One request from a client to a pod and back. A pod that cannot be reached costs its client nothing but time: another one is
-//! asked.
+//! Forwards a request to a pod and returns its response. If the pod is unreachable, the request is retried on another.
 
 use crate::balancer::Balancer;
 use crate::headers::{self, Origin};
@@ -26,35 +25,35 @@ use tokio_util::sync::CancellationToken;
 #[doc(hidden)]
 pub use crate::compat::proxy::*;
 
-/// Most pods that are asked for one request.
+/// Maximum attempts per request.
 const ATTEMPTS: usize = 5;
-/// Pause where every pod that is known was asked already: the cluster is about to tell of others.
+/// Delay after all known backends have failed, to give new endpoints time to appear.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a pod may take to accept a connection.
+/// Timeout for connecting to a backend.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a connection to a pod is kept for the next request. Many servers close theirs after 5 s; ours must be sooner, so
-/// that no request meets a connection that is just being closed.
+/// How long an idle backend connection is pooled. Many servers close theirs after 5 s. Closing earlier avoids sending a
+/// request on a connection that the server is closing.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// Most connections to one pod that are kept.
+/// Maximum idle connections per backend.
 const POOL_IDLE_LIMIT: usize = 64;
-/// How long a client may send nothing of a body that it has begun.
+/// How long a client may pause while sending a request body.
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a pod is asked over HTTP/2 whether it is there.
+/// Interval of HTTP/2 pings and TCP keepalive on backend connections.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What is known of a client's connection.
+/// The client side of a connection.
 pub struct Peer {
-    /// Where it comes from.
+    /// The client's address.
     pub address: IpAddr,
-    /// Port that it came to.
+    /// The listener's port.
     pub port: u16,
-    /// Whether over TLS.
+    /// Whether the connection uses TLS.
     pub is_tls: bool,
-    /// Its place among the connections, which it keeps when its protocol changes.
+    /// The permit from the connection limit. An upgraded connection keeps it.
     pub place: Option<OwnedSemaphorePermit>,
 }
 
-/// Everything a request needs. Clones share it.
+/// The reverse proxy. Cheap to clone.
 #[derive(Clone)]
 pub struct Proxy {
     inner: Arc<Inner>,
@@ -66,29 +65,29 @@ struct Inner {
     http2: Clients,
     balancer: Mutex<Balancer>,
     records: Recorder,
-    /// Port that clients are sent to for TLS.
+    /// The port in HTTPS redirects.
     tls_port: u16,
     stop: CancellationToken,
 }
 
-/// Why there is no answer of a pod.
+/// Why no backend responded.
 enum Failure {
-    /// Nobody is behind the service.
+    /// The Service has no usable endpoints.
     NoEndpoints,
-    /// Nobody could be reached, or the connection broke.
+    /// Connecting failed or the connection broke.
     Broken(Error),
-    /// It takes too long.
+    /// The backend exceeded the read timeout.
     Timeout,
 }
 
 impl Proxy {
-    /// Leads requests where `table` says at each moment.
+    /// Creates a proxy that routes by the current contents of `table`.
     pub fn new(table: Arc<ArcSwap<Table>>, records: Recorder, tls_port: u16, stop: CancellationToken) -> Self {
         let (http1, http2) = (client_builder().build(connector()), Clients::default());
         Self { inner: Arc::new(Inner { table, http1, http2, balancer: Mutex::default(), records, tls_port, stop }) }
     }
 
-    /// What is counted.
+    /// The metrics and the access log.
     pub fn records(&self) -> &Recorder {
         &self.inner.records
     }
@@ -98,7 +97,7 @@ impl Proxy {
         &self.inner.stop
     }
 
-    /// Answers a request, whatever it is.
+    /// Handles a request. Failures become error pages.
     pub async fn handle(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Response<Body> {
         let mut record = self.inner.records.begin(peer.address, &request);
         let host_header = match request.uri().authority() {
@@ -133,7 +132,7 @@ impl Proxy {
         self.forward(peer, record, request, &host_header, &host, route).await
     }
 
-    /// Sends a client to the same place over TLS. 308: it must ask with the same method and body.
+    /// Redirects to HTTPS. Status 308 preserves the method and body.
     fn to_tls(&self, record: Record, host: &str, uri: &Uri) -> Response<Body> {
         let port =
             Some(self.inner.tls_port).filter(|port| *port != 443).map_or_else(String::new, |port| format!(":{port}"));
@@ -163,7 +162,7 @@ impl Proxy {
             headers::upgrade(&mut head.headers, protocol);
         }
         record.set_route(&route, &head.headers);
-        // Streams over HTTP/2 may be silent for long; whether their client is there is found out by pings.
+        // HTTP/2 streams may be quiet for a long time, and pings detect a dead client.
         let client_timeout = (head.version != Version::HTTP_2).then_some(CLIENT_BODY_TIMEOUT);
         match self.send_with_retries(&mut record, &head, RetryableBody::new(body, client_timeout), host, route).await {
             Ok(response) => proxy_response(peer, record, client, response, self.stopping()),
@@ -171,16 +170,16 @@ impl Proxy {
                 local_response(record, StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n")
             }
             Err(Failure::Timeout) => {
-                local_response(record, StatusCode::GATEWAY_TIMEOUT, "504 the pod does not answer\n")
+                local_response(record, StatusCode::GATEWAY_TIMEOUT, "504 the pod did not respond in time\n")
             }
             Err(Failure::Broken(error)) => {
-                tracing::debug!(%error, cause = ?std::error::Error::source(&error), "a pod gave no answer");
-                local_response(record, StatusCode::BAD_GATEWAY, "502 no pod can be reached\n")
+                tracing::debug!(%error, cause = ?std::error::Error::source(&error), "backend request failed");
+                local_response(record, StatusCode::BAD_GATEWAY, "502 the connection to the pod failed\n")
             }
         }
     }
 
-    /// Asks one pod after another until one answers or the request cannot be repeated.
+    /// Tries backends in turn until one responds or the request cannot be retried.
     async fn send_with_retries(
         &self,
         record: &mut Record,
@@ -194,7 +193,7 @@ impl Proxy {
         for attempt in 0..ATTEMPTS {
             if attempt > 0 {
                 self.records().metrics.retries.inc();
-                // Pods may have come and gone meanwhile.
+                // The endpoints may have changed.
                 route = self.inner.table.load().route(host, head.uri.path()).cloned().unwrap_or(route);
             }
             let choose = |tried: &[SocketAddr]| {
@@ -244,7 +243,7 @@ impl Proxy {
     }
 }
 
-/// How pods are connected to.
+/// Creates the TCP connector for backends.
 pub fn connector() -> HttpConnector {
     let mut connector = HttpConnector::new();
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -253,7 +252,7 @@ pub fn connector() -> HttpConnector {
     connector
 }
 
-/// What clients of pods have in common.
+/// The settings shared by the HTTP/1.1 and HTTP/2 backend clients.
 pub fn client_builder() -> Builder {
     let mut builder = Client::builder(TokioExecutor::new());
     builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE_TIMEOUT);
@@ -261,7 +260,7 @@ pub fn client_builder() -> Builder {
     builder
 }
 
-/// Whether a request may be done twice, where nobody knows if it was done once.
+/// Whether a request may be retried after a backend may already have processed it.
 /// <https://www.rfc-editor.org/rfc/rfc9110#name-idempotent-methods>
 fn is_repeatable(method: &Method) -> bool {
     method.is_idempotent()
@@ -277,24 +276,24 @@ fn backend_request(
     let mut request = Request::new(body);
     *request.method_mut() = head.method.clone();
     *request.headers_mut() = head.headers.clone();
-    // Over HTTP/2 the address says which name is asked for; where the connection goes, its client knows.
+    // In HTTP/2 the URI's authority is the requested host. The per-pod client decides where to connect.
     let name = head.headers.get(header::HOST).filter(|_| speech == BackendProtocol::Http2);
     let name = name.and_then(|name| uri::Authority::try_from(name.as_bytes()).ok());
     let authority = name.map_or_else(|| backend.to_string(), |name| name.to_string());
     let target = Uri::builder().scheme("http").authority(authority).path_and_query(path).build();
-    // It is made of parts that are good each.
+    // All parts are valid, so building the URI cannot fail.
     *request.uri_mut() = target.unwrap_or_default();
     if speech == BackendProtocol::Http2 {
         *request.version_mut() = Version::HTTP_2;
     } else if !http_body::Body::is_end_stream(request.body()) && !request.headers().contains_key(header::CONTENT_LENGTH)
     {
-        // Said for every method: a body of unknown length would be left out of a GET.
+        // Set this explicitly, or hyper omits a GET body of unknown length.
         request.headers_mut().insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
     request
 }
 
-/// The pod's answer as the client gets it; a connection that changes its protocol is passed on from then on.
+/// Converts the backend's response for the client. After a 101 response, tunnels the upgraded connection.
 fn proxy_response(
     peer: Arc<Peer>,
     mut record: Record,
@@ -306,7 +305,7 @@ fn proxy_response(
     let pod = (response.status() == StatusCode::SWITCHING_PROTOCOLS).then(|| hyper::upgrade::on(&mut response));
     let (mut head, body) = response.into_parts();
     let protocol = headers::strip(&mut head.headers);
-    // The client's own version is spoken with it.
+    // Let hyper use the client's HTTP version.
     head.version = Version::default();
     let Some(pod) = pod else {
         let body = body.map_err(Into::into).map_frame(move |frame| {
@@ -329,19 +328,19 @@ fn proxy_response(
     Response::from_parts(head, full(""))
 }
 
-/// Carries bytes both ways until both sides have ended.
+/// Copies data in both directions until both sides close.
 async fn tunnel(client: OnUpgrade, pod: OnUpgrade, record: &mut Record) {
     let (client, pod) = match tokio::try_join!(client, pod) {
         Ok(both) => both,
-        Err(error) => return tracing::debug!(%error, "a connection did not change its protocol"),
+        Err(error) => return tracing::debug!(%error, "connection upgrade failed"),
     };
     match tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await {
         Ok((_, bytes)) => record.add_bytes_sent(bytes),
-        Err(error) => tracing::debug!(%error, "a connection that changed its protocol broke"),
+        Err(error) => tracing::debug!(%error, "upgraded connection failed"),
     }
 }
 
-/// An answer of our own.
+/// Builds a response that the proxy generates itself.
 fn local_response(mut record: Record, code: StatusCode, text: &'static str) -> Response<Body> {
     record.set_status(code.as_u16());
     record.add_bytes_sent(text.len() as u64);

@@ -1,4 +1,4 @@
-//! One request from its beginning to the last byte of its answer; counted and logged then, however it ends.
+//! Tracks a request until the last byte of its response, then records it in the metrics and the access log.
 
 use crate::access_log::{AccessLog, Line};
 use crate::metrics::Metrics;
@@ -11,19 +11,19 @@ use std::time::Instant;
 #[doc(hidden)]
 pub use crate::compat::record::*;
 
-/// A client went away before there was an answer; nginx' own code for that.
+/// nginx's status code for a client that disconnected before the response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// Where records go.
+/// The destinations of request records.
 #[derive(Clone)]
 pub struct Recorder {
-    /// Numbers.
+    /// The metrics.
     pub metrics: Arc<Metrics>,
-    /// Lines, where they are wanted.
+    /// The access log, if enabled.
     pub log: Option<AccessLog>,
 }
 
-/// What is known of a request so far. It is noted when this is dropped.
+/// An in-flight request. It is recorded on drop, so aborted requests are included.
 pub struct Record {
     records: Recorder,
     begun: Instant,
@@ -32,7 +32,7 @@ pub struct Record {
 }
 
 impl Recorder {
-    /// A request has begun.
+    /// Starts tracking a request.
     pub fn begin<B>(&self, client: IpAddr, request: &Request<B>) -> Record {
         let text = |name| text(request.headers(), &name);
         let line = Line {
@@ -55,24 +55,24 @@ fn text(headers: &HeaderMap, name: &header::HeaderName) -> String {
 }
 
 impl Record {
-    /// It goes there, under this id.
+    /// Sets the matched route, and the request ID from `headers`.
     pub fn set_route(&mut self, route: &Arc<Route>, headers: &HeaderMap) {
         self.line.service = format!("{}-{}", route.ingress.0, route.service.replace(':', "-"));
         self.line.id = text(headers, &crate::headers::REQUEST_ID);
         self.route = Some(route.clone());
     }
 
-    /// A pod is asked.
+    /// Sets the backend of the current attempt.
     pub fn set_backend(&mut self, backend: SocketAddr) {
         self.line.backend = Some(backend);
     }
 
-    /// It is answered with this code.
+    /// Sets the response status code.
     pub fn set_status(&mut self, code: u16) {
         self.line.code = code;
     }
 
-    /// So much of the answer has been sent.
+    /// Adds to the size of the response body.
     pub fn add_bytes_sent(&mut self, bytes: u64) {
         self.line.bytes += bytes;
     }

@@ -1,4 +1,4 @@
-//! A client's body that is lent to one attempt after another: as long as nobody has read of it, the next may have it whole.
+//! A request body that can be passed to another attempt as long as no attempt has read from it.
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -10,21 +10,21 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// One loan. Clones are of the same body.
+/// A handle to a request body. Clones share the same body.
 pub struct RetryableBody<B> {
     shared: Arc<Mutex<Shared<B>>>,
 }
 
 struct Shared<B> {
     body: B,
-    /// There was nothing to read from the beginning.
+    /// The body was empty from the start.
     is_empty: bool,
     was_polled: bool,
-    /// How long the client may send nothing; for ever where its connection is looked after otherwise.
+    /// How long the client may send nothing. `None` if pings monitor its connection instead.
     client_timeout: Option<Duration>,
-    /// Set while the client is waited for.
+    /// Set while waiting for the client.
     timer: Option<Pin<Box<Sleep>>>,
-    /// When something of it was handed over last.
+    /// When the backend last took a frame.
     last_frame: Option<Instant>,
 }
 
@@ -41,23 +41,24 @@ impl<B> RetryableBody<B> {
 }
 
 impl<B: Body> RetryableBody<B> {
-    /// Lends `body`, and gives up once its client has sent nothing for `patience`.
+    /// Wraps `body`. Reading fails if the client sends nothing for `client_timeout`.
     pub fn new(body: B, client_timeout: Option<Duration>) -> Self {
         let is_empty = body.is_end_stream();
         let shared = Shared { body, is_empty, was_polled: false, client_timeout, timer: None, last_frame: None };
         Self { shared: Arc::new(Mutex::new(shared)) }
     }
 
-    /// Whether another attempt can still have all of it.
+    /// Whether another attempt can still send the whole body.
     pub fn can_retry(&self) -> bool {
         let shared = self.lock();
         shared.is_empty || !shared.was_polled
     }
 
-    /// Ready once whoever has it was silent for `limit`: nothing of it was taken, and not because the client sent nothing.
+    /// Completes once the backend has taken nothing from the body for `limit`. Time spent waiting for the client does
+    /// not count.
     pub async fn backend_timeout(&self, limit: Duration) {
         let mut since = Instant::now();
-        // A limit beyond all time is none.
+        // A limit that overflows `Instant` means no timeout.
         while let Some(due) = since.checked_add(limit) {
             tokio::time::sleep_until(due).await;
             let newest = {
@@ -114,7 +115,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn upload_progress_resets_the_backend_timeout() {
-        // Four frames and then the end, with pauses; how long it takes until a minute of silence is over.
+        // Four frames and the end of the body, with pauses. The last column is when a 60 s backend timeout fires.
         for (pause_s, timeout_s, expected_s) in [(50, None, 310), (80, None, 60), (80, Some(90), 460)] {
             let frames = stream::unfold(0, move |count| async move {
                 tokio::time::sleep(Duration::from_secs(pause_s)).await;

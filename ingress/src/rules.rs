@@ -1,4 +1,4 @@
-//! From Ingresses and what is around them to the table of routes. Pure.
+//! Builds the routing table from Ingresses, Services and EndpointSlices. No I/O.
 
 use crate::backends::Backends;
 use crate::blocklist::Scope;
@@ -11,21 +11,22 @@ use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Effect, PREFIX, unsupported};
 use std::sync::Arc;
 
-/// What the cluster says.
+/// A snapshot of the watched objects.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// Ways in.
+    /// All Ingresses, of any class.
     pub ingresses: Vec<Arc<Ingress>>,
-    /// Who carries them out.
+    /// All IngressClasses.
     pub classes: Vec<Arc<IngressClass>>,
-    /// What they lead to.
+    /// All Services.
     pub services: Vec<Arc<Service>>,
-    /// Pods behind that.
+    /// All EndpointSlices.
     pub slices: Vec<Arc<EndpointSlice>>,
 }
 
 impl Observed {
-    /// The table of all Ingresses that are ours. Where two want the same path of the same host, the older one has it.
+    /// Builds the table from the Ingresses that this controller serves. If two claim the same host and path, the older
+    /// wins.
     pub fn table(&self) -> Table {
         let backends = Backends::new(&self.services, &self.slices);
         let mut ours: Vec<_> = self.ingresses.iter().filter(|ingress| is_served(ingress, &self.classes)).collect();
@@ -63,7 +64,7 @@ fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Back
         if blocked.is_some() {
             return blocked.clone();
         }
-        // Other resources than services are nothing that this controller knows.
+        // Only Service backends are supported, not resource backends.
         let found = backends.find(&key.0, backend.service.as_ref()?);
         let settings = Settings { speech: settings.speech.or(Some(found.speech)), ..settings.clone() };
         Some(Arc::new(Route { ingress: key.clone(), service: found.name, backends: found.addresses, settings }))
@@ -102,7 +103,7 @@ fn add(table: &mut Table, ingress: &Ingress, spec: &IngressSpec, backends: &Back
         let named = tls.hosts.iter().flatten().map(|host| host.to_ascii_lowercase());
         let mut hosts: Vec<String> = named.collect();
         if hosts.is_empty() {
-            // Whoever names none means those of the rules.
+            // A TLS entry without hosts applies to the hosts of the rules.
             hosts = spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect();
         }
         if hosts.is_empty() {

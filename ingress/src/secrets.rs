@@ -1,5 +1,5 @@
-//! Follows the Secrets that Ingresses take certificates from. This process may read those alone, and is told by a word without
-//! content that one has changed.
+//! Loads the TLS Secrets that Ingresses reference. The controller may read only those Secrets, so instead of watching
+//! it subscribes to change notifications that carry no data.
 
 use crate::certificates::{self, Certificates};
 use crate::table::Key;
@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-/// How often a Secret is looked at that nobody has spoken of: words may be lost.
+/// How often a Secret is re-read, in case a notification was lost.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// The same for one that is not there, or cannot be asked for.
+/// Delay before retrying a Secret that is missing or could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps `certificates` as the Secrets in `wanted` are.
+/// Keeps `certificates` in sync with the Secrets in `wanted`.
 pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certificates: Arc<Certificates>) {
     let mut followed: HashMap<Key, AbortHandle> = HashMap::new();
     loop {
@@ -43,7 +43,7 @@ pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certif
     }
 }
 
-/// Word of changes of the object with this uid.
+/// A Secret's UID and its change notifications.
 type Notifications = (String, BoxStream<'static, ()>);
 
 async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
@@ -56,13 +56,13 @@ async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
                 if notifications.as_ref().is_none_or(|(known, _)| *known != uid)
                     && let Ok(received) = touch::subscribe(&bus, &uid).await
                 {
-                    // It may have changed before anybody listened.
+                    // Read it again, since it may have changed before the subscription began.
                     notifications = Some((uid, received.boxed()));
                     continue;
                 }
                 let read = certificates::read(&secret);
                 let problem = read.as_ref().err().map(ToString::to_string);
-                // A damaged one is no reason to forget the one before it.
+                // If the new content is invalid, keep the previous certificate.
                 if let Ok(certificate) = read {
                     certificates.put(&key, Some(certificate));
                 }
@@ -70,13 +70,13 @@ async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
             }
             Ok(None) => {
                 certificates.put(&key, None);
-                (RETRY_INTERVAL, Some("there is no such Secret".to_owned()))
+                (RETRY_INTERVAL, Some("the Secret does not exist".to_owned()))
             }
             Err(error) => (RETRY_INTERVAL, Some(error.to_string())),
         };
         let problem = problem.unwrap_or_default();
         if !problem.is_empty() && problem != last_error {
-            tracing::warn!(namespace = key.0, secret = key.1, problem, "no certificate for an Ingress");
+            tracing::warn!(namespace = key.0, secret = key.1, problem, "failed to load the TLS certificate of an Ingress");
         }
         last_error = problem;
         let received = async {

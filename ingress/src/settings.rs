@@ -1,4 +1,4 @@
-//! What an Ingress wishes by annotations. They are those of ingress-nginx, which manifests have. Pure.
+//! Parses the supported ingress-nginx annotations, which existing manifests commonly use. No I/O.
 //! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>
 
 use k8s_openapi::api::networking::v1::Ingress;
@@ -8,21 +8,21 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use crate::compat::settings::*;
 
-/// How long a pod may be silent before it begins its answer, in seconds.
+/// The default of `proxy-read-timeout`.
 const DEFAULT_READ_TIMEOUT_S: u64 = 60;
 
-/// How pods are spoken with.
+/// The protocol used to talk to backends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackendProtocol {
     /// HTTP/1.1.
     #[default]
     Http1,
-    /// HTTP/2 without TLS, as gRPC has it.
+    /// HTTP/2 without TLS (h2c), which gRPC uses.
     Http2,
 }
 
 impl BackendProtocol {
-    /// What a service says of its port.
+    /// Parses the `appProtocol` of a Service port.
     /// <https://kubernetes.io/docs/concepts/services-networking/service/#application-protocol>
     pub fn of_port(app_protocol: &str) -> Self {
         match app_protocol {
@@ -32,26 +32,27 @@ impl BackendProtocol {
     }
 }
 
-/// When clients without TLS are sent to TLS.
+/// When HTTP requests are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsRedirect {
-    /// Never: it is not asked for.
+    /// Never.
     #[default]
     Never,
-    /// Where the host has a certificate.
+    /// If the host has a certificate (`ssl-redirect`).
     WithCertificate,
-    /// Always.
+    /// Always (`force-ssl-redirect`).
     Always,
 }
 
-/// Wishes of one Ingress.
+/// The settings of one Ingress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// When clients without TLS are sent to TLS.
+    /// When to redirect to HTTPS.
     pub to_tls: TlsRedirect,
-    /// How pods are spoken with; what the port of the service says where the Ingress does not.
+    /// The backend protocol. `None` defers to the Service port's `appProtocol`.
     pub speech: Option<BackendProtocol>,
-    /// How long a pod may be silent before it begins its answer. While it takes a body it is not.
+    /// How long to wait for the response headers. The timer restarts whenever the backend takes part of the request
+    /// body.
     pub answer_limit: Duration,
 }
 
@@ -62,7 +63,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads them; what cannot be understood counts as not said.
+    /// Parses the annotations. Invalid values are ignored.
     pub fn of(ingress: &Ingress) -> Self {
         let annotations = ingress.metadata.annotations.as_ref();
         let value = |name: &str| annotations.and_then(|all| all.get(&format!("{PREFIX}{name}"))).map(String::as_str);

@@ -1,4 +1,4 @@
-//! Which requests lead where, and which certificates are shown: hosts, and the paths below them. Pure.
+//! The routing table: maps hosts and paths to backends, and hosts to TLS Secrets. No I/O.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#path-types>
 
 use crate::blocklist::Blocklist;
@@ -10,16 +10,16 @@ use std::sync::Arc;
 /// Namespace and name.
 pub type Key = (String, String);
 
-/// Where a request goes.
+/// The destination of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// The Ingress that says so.
+    /// The Ingress that defines the route.
     pub ingress: Key,
-    /// `web:80`, a service of the same namespace with its port.
+    /// The Service and port in the Ingress's namespace, such as `web:80`.
     pub service: String,
-    /// Pods that answer.
+    /// The endpoint addresses.
     pub backends: Vec<SocketAddr>,
-    /// What the Ingress wishes beside that.
+    /// The settings from the Ingress's annotations.
     pub settings: Settings,
 }
 
@@ -41,9 +41,9 @@ impl Route {
 #[derive(Debug, Default)]
 pub struct Paths {
     exact: HashMap<String, Arc<Route>>,
-    /// By paths without a slash at their end.
+    /// Keyed by path without a trailing slash.
     prefixes: HashMap<String, Arc<Route>>,
-    /// What takes the rest.
+    /// Used if no path matches.
     default_backend: Option<Arc<Route>>,
     pub(crate) blocked: Blocklist,
 }
@@ -51,14 +51,14 @@ pub struct Paths {
 /// How a path is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathKind {
-    /// Whole.
+    /// The whole path must match.
     Exact,
-    /// Part by part; what controllers may choose for themselves is the same here.
+    /// Matches whole path segments. Also used for `ImplementationSpecific`.
     Prefix,
 }
 
 impl Paths {
-    /// Adds a path; whoever came first keeps it.
+    /// Adds a path, unless it already has a route.
     pub fn add(&mut self, path: &str, kind: PathKind, route: Arc<Route>) {
         match kind {
             PathKind::Exact => self.exact.entry(path.to_owned()).or_insert(route),
@@ -66,7 +66,7 @@ impl Paths {
         };
     }
 
-    /// Adds what takes the rest.
+    /// Sets the default backend, unless there already is one.
     pub fn set_default(&mut self, route: Arc<Route>) {
         self.default_backend.get_or_insert(route);
     }
@@ -76,7 +76,7 @@ impl Paths {
         blocked.or_else(|| self.longest(path).map(|(_, route)| route))
     }
 
-    /// The longest path that fits, with its length; of equally long ones the exact.
+    /// Returns the longest matching path's length and route. An exact match wins a tie.
     fn longest(&self, path: &str) -> Option<(usize, &Arc<Route>)> {
         if let Some(exact) = self.exact.get(path) {
             return Some((path.trim_end_matches('/').len(), exact));
@@ -91,22 +91,22 @@ impl Paths {
     }
 }
 
-/// Everything that is served.
+/// The routes and certificates of all served Ingresses.
 #[derive(Debug, Default)]
 pub struct Table {
-    /// By names in lower case, `*.example.com` among them.
+    /// Rules by lowercase host name, including wildcards such as `*.example.com`.
     pub hosts: HashMap<String, Paths>,
-    /// What applies to every host.
+    /// Rules without a host, which apply to all hosts.
     pub anywhere: Paths,
-    /// Secrets with the certificates of hosts; that of every other one without a name.
+    /// TLS Secrets by host. The empty name is the fallback for all other hosts.
     pub certificates: HashMap<String, Key>,
-    /// How many Ingresses are in it.
+    /// The number of served Ingresses.
     pub ingresses: usize,
 }
 
 impl Table {
-    /// Where a request for a path of a host goes: rules of the host come before those of a wildcard, and these before rules
-    /// for every host.
+    /// Finds the route for a request. Rules for the exact host come first, then wildcard rules, then rules without a
+    /// host, and finally default backends in the same order.
     pub fn route(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
         let wildcard = wildcard(host);
         let named = || [self.hosts.get(host), wildcard.as_ref().and_then(|name| self.hosts.get(name))];
@@ -114,22 +114,22 @@ impl Table {
         all().find_map(|paths| paths.find(path)).or_else(|| all().find_map(|paths| paths.default_backend.as_ref()))
     }
 
-    /// The Secret with the certificate of a host.
+    /// Finds the TLS Secret for a host.
     pub fn certificate(&self, host: &str) -> Option<&Key> {
         let found = self.certificates.get(host).or_else(|| self.certificates.get(&wildcard(host)?));
         found.or_else(|| self.certificates.get(""))
     }
 }
 
-/// The wildcard that a name falls under: it stands for one label.
+/// The wildcard name that covers `host`. A wildcard matches exactly one label.
 fn wildcard(host: &str) -> Option<String> {
     host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
-/// A host as clients write it (`Example.com:8080`) as it is looked up.
+/// Normalizes a `Host` header for lookup: `Example.com:8080` becomes `example.com`.
 pub fn host_name(written: &str) -> String {
     let name = match written.strip_prefix('[') {
-        // An address of IPv6, which has colons itself.
+        // An IPv6 address, which contains colons.
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => written.split(':').next().unwrap_or_default(),
     };

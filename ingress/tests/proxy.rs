@@ -1,4 +1,4 @@
-//! Requests through the proxy to servers of this test: whom it asks, whom it asks again, and what both sides see.
+//! Sends requests through the proxy to test backends, and checks routing, retries and forwarded headers.
 #![allow(clippy::unwrap_used)]
 
 use arc_swap::ArcSwap;
@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// A server that tells what it was asked.
+/// A backend that echoes the request.
 async fn pod() -> SocketAddr {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
@@ -60,7 +60,7 @@ async fn tell(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infal
     Ok(Response::new(Full::new(text.into())))
 }
 
-/// A server that takes a request and breaks the connection; it counts them.
+/// A backend that counts requests and closes the connection without responding.
 async fn broken_pod(asked: Arc<AtomicUsize>) -> SocketAddr {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
@@ -73,7 +73,7 @@ async fn broken_pod(asked: Arc<AtomicUsize>) -> SocketAddr {
     address
 }
 
-/// An address where nobody listens.
+/// An address with no listener.
 async fn nobody() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
@@ -86,7 +86,7 @@ struct Front {
 }
 
 impl Front {
-    /// A proxy whose paths lead to these.
+    /// Starts a proxy with these routes.
     async fn new(routes: Vec<(&str, Vec<SocketAddr>, Settings)>) -> Self {
         let mut table = Table { ingresses: 1, ..Table::default() };
         for (path, backends, settings) in routes {
@@ -154,11 +154,11 @@ async fn another_pod_is_asked_where_one_does_not_answer() {
         ("/late", vec![silent().await], Settings { answer_limit: Duration::from_millis(50), ..usual }),
     ])
     .await;
-    // Nobody has seen these: whatever they are they may go elsewhere.
+    // No backend received these requests, so any method can be retried.
     for _ in 0..9 {
         assert_eq!(front.ask(Method::POST, "/gone", Version::HTTP_11, "abc").await.0, 200);
     }
-    // Somebody has seen these. What may be done twice is done again, and the rest is not.
+    // A backend received these requests, so only idempotent methods are retried.
     while asked.load(Ordering::Relaxed) < 5 {
         assert_eq!(front.ask(Method::GET, "/broken", Version::HTTP_11, "").await.0, 200);
     }
@@ -170,7 +170,7 @@ async fn another_pod_is_asked_where_one_does_not_answer() {
     assert_eq!(front.ask(Method::GET, "/late", Version::HTTP_11, "").await.0, 504);
 }
 
-/// A server that never says anything.
+/// A backend that never responds.
 async fn silent() -> SocketAddr {
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();

@@ -1,16 +1,16 @@
-//! Whether a connection has anything to do: one that has not for long is ended, of whatever version of HTTP it is.
+//! Counts the in-flight requests of a connection, so that one idle timeout works for HTTP/1.1 and HTTP/2.
 
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Requests in work on one connection.
+/// The in-flight requests of one connection.
 #[derive(Debug)]
 pub struct Activity {
     in_flight: Arc<watch::Sender<usize>>,
 }
 
-/// One request in work: ends when it is dropped.
+/// Counts one request as in flight until it is dropped.
 #[derive(Debug)]
 pub struct RequestGuard {
     in_flight: Arc<watch::Sender<usize>>,
@@ -23,34 +23,34 @@ impl Drop for RequestGuard {
 }
 
 impl Activity {
-    /// Nothing in work.
+    /// Creates a counter with no requests in flight.
     pub fn new() -> Self {
         Self { in_flight: Arc::new(watch::Sender::new(0)) }
     }
 
-    /// A request has begun.
+    /// Registers a request.
     pub fn begin(&self) -> RequestGuard {
         self.in_flight.send_modify(|count| *count += 1);
         RequestGuard { in_flight: self.in_flight.clone() }
     }
 
-    /// Whether nothing is in work.
+    /// Whether no request is in flight.
     pub fn is_idle(&self) -> bool {
         *self.in_flight.borrow() == 0
     }
 
-    /// Ready when nothing is in work.
+    /// Waits until no request is in flight.
     pub async fn until_idle(&self) {
         // The sender lives as long as `self`.
         let _ = self.in_flight.subscribe().wait_for(|count| *count == 0).await;
     }
 
-    /// Ready when something is in work.
+    /// Waits until a request is in flight.
     pub async fn until_busy(&self) {
         let _ = self.in_flight.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    /// Ready when nothing has been in work for `limit`.
+    /// Waits until the connection has been continuously idle for `limit`.
     pub async fn idle_for(&self, limit: Duration) {
         loop {
             self.until_idle().await;

@@ -1,45 +1,46 @@
-//! Places for connections. Where all are taken, the connection that has had nothing to do for longest gives way to a new
-//! one: nobody can keep others out by doing nothing.
+//! The connection limit. At the limit, a new connection evicts the one that has been idle longest, so idle clients
+//! cannot lock others out.
 
 use crate::activity::Activity;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// How often a connection that waits for a place asks for one.
+/// How often a waiting connection repeats its eviction request.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The places of one gateway.
+/// Limits the connections of one process, across all its listeners.
 #[derive(Debug)]
 pub struct ConnectionLimit {
     free: Arc<Semaphore>,
-    /// Wakes the connection that has waited for longest.
+    /// Wakes the connection that has been idle longest.
     eviction: Notify,
 }
 
 impl ConnectionLimit {
-    /// As many as `count`.
+    /// Allows `count` concurrent connections.
     pub fn new(count: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(count)), eviction: Notify::new() }
     }
 
-    /// A place for a connection, until it is dropped; waits where all the others have requests in work.
+    /// Returns a permit for one connection. Waits while the limit is reached and every connection has requests in
+    /// flight.
     pub async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = self.free.clone().try_acquire_owned() {
             return Some(permit);
         }
         let mut permit = std::pin::pin!(self.free.clone().acquire_owned());
         loop {
-            // Of several that ask while all others work, only one is heard.
+            // `Notify` stores only one notification while no connection is idle, so waiters must repeat theirs.
             self.eviction.notify_one();
             if let Ok(permit) = tokio::time::timeout(EVICTION_INTERVAL, permit.as_mut()).await {
-                // Nobody closes it.
+                // The semaphore is never closed.
                 return permit.ok();
             }
         }
     }
 
-    /// Ready when a connection with this activity has to give way.
+    /// Completes when the connection that `activity` tracks must close to admit a new one.
     pub async fn evicted(&self, activity: &Activity) {
         loop {
             activity.until_idle().await;
@@ -48,7 +49,7 @@ impl ConnectionLimit {
                     if activity.is_idle() {
                         return;
                     }
-                    // A request has come in the meantime: somebody else's turn.
+                    // A request has just arrived. Pass the eviction on to another connection.
                     self.eviction.notify_one();
                 }
                 () = activity.until_busy() => {}
@@ -102,7 +103,7 @@ mod tests {
             held.push(limit.acquire().await);
             assert_eq!(left.recv().await, Some(expected));
         }
-        // Left is one that works: the next one waits for it.
+        // Only the busy connection can still be evicted, so the next one must wait.
         assert!(tokio::time::timeout(Duration::from_secs(9), limit.acquire()).await.is_err());
         drop(working);
         held.push(limit.acquire().await);

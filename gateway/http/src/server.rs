@@ -19,36 +19,36 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Most connections at a time; another one takes the place of one that has nothing to do.
+/// The default number of concurrent client connections.
 pub const DEFAULT_CONNECTION_LIMIT: usize = 8_192;
-/// Files that are open beside connections: the bus, certificates, logs.
+/// File descriptors reserved for NATS connections, certificates and logs.
 const RESERVED_FILES: u64 = 64;
-/// How long a handshake may take, in milliseconds.
+/// Timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT_MS: u64 = 10_000;
-/// How long a connection may stand with no request in work, in milliseconds, as in Kubernetes.
+/// How long a connection may have no request in flight. The same as in Kubernetes.
 const IDLE_TIMEOUT_MS: u64 = 90_000;
-/// How long the head of an HTTP/1.1 request may take, in milliseconds. The time before it counts too, so it is longer
-/// than a connection may idle.
+/// Timeout for reading HTTP/1.1 request headers. It includes the idle time before the request, so it must exceed the
+/// idle timeout.
 const HEADER_TIMEOUT_MS: u64 = IDLE_TIMEOUT_MS + 5_000;
-/// How often an HTTP/2 connection is asked whether anyone is there, in milliseconds.
+/// Interval between HTTP/2 pings.
 const PING_INTERVAL_MS: u64 = 30_000;
-/// How long the answer to that may take, in milliseconds.
+/// How long to wait for a ping's acknowledgement.
 const PING_TIMEOUT_MS: u64 = 15_000;
-/// Largest head of a request in bytes.
+/// Maximum size of HTTP/2 request headers.
 const HEADER_LIMIT_BYTES: u32 = 64 * 1024;
-/// Buffer of an HTTP/1.1 connection in bytes; a head must fit into it.
+/// Buffer size of an HTTP/1.1 connection. The request headers must fit into it.
 const BUFFER_BYTES: usize = 128 * 1024;
-/// Most requests of one HTTP/2 connection in work at a time: a client with a watch on every kind needs some hundreds.
+/// Maximum concurrent streams per HTTP/2 connection. A client that watches every kind needs several hundred.
 const STREAM_LIMIT: u32 = 1_000;
-/// Bytes that one HTTP/2 stream may have waiting for its reader.
+/// Send buffer size per HTTP/2 stream.
 const STREAM_BUFFER_BYTES: usize = 256 * 1024;
-/// Silence after which a client's host is asked whether it is there, and time between questions, in seconds.
+/// Idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE_S: u32 = 30;
-/// Questions without an answer after which it counts as gone.
+/// Unacknowledged probes after which the kernel closes the connection.
 const KEEPALIVE_COUNT: u32 = 3;
-/// How long to wait before a socket that failed is tried again, in milliseconds.
+/// Delay after a failed `accept`.
 const ACCEPT_RETRY_MS: u64 = 50;
-/// How long requests in work may take to end when the gateway stops, in milliseconds.
+/// How long shutdown waits for in-flight requests.
 const DRAIN_TIMEOUT_MS: u64 = 3_000;
 
 /// Caps `wanted` at the number of connections that fit into `file_limit` file descriptors. Returns at least 1.
@@ -57,15 +57,15 @@ pub fn max_connections(wanted: usize, file_limit: u64) -> usize {
     wanted.min(available).max(1)
 }
 
-/// Waits until the requests in work have ended, as long as that may take.
+/// Waits for the connections to close, up to the drain timeout.
 pub async fn drain(connections: &TaskTracker) {
     connections.close();
     if tokio::time::timeout(Duration::from_millis(DRAIN_TIMEOUT_MS), connections.wait()).await.is_err() {
-        tracing::warn!(connections = connections.len(), "stopping with connections in work");
+        tracing::warn!(connections = connections.len(), "drain timed out; closing the remaining connections");
     }
 }
 
-/// Takes connections for ever, each with a place of its own, and lets `serve` have them.
+/// Accepts connections forever. Acquires a permit for each and spawns `serve` with it.
 pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     socket: &TcpListener,
     connections: &TaskTracker,
@@ -80,14 +80,15 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
                 connections.spawn(serve(stream, address, permit));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
             }
         }
     }
 }
 
-/// Begins TLS, or says why not: `failed`, `timeout`, or `displaced` by a newer connection.
+/// Performs the TLS handshake. The error is a metric label: `failed`, `timeout`, or `displaced` if a newer connection
+/// evicted this one.
 pub async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     address: SocketAddr,
@@ -104,17 +105,18 @@ pub async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     match result {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => {
-            tracing::debug!(%address, %error, "a handshake failed");
+            tracing::debug!(%address, %error, "TLS handshake failed");
             Err("failed")
         }
         Err(_) => {
-            tracing::debug!(%address, "a handshake took too long");
+            tracing::debug!(%address, "TLS handshake timed out");
             Err("timeout")
         }
     }
 }
 
-/// Answers the requests of one connection until it has had nothing to do for long, has to give way to another one, or `stop`.
+/// Serves the requests of one connection until it closes, reaches the idle timeout or is evicted, or `stop` is
+/// cancelled.
 pub async fn serve_connection<S, F>(
     stream: S,
     address: SocketAddr,
@@ -141,19 +143,19 @@ pub async fn serve_connection<S, F>(
             result = serving.as_mut() => break result,
             () = stop.cancelled(), if !closing => {}
             () = activity.idle_for(Duration::from_millis(IDLE_TIMEOUT_MS)), if !closing => {}
-            // One that has not even said what it wants would take its time to end in order.
-            () = limit.evicted(&activity) => return tracing::debug!(%address, "an idle connection gave way"),
+            // No graceful shutdown here: it is slow for a client that has not sent a request yet.
+            () = limit.evicted(&activity) => return tracing::debug!(%address, "evicted an idle connection"),
         }
         closing = true;
         serving.as_mut().graceful_shutdown();
     };
     if let Err(error) = result {
-        tracing::debug!(%address, error = %*error, "a connection ended");
+        tracing::debug!(%address, error = %*error, "connection closed with an error");
     }
 }
 
-/// Sends small answers at once, and notices a client that has vanished without a word though nothing is sent to it. A
-/// socket that refuses this works all the same.
+/// Sets `TCP_NODELAY` so that small responses leave at once, and TCP keepalive to detect a vanished client on a quiet
+/// connection. Errors are ignored because the socket works without either.
 fn set_socket_options(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = setsockopt(stream, sockopt::KeepAlive, &true);

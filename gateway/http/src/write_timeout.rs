@@ -1,4 +1,4 @@
-//! A connection that is cut off when its other end takes nothing for too long.
+//! A write timeout that closes connections whose peer has stopped reading.
 
 use std::io;
 use std::pin::Pin;
@@ -9,37 +9,37 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-/// How long a connection may have bytes to send that nobody takes, in milliseconds.
+/// How long a write may stay blocked.
 pub const WRITE_TIMEOUT_MS: u64 = 30_000;
 
-/// Switches the limit off for a connection that carries a stream: a user may read a log as slowly as they like, and its
-/// writer waits for them.
+/// Disables the write timeout of a connection that carries a stream. A user may read a log at any pace, and
+/// backpressure then reaches its writer.
 #[derive(Clone, Debug, Default)]
 pub struct TimeoutSwitch(Arc<AtomicBool>);
 
 impl TimeoutSwitch {
-    /// From now on the connection is waited for.
+    /// Disables the timeout for the rest of the connection's life.
     pub fn disable(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Passes bytes on, and fails once a write has waited for `limit`.
+/// Wraps a stream and fails a write that stays blocked for too long.
 pub struct WriteTimeout<T> {
     inner: T,
     timeout: Duration,
     switch: TimeoutSwitch,
-    /// Set while a write waits.
+    /// Set while a write is blocked.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<T> WriteTimeout<T> {
-    /// Waits for `limit` at most, unless it is `paced`.
+    /// Wraps `inner`. Writes time out after `timeout` unless `switch` disables that.
     pub fn new(inner: T, timeout: Duration, switch: TimeoutSwitch) -> Self {
         Self { inner, timeout, switch, timer: None }
     }
 
-    /// Lets a finished write pass and counts the time of one that waits.
+    /// Resets the timer when a write completes, and polls it while a write is pending.
     fn check_timeout<R>(&mut self, context: &mut Context<'_>, written: Poll<io::Result<R>>) -> Poll<io::Result<R>> {
         if written.is_ready() {
             self.timer = None;
@@ -53,7 +53,7 @@ impl<T> WriteTimeout<T> {
                 Poll::Pending
             }
             Poll::Ready(()) => {
-                let text = format!("the other end has taken nothing for {} ms", timeout.as_millis());
+                let text = format!("write timed out: the peer read nothing for {} ms", timeout.as_millis());
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
             }
             Poll::Pending => Poll::Pending,
@@ -122,7 +122,7 @@ mod tests {
         let waited = tokio::time::timeout(Duration::from_secs(9), near.write_all(&[7; 500])).await;
         assert!(waited.is_err(), "still waiting");
         near.switch = TimeoutSwitch::default();
-        let error = near.write_all(&[7; 500]).await.expect_err("nobody reads");
+        let error = near.write_all(&[7; 500]).await.expect_err("the peer does not read");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 }

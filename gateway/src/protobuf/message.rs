@@ -1,4 +1,4 @@
-//! One message into JSON's values, by the table of fields.
+//! Decodes a protobuf message to JSON using the field table.
 
 use super::ProtobufError;
 use super::wire::{Fields, Item, text};
@@ -7,10 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use kubus_proto::go_types::{Form, JSON_SCHEMA, Presence, Table};
 use serde_json::{Map, Value, json};
 
-/// Messages in messages: schemas of custom resources are the deepest, and far from this.
+/// Maximum nesting depth. CRD schemas nest deepest and stay far below it.
 const DEPTH_LIMIT: u32 = 64;
 
-/// Reads a message of the type called `message`.
+/// Decodes a message of the type named `message`.
 pub fn read(table: &Table, message: &'static str, bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut object = Map::new();
     Reader { table, depth: 0 }.fill(message, bytes, &mut object)?;
@@ -86,7 +86,7 @@ impl Reader<'_> {
         })
     }
 
-    /// A message that JSON shows as one of its two fields.
+    /// Decodes a message that JSON represents as one of its two fields.
     fn union(self, form: &Form, bytes: &[u8], name: &str) -> Result<Value, ProtobufError> {
         let schema = Form::Message(JSON_SCHEMA);
         let (mut single, mut list) = (Value::Null, Vec::new());
@@ -127,7 +127,7 @@ impl Reader<'_> {
     }
 }
 
-/// Go's JSON has no fraction in a whole number.
+/// Go writes whole floats to JSON without a fraction.
 fn double(number: f64) -> Value {
     number.to_string().parse::<i64>().map_or_else(|_| json!(number), Value::from)
 }
@@ -148,7 +148,7 @@ fn bytes_of<'a>(item: Item<'a>, place: &str) -> Result<&'a [u8], ProtobufError> 
     }
 }
 
-/// The last field with that number, empty where there is none.
+/// Returns the last bytes field with this number, or an empty slice.
 fn bytes_at(message: &[u8], number: u32) -> Result<&[u8], ProtobufError> {
     let mut found = &[][..];
     for field in Fields::of(message) {
@@ -174,7 +174,7 @@ fn number_at(message: &[u8], number: u32) -> Result<i64, ProtobufError> {
 }
 
 fn int_or_string(bytes: &[u8], name: &str) -> Result<Value, ProtobufError> {
-    // 0: a number in field 2; 1: text in field 3.
+    // Field 1 is the type: 0 for an integer in field 2, 1 for a string in field 3.
     if number_at(bytes, 1)? == 1 {
         Ok(json!(text(bytes_at(bytes, 3)?, name)?))
     } else {
@@ -182,7 +182,7 @@ fn int_or_string(bytes: &[u8], name: &str) -> Result<Value, ProtobufError> {
     }
 }
 
-/// An empty message is no moment.
+/// Decodes a timestamp. An empty message is null.
 fn time(bytes: &[u8], name: &str) -> Result<Value, ProtobufError> {
     if bytes.is_empty() {
         return Ok(Value::Null);

@@ -1,4 +1,5 @@
-//! Protobuf bodies, which typed clients (kubectl from 1.32 on) send and cannot do without: read into JSON's values.
+//! Decodes protobuf request bodies to JSON. Typed clients, including kubectl 1.32 and later, send them without a
+//! fallback.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#alternate-representation-of-resources>
 
 mod message;
@@ -7,41 +8,41 @@ mod wire;
 use kubus_proto::go_types::Table;
 use serde_json::{Value, json};
 
-/// What a body in this form begins with.
+/// The prefix of a Kubernetes protobuf body.
 const MAGIC: &[u8; 4] = b"k8s\0";
 
-/// A body cannot be read.
+/// Why a protobuf body cannot be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtobufError {
-    /// It is something else.
+    /// The body lacks the `k8s\0` prefix.
     #[error("provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]")]
     Magic,
-    /// It ends too early or has lengths that lead out of it.
-    #[error("the protobuf message is damaged at byte {0} from its end")]
+    /// The message is truncated or has an invalid length or wire type.
+    #[error("the protobuf message is malformed {0} bytes before its end")]
     Damaged(usize),
-    /// Text that is no UTF-8.
-    #[error("the protobuf message has text that is not UTF-8 in {0}")]
+    /// A string field is not UTF-8.
+    #[error("the protobuf message has invalid UTF-8 in {0}")]
     Text(String),
-    /// A field of another form than its type has.
-    #[error("the protobuf message has another form than {0}")]
+    /// A field's encoding does not match its declared type.
+    #[error("the protobuf message has the wrong wire type or an invalid value for {0}")]
     Form(String),
-    /// Embedded JSON that is none.
-    #[error("the protobuf message holds JSON that cannot be read in {0}")]
+    /// Embedded JSON is invalid.
+    #[error("the protobuf message has invalid JSON in {0}")]
     Embedded(String),
-    /// Messages in messages, deeper than any object is.
+    /// Messages nest more deeply than in any valid object.
     #[error("the protobuf message is nested too deeply")]
     Depth,
-    /// A kind that has no messages here.
+    /// The field table has no entry for this kind.
     #[error("no protobuf messages are known for kind {kind:?} in version {api_version:?}")]
     Kind {
-        /// Its apiVersion.
+        /// The requested API version.
         api_version: String,
-        /// Its kind.
+        /// The requested kind.
         kind: String,
     },
 }
 
-/// Reads a body: the envelope that names the kind, and the object in it.
+/// Decodes a body: the envelope that names the kind, and the object inside it.
 pub fn decode(body: &[u8]) -> Result<Value, ProtobufError> {
     let envelope = body.strip_prefix(MAGIC).ok_or(ProtobufError::Magic)?;
     let (mut api_version, mut kind, mut raw) = (String::new(), String::new(), &[][..]);

@@ -1,4 +1,4 @@
-//! Messages as clients write them, broken ones, and random bytes.
+//! Tests of the protobuf decoder with valid, malformed and random input.
 
 use super::*;
 use proptest::prelude::*;

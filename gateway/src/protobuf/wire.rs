@@ -1,28 +1,28 @@
-//! Protobuf's wire format: numbered fields of a message, one after the other.
+//! Iterates over the fields of a message in the protobuf wire format.
 //! <https://protobuf.dev/programming-guides/encoding/>
 
 use super::ProtobufError;
 
-/// What one field holds, before its type is known.
+/// A field's value by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// A number of variable length.
+    /// A variable-length integer.
     Varint(u64),
     /// Eight bytes.
     Fixed64(u64),
     /// Four bytes.
     Fixed32(u32),
-    /// Text, bytes, or a message.
+    /// A string, bytes or a nested message.
     Bytes(&'a [u8]),
 }
 
-/// The fields of a message in their order. Ends at the first error.
+/// An iterator over a message's fields. Stops after the first error.
 pub struct Fields<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    /// Fields of `message`.
+    /// Iterates over the fields of `message`.
     pub fn of(message: &'a [u8]) -> Self {
         Self { rest: message }
     }
@@ -74,7 +74,7 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Bytes as text; `place` is for the error.
+/// Decodes UTF-8. `place` names the field in the error.
 pub fn text<'a>(bytes: &'a [u8], place: &str) -> Result<&'a str, ProtobufError> {
     std::str::from_utf8(bytes).map_err(|_| ProtobufError::Text(place.to_owned()))
 }

@@ -1,7 +1,7 @@
-//! Certificates of clients: anyone may connect, with a certificate, a bad one, or none.
+//! Verifies client certificates.
 //!
-//! Whether a certificate is believed is decided after the handshake, as Kubernetes does: a client whose certificate has
-//! expired gets a 401 that it can show to its user, and not a broken connection.
+//! As in Kubernetes, the handshake accepts any certificate or none, and verification follows it. A client with an
+//! expired certificate then gets a 401 that it can show to its user, instead of a TLS error.
 
 use super::{TlsError, read_certificates};
 use kubus_client::certificate::{REVOKED_FILE, key_id};
@@ -18,34 +18,34 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 #[doc(hidden)]
 pub use crate::compat::clients::*;
 
-/// What a client's certificate is worth.
+/// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientCertificate {
-    /// None was shown.
+    /// The client presented no certificate.
     Nothing,
-    /// One that is not believed, and why not.
+    /// The certificate was rejected for this reason.
     Refused(String),
-    /// A good one.
+    /// The certificate is valid.
     Subject {
-        /// Common name.
+        /// The common name, which is the user name.
         name: String,
-        /// Organizations.
+        /// The organizations, which are the user's groups.
         groups: Vec<String>,
-        /// When it ends, in seconds since 1970: a connection may outlive it.
+        /// Expiry as Unix time. A connection may outlive its certificate.
         not_after_s: i64,
     },
 }
 
-/// Judges clients by the cluster's authority.
+/// Verifies client certificates against the cluster CA.
 #[derive(Debug)]
 pub struct ClientVerifier {
     inner: Arc<dyn ClientCertVerifier>,
-    /// Read at each handshake.
+    /// The revocation list, read on each handshake.
     revoked: PathBuf,
 }
 
 impl ClientVerifier {
-    /// Believes what the authorities in the file have signed.
+    /// Trusts the CA certificates in the file `authority`.
     pub fn new(authority: &Path, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in read_certificates(authority)? {
@@ -55,7 +55,7 @@ impl ClientVerifier {
         Ok(Self { inner, revoked: authority.with_file_name(REVOKED_FILE) })
     }
 
-    /// What the certificates of a finished handshake are worth at this moment.
+    /// Verifies the certificate chain of a completed handshake.
     pub fn verify(&self, shown: Option<&[CertificateDer<'_>]>) -> ClientCertificate {
         let Some((own, above)) = shown.and_then(<[_]>::split_first) else { return ClientCertificate::Nothing };
         if let Err(error) = self.inner.verify_client_cert(own, above, UnixTime::now()) {
@@ -105,7 +105,7 @@ impl ClientCertVerifier for ClientVerifier {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        // Possession of the key is checked below; the certificate itself by `judge`.
+        // The signature methods below prove possession of the key. `verify` checks the certificate itself.
         Ok(ClientCertVerified::assertion())
     }
 

@@ -1,4 +1,4 @@
-//! Makes serving certificates with the cluster's authority.
+//! Issues serving certificates from the cluster CA.
 
 use super::TlsError;
 use rcgen::{
@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::prelude::{GeneralName, ParsedExtension, X509Certificate};
 
-/// Names every gateway has: loopback, and the service that pods know the API by.
+/// Subject alternative names of every gateway: loopback and the `kubernetes` Service.
 const NAMES: [&str; 9] = [
     "10.96.0.1",
     "fd00:10:96::1",
@@ -21,18 +21,18 @@ const NAMES: [&str; 9] = [
     "kubernetes.default.svc",
     "kubernetes.default.svc.cluster.local",
 ];
-/// Clocks differ: a certificate is good from this long before it was made, in seconds.
+/// How far certificates are backdated to tolerate clock skew.
 const CLOCK_SKEW_S: u64 = 300;
 
-/// A certificate and its key, PEM.
+/// A new certificate and its private key.
 pub struct Issued {
-    /// Certificate.
+    /// The certificate in PEM format.
     pub certificate: String,
-    /// Key.
+    /// The private key in PEM format.
     pub key: String,
 }
 
-/// A fresh key with a certificate for `names` beside those that every gateway has, good for `life_s` seconds.
+/// Generates a key and a certificate for the default names and `names`, valid for `life_s` seconds.
 pub fn serving(authority: &str, authority_key: &str, names: &[String], life_s: u64) -> Result<Issued, TlsError> {
     let issuer = Issuer::from_ca_cert_pem(authority, KeyPair::from_pem(authority_key)?)?;
     let mut parameters = CertificateParams::new(all_names(names).map(str::to_owned).collect::<Vec<_>>())?;

@@ -1,4 +1,4 @@
-//! TLS: what this gateway shows, and whom it believes.
+//! The gateway's TLS configuration: its serving certificate and client certificate verification.
 
 pub mod clients;
 pub mod issue;
@@ -13,49 +13,49 @@ use serving::ServingCertificate;
 use std::path::Path;
 use std::sync::Arc;
 
-/// TLS cannot be set up.
+/// Why TLS cannot be configured.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file of certificates or keys cannot be read.
+    /// A certificate or key file cannot be read.
     #[error("cannot read {path}: {reason}")]
     Read {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
     /// A file cannot be written.
     #[error("cannot write {path}: {source}")]
     Write {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why not.
+        /// The cause.
         source: std::io::Error,
     },
-    /// A certificate cannot be made.
-    #[error("cannot make a certificate: {0}")]
+    /// A certificate cannot be issued.
+    #[error("cannot issue a certificate: {0}")]
     Make(#[from] rcgen::Error),
-    /// Certificate and key are no pair, or of no use.
-    #[error("the certificate cannot be used: {0}")]
+    /// The certificate and key do not match or are unsupported.
+    #[error("invalid certificate or key: {0}")]
     Use(#[from] rustls::Error),
-    /// The authority cannot be trusted.
-    #[error("clients cannot be verified: {0}")]
+    /// The CA certificate cannot be used to verify clients.
+    #[error("cannot verify client certificates with this CA: {0}")]
     Verify(#[from] rustls::server::VerifierBuilderError),
-    /// A certificate cannot be looked into.
-    #[error("the certificate is damaged: {0}")]
+    /// A certificate cannot be parsed.
+    #[error("cannot parse the certificate: {0}")]
     Damaged(String),
 }
 
-/// What listens: the configuration of each handshake, and who judges clients after it.
+/// The TLS configuration of a listener.
 #[derive(Clone)]
 pub struct Tls {
-    /// For handshakes.
+    /// Used for the handshake.
     pub server: Arc<ServerConfig>,
-    /// Judges certificates that clients have shown.
+    /// Verifies client certificates after the handshake.
     pub clients: Arc<ClientVerifier>,
 }
 
-/// Everything of TLS, with the certificate that `serving` holds at the moment of each handshake.
+/// Builds the TLS configuration. Each handshake uses the current certificate of `serving`.
 pub fn configuration(serving: &Arc<ServingCertificate>) -> Result<Tls, TlsError> {
     let provider = Arc::new(provider());
     let clients = Arc::new(ClientVerifier::new(&serving.files().authority, provider.clone())?);
@@ -76,7 +76,7 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErr
     let found: Vec<CertificateDer> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
         .map_err(|e: rustls::pki_types::pem::Error| error(e.to_string()))?;
-    if found.is_empty() { Err(error("it holds no certificate".to_owned())) } else { Ok(found) }
+    if found.is_empty() { Err(error("the file contains no PEM certificate".to_owned())) } else { Ok(found) }
 }
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {

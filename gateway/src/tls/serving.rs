@@ -1,5 +1,5 @@
-//! The certificate this gateway shows: made where there is none, renewed before it ends, read again when its file
-//! changes. Connections that stand keep what they began with.
+//! The serving certificate: issued if missing, renewed before it expires, and reloaded when its files change. Open
+//! connections are not affected.
 
 use super::{TlsError, issue, provider, read_certificates, read_key};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -15,27 +15,27 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 #[doc(hidden)]
 pub use crate::compat::serving::*;
 
-/// How often the files are looked at, in milliseconds.
+/// How often the files and the expiry time are checked.
 const POLL_INTERVAL_MS: u64 = 1_000;
 
-/// Where everything is, and what a new certificate should say.
+/// File locations, and the settings for new certificates.
 #[derive(Clone, Debug)]
 pub struct ServingFiles {
-    /// Certificate that is shown.
+    /// The serving certificate.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The CA's private key.
     pub key: PathBuf,
-    /// Certificate of the authority.
+    /// The CA certificate.
     pub authority: PathBuf,
-    /// Its key.
+    /// Its private key.
     pub authority_key: PathBuf,
-    /// Names beside those every gateway has.
+    /// Subject alternative names in addition to the defaults.
     pub names: Vec<String>,
-    /// How long a new certificate is good for, in seconds.
+    /// Lifetime of a new certificate in seconds.
     pub life_s: u64,
 }
 
-/// The certificate of the moment.
+/// Holds the current serving certificate.
 #[derive(Debug)]
 pub struct ServingCertificate {
     files: ServingFiles,
@@ -46,14 +46,14 @@ pub struct ServingCertificate {
 struct Current {
     key: Arc<CertifiedKey>,
     validity: Validity,
-    /// What the files looked like when they were read.
+    /// The files' modification times when they were loaded.
     stamp: Stamp,
 }
 
-/// Change times of certificate and key.
+/// Modification times of the certificate and the key.
 type Stamp = [Option<SystemTime>; 2];
 
-/// From when until when, in seconds since 1970.
+/// A validity period in Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Validity {
     from_s: i64,
@@ -61,14 +61,14 @@ struct Validity {
 }
 
 impl Validity {
-    /// Whether less than a third of its life is left.
+    /// Whether less than a third of the lifetime is left.
     fn is_due(self, now_s: i64) -> bool {
         (self.until_s - now_s).saturating_mul(3) < self.until_s - self.from_s
     }
 }
 
 impl ServingCertificate {
-    /// Reads the certificate, after making one where there is none or a new one is due.
+    /// Loads the certificate. Issues a new one if it is missing, incomplete or due for renewal.
     pub fn start(files: ServingFiles) -> Result<Self, TlsError> {
         let usable =
             load(&files).ok().filter(|current| !current.validity.is_due(now_s()) && !needs_reissue(current, &files));
@@ -79,18 +79,18 @@ impl ServingCertificate {
         Ok(Self { files, current: RwLock::new(current) })
     }
 
-    /// Where its files are.
+    /// The configured files.
     pub fn files(&self) -> &ServingFiles {
         &self.files
     }
 
-    /// Whether its time has come and is not over.
+    /// Whether the certificate is within its validity period.
     pub fn is_valid(&self) -> bool {
         let Validity { from_s, until_s } = self.current.read().unwrap_or_else(PoisonError::into_inner).validity;
         (from_s..=until_s).contains(&now_s())
     }
 
-    /// Renews and reads again until `stop`.
+    /// Renews and reloads the certificate until `stop` is cancelled.
     pub async fn watch(self: Arc<Self>, stop: CancellationToken) {
         let mut last_error = String::new();
         loop {
@@ -102,7 +102,7 @@ impl ServingCertificate {
                 Ok(()) => last_error.clear(),
                 Err(error) if last_error == error.to_string() => {}
                 Err(error) => {
-                    tracing::error!(%error, "the serving certificate stays as it is");
+                    tracing::error!(%error, "failed to reload or renew the serving certificate; keeping the current one");
                     last_error = error.to_string();
                 }
             }
@@ -112,7 +112,7 @@ impl ServingCertificate {
     fn refresh(&self) -> Result<(), TlsError> {
         let current = self.current.read().unwrap_or_else(PoisonError::into_inner).clone();
         let next = if stamp(&self.files) != current.stamp {
-            tracing::info!("the serving certificate has changed");
+            tracing::info!("the serving certificate has changed; reloading");
             load(&self.files)?
         } else if current.validity.is_due(now_s()) {
             tracing::info!("renewing the serving certificate");
@@ -163,17 +163,16 @@ fn load(files: &ServingFiles) -> Result<Current, TlsError> {
     Ok(Current { key: Arc::new(key), validity, stamp })
 }
 
-/// Makes a new pair, keeps it, and gives it.
+/// Issues a certificate, writes it and its key to disk, and loads them.
 fn renew(files: &ServingFiles) -> Result<Current, TlsError> {
     let read = |path: &Path| {
         std::fs::read_to_string(path)
             .map_err(|e| TlsError::Read { path: path.display().to_string(), reason: e.to_string() })
     };
     let issued = issue::serving(&read(&files.authority)?, &read(&files.authority_key)?, &files.names, files.life_s)?;
-    // Certificate and key cannot be replaced in one step; between the two they are no pair, and whoever reads them then
-    // keeps what it has and reads again.
-    // Both are written before either is replaced: a disk that is full after the first would leave no pair, and nothing is
-    // renewed while the files cannot be read.
+    // The two files cannot be replaced atomically. A reader that sees a mismatched pair keeps its old one and retries.
+    // Write both before renaming either: a disk that fills up in between would leave a mismatched pair, and renewal
+    // does not run while the files fail to load.
     let key = write_temporary(&files.key, issued.key.as_bytes())?;
     let certificate = write_temporary(&files.certificate, issued.certificate.as_bytes())?;
     for (new, path) in [(key, &files.key), (certificate, &files.certificate)] {
@@ -182,7 +181,7 @@ fn renew(files: &ServingFiles) -> Result<Current, TlsError> {
     load(files)
 }
 
-/// Writes what is to take the place of a file beside it, and gives where.
+/// Writes `content` to `<path>.new`, syncs it, and returns that path.
 fn write_temporary(path: &Path, content: &[u8]) -> Result<PathBuf, TlsError> {
     let error = |source| TlsError::Write { path: path.display().to_string(), source };
     let mut temporary = path.as_os_str().to_owned();

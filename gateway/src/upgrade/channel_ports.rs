@@ -1,5 +1,5 @@
-//! port-forward as other clients than kubectl know it: the ports are in the query, and each has two channels of one
-//! WebSocket, for its bytes and for what went wrong.
+//! WebSocket port-forward as clients other than kubectl use it. The query lists the ports, and each port has a data
+//! channel and an error channel.
 
 use super::StreamOpener;
 use super::channels::{Decoded, PROTOCOLS as CHANNELS, Protocol};
@@ -13,15 +13,15 @@ use kubus_proto::{ApiError, Reason};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Most ports of one WebSocket: channels have numbers of one byte.
+/// Maximum ports per WebSocket. Channel numbers are one byte.
 const PORTS_LIMIT: usize = 64;
-/// Messages of one port that may wait to be sent to the node; then the socket is not read.
+/// Messages per port that may be queued for the node before the socket stops being read.
 const MESSAGES_LIMIT: usize = 16;
 
-/// Versions that are spoken; the first with clients that name none. None of them closes channels.
+/// Supported subprotocols; the first is the default. None of them can close a single channel.
 pub static PROTOCOLS: [&Protocol; 4] = [&CHANNELS[4], &CHANNELS[5], &CHANNELS[0], &CHANNELS[1]];
 
-/// Reads the ports of a query: `ports=80&ports=443` or `ports=80,443`.
+/// Parses the ports in a query: `ports=80&ports=443` or `ports=80,443`.
 pub fn ports(query: &str) -> Result<Vec<u16>, ApiError> {
     let bad = |message: String| ApiError::new(Reason::BadRequest, message);
     let mut all = Vec::new();
@@ -33,12 +33,12 @@ pub fn ports(query: &str) -> Result<Vec<u16>, ApiError> {
     }
     match all.len() {
         0 => Err(bad("query parameter \"port\" is required".to_owned())),
-        count if count > PORTS_LIMIT => Err(bad(format!("{count} ports are too many: at most {PORTS_LIMIT}"))),
+        count if count > PORTS_LIMIT => Err(bad(format!("too many ports: {count} requested, the limit is {PORTS_LIMIT}"))),
         _ => Ok(all),
     }
 }
 
-/// Serves a socket until the client goes.
+/// Forwards the ports until the client disconnects.
 pub async fn serve(socket: Socket, protocol: &'static Protocol, ports: Vec<u16>, opener: Arc<StreamOpener>) {
     web_socket::serve(socket, |incoming, messages| run_session(protocol, ports, opener, incoming, messages)).await;
 }
@@ -50,7 +50,7 @@ async fn run_session(
     mut incoming: Incoming,
     messages: Messages,
 ) -> Incoming {
-    // Each channel begins with the number of its port, so that the client knows which it is.
+    // The first message on each channel is its port number.
     for (channel, port) in (0u8..).step_by(2).zip(&ports) {
         for channel in [channel, channel + 1] {
             if messages.send(protocol.encode(channel, &port.to_le_bytes())).await.is_err() {
@@ -71,7 +71,7 @@ async fn run_session(
                 && channel % 2 == 0
                 && let Some(queue) = queues.get(usize::from(channel / 2))
             {
-                // A port that is done takes nothing any more.
+                // Data for a closed port is dropped.
                 let _ = queue.send(data).await;
             }
         }
@@ -83,7 +83,7 @@ async fn run_session(
     incoming
 }
 
-/// One port: its connection is made at once and ends with either side.
+/// Connects to one port and relays data until either side closes.
 async fn forward(
     protocol: &'static Protocol,
     channel: u8,
@@ -116,7 +116,7 @@ async fn forward(
                         return;
                     }
                 }
-                // The pod has said everything. These clients know no other end than that of the socket.
+                // The pod closed the connection. This protocol can signal that only by closing the WebSocket.
                 Ok(Received::Close { .. } | Received::End { .. }) | Err(_) => return,
             }
         }

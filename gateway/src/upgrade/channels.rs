@@ -1,5 +1,5 @@
-//! Channels in the messages of a WebSocket: the first byte of a message names its channel; in the base64 variants it is
-//! a digit, and the rest is base64. Pure.
+//! Codec of the `channel.k8s.io` WebSocket subprotocols. The first byte of a message is its channel. In the base64
+//! variants that byte is an ASCII digit and the rest is base64.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,19 +9,19 @@ use tokio_tungstenite::tungstenite::Message;
 #[doc(hidden)]
 pub use crate::compat::channels::*;
 
-/// Channel of errors: the process' end, as text or `Status`.
+/// The error channel, which carries the exit status as text or as a `Status`.
 pub const ERROR: u8 = 3;
-/// In the fifth version: the channel whose number follows is at its end.
+/// In v5, closes the channel whose number follows.
 const CLOSE: u8 = 255;
 
 /// A version of the protocol.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// Subprotocol of the WebSocket.
+    /// The WebSocket subprotocol name.
     pub name: &'static str,
-    /// Text instead of bytes.
+    /// Messages are base64 text instead of binary.
     pub base64: bool,
-    /// How a process ended is told as a `Status`, not as text.
+    /// The exit status is a `Status` object instead of text.
     pub status: bool,
     /// The client may close a channel.
     pub close: bool,
@@ -31,7 +31,7 @@ const fn protocol(name: &'static str, base64: bool, status: bool, close: bool) -
     Protocol { name, base64, status, close }
 }
 
-/// All versions; the first is spoken with clients that name none.
+/// All versions. The first is the default for clients that offer none.
 pub static PROTOCOLS: [Protocol; 8] = [
     protocol("channel.k8s.io", false, false, false),
     protocol("base64.channel.k8s.io", true, false, false),
@@ -43,27 +43,27 @@ pub static PROTOCOLS: [Protocol; 8] = [
     protocol("v5.base64.channel.k8s.io", true, true, true),
 ];
 
-/// What a client's message says.
+/// A decoded client message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decoded {
-    /// Data of a channel.
+    /// Data on a channel.
     Data {
-        /// Which channel.
+        /// The channel number.
         channel: u8,
-        /// The data.
+        /// The payload.
         data: Bytes,
     },
-    /// A channel is at its end.
+    /// The client closed a channel.
     Close {
-        /// Which channel.
+        /// The channel number.
         channel: u8,
     },
-    /// Nothing.
+    /// A message to ignore.
     Nothing,
 }
 
 impl Protocol {
-    /// The message that says `data` on a channel.
+    /// Encodes `data` as a message on `channel`.
     pub fn encode(&self, channel: u8, data: &[u8]) -> Message {
         if self.base64 {
             let mut text = String::from(char::from(b'0' + channel));
@@ -76,7 +76,7 @@ impl Protocol {
         Message::Binary(bytes.freeze())
     }
 
-    /// What a message says; pings and damaged messages say nothing.
+    /// Decodes a message. Control frames and malformed messages become [`Decoded::Nothing`].
     pub fn decode(&self, message: Message) -> Decoded {
         let mut bytes: Bytes = match message {
             Message::Binary(bytes) => bytes,

@@ -1,5 +1,5 @@
-//! A watch in a WebSocket: each event is a message. Java's clients (fabric8) ask for their watches like this, and some
-//! of them take a plain answer for one that never comes, since it has no end.
+//! Watches over WebSocket, with one message per event. Java's fabric8 client watches this way, and some versions wait
+//! forever for a plain HTTP response to end.
 
 use super::{handshake, slot, spawn, web_socket};
 use crate::Gateway;
@@ -13,8 +13,8 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 #[doc(hidden)]
 pub use crate::compat::events::*;
 
-/// Opens the socket that `request` asks for with `key`, and tells `events` until they end or the client goes. A
-/// protocol that is offered is agreed to whatever it is called, as in Kubernetes: browsers insist on an answer.
+/// Upgrades to a WebSocket and sends `events` until they end or the client disconnects. As in Kubernetes, any offered
+/// subprotocol is accepted, because browsers require the server to select one.
 pub fn handle<B>(
     gateway: &Gateway,
     request: &mut Request<B>,
@@ -24,7 +24,7 @@ pub fn handle<B>(
 ) -> Result<Response<Body>, ApiError> {
     let slot = slot()?;
     let upgrade = hyper::upgrade::on(request);
-    // JSON is always text.
+    // JSON is always valid UTF-8.
     let outgoing = events.map(|event| Utf8Bytes::try_from(event).map(Message::Text));
     spawn(gateway, slot, async move {
         let Ok(upgraded) = upgrade.await else { return };

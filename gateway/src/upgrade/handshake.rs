@@ -1,4 +1,4 @@
-//! Which protocol a client wants to change to, and what it is answered. Pure.
+//! Parses WebSocket and SPDY upgrade requests, negotiates the subprotocol and builds the 101 response. No I/O.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use kubus_http::Body;
@@ -8,26 +8,26 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 #[doc(hidden)]
 pub use crate::compat::handshake::*;
 
-/// Kubernetes' header for the protocol inside of SPDY.
+/// The header that Kubernetes uses to negotiate the protocol inside SPDY.
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
-/// What SPDY calls itself where protocols are changed.
+/// The `Upgrade` token for SPDY.
 const SPDY: &str = "SPDY/3.1";
-/// The only version of WebSockets there is.
+/// The WebSocket version of RFC 6455.
 const WEBSOCKET_VERSION: &str = "13";
 
-/// What a client wants to change to, with the protocols it offers to speak inside, the best first.
+/// A requested upgrade, with the offered subprotocols in order of preference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UpgradeRequest {
     /// A WebSocket.
     WebSocket {
-        /// What the answer proves to have read.
+        /// The `Sec-WebSocket-Key` header.
         key: String,
-        /// Its subprotocols.
+        /// The offered subprotocols.
         offered: Vec<String>,
     },
     /// SPDY.
     Spdy {
-        /// Its stream protocols.
+        /// The offered stream protocols.
         offered: Vec<String>,
     },
 }
@@ -36,7 +36,7 @@ fn bad(message: impl Into<String>) -> ApiError {
     ApiError::new(Reason::BadRequest, message)
 }
 
-/// Reads a request; none where it wants to go on as it is.
+/// Parses the upgrade headers. Returns `None` if the request asks for no upgrade.
 pub fn requested<B>(request: &Request<B>) -> Result<Option<UpgradeRequest>, ApiError> {
     let headers = request.headers();
     let upgrades = tokens(headers, &header::CONNECTION).any(|word| word.eq_ignore_ascii_case("upgrade"));
@@ -62,7 +62,7 @@ pub fn requested<B>(request: &Request<B>) -> Result<Option<UpgradeRequest>, ApiE
     Ok(Some(UpgradeRequest::WebSocket { key: key.to_owned(), offered }))
 }
 
-/// The request must want to change its protocol.
+/// Like [`requested`], but returns 400 if the request asks for no upgrade.
 pub fn required<B>(request: &Request<B>) -> Result<UpgradeRequest, ApiError> {
     requested(request)?.ok_or_else(|| bad("Upgrade request required"))
 }
@@ -72,7 +72,7 @@ fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item =
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|word| !word.is_empty())
 }
 
-/// The first of the client's protocols that is known here. Who offers none gets the first, which is the oldest.
+/// Picks the first offered protocol that is supported. A client that offers none gets the first of `known`.
 pub fn negotiate<'a, T>(offered: &[String], known: &'a [T], name: impl Fn(&T) -> &str) -> Result<&'a T, ApiError> {
     let found = offered.iter().find_map(|offer| known.iter().find(|one| name(one) == offer.as_str()));
     let found = found.or_else(|| known.first().filter(|_| offered.is_empty()));
@@ -93,7 +93,7 @@ fn switch(upgrade: &'static str) -> Response<Body> {
     response
 }
 
-/// The answer that opens a WebSocket; `protocol` where the client offered some.
+/// Builds the 101 response for a WebSocket. Pass `protocol` only if the client offered any.
 pub fn web_socket(key: &str, protocol: Option<&str>) -> Response<Body> {
     let mut response = switch("websocket");
     if let Ok(accept) = HeaderValue::from_str(&derive_accept_key(key.as_bytes())) {
@@ -105,7 +105,7 @@ pub fn web_socket(key: &str, protocol: Option<&str>) -> Response<Body> {
     response
 }
 
-/// The answer that begins SPDY.
+/// Builds the 101 response for SPDY.
 pub fn spdy(protocol: Option<&'static str>) -> Response<Body> {
     let mut response = switch(SPDY);
     if let Some(protocol) = protocol {

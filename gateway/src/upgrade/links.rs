@@ -1,4 +1,4 @@
-//! Rewrites absolute paths in proxied HTML, so that links lead through the proxy again.
+//! Rewrites absolute paths in proxied HTML, so that links go through the proxy again.
 
 use crate::gateway::header_text;
 use bytes::Bytes;

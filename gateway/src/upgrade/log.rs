@@ -1,4 +1,4 @@
-//! A container's log over HTTP: bare text for as long as the node sends, or messages of a WebSocket.
+//! Streams a container's log as plain text or as WebSocket messages.
 
 use super::handshake::{self, UpgradeRequest};
 use super::{StreamOpener, spawn, stream_error, web_socket};
@@ -20,10 +20,10 @@ use kubus_proto::ApiError;
 use kubus_proto::user::OnBehalf;
 use tokio_tungstenite::tungstenite::Message;
 
-/// What a log is sent as in a WebSocket; the first to clients that name none.
+/// WebSocket subprotocols for logs. The first is the default.
 const PROTOCOLS: [&str; 2] = ["binary.k8s.io", "base64.binary.k8s.io"];
 
-/// Answers a request for a log.
+/// Handles a request for the `log` subresource.
 pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -58,7 +58,7 @@ pub async fn handle(
     Ok(handshake::web_socket(&key, Some(*protocol).filter(|_| !offered.is_empty())))
 }
 
-/// The text as it comes. A log that breaks off is an error, not an end.
+/// The log as a byte stream. An interrupted log yields an error, so that it does not look complete.
 fn text(bus: (StreamSender, StreamReceiver)) -> impl Stream<Item = Result<Bytes, BoxError>> + Send {
     futures::stream::unfold(Some(bus), |bus| async move {
         let (sender, mut receiver) = bus?;

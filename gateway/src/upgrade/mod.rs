@@ -1,5 +1,5 @@
-//! Streams over HTTP: logs, and connections that change their protocol (exec, attach, port-forward, proxy). The bytes go
-//! between the client and the node; the apiserver only says whether they may.
+//! Streaming subresources: log, exec, attach, port-forward and proxy. The API server only authorizes a stream; its data
+//! flows between the gateway and the node agent.
 
 mod channel_ports;
 pub mod channels;
@@ -32,13 +32,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 #[doc(hidden)]
 pub use crate::compat::upgrade::*;
 
-/// Most connections that have changed their protocol, at a time.
+/// Maximum number of concurrent upgraded connections.
 const UPGRADED_LIMIT: usize = 4_096;
 
-/// Places for them.
+/// Enforces [`UPGRADED_LIMIT`].
 static SLOTS: Semaphore = Semaphore::const_new(UPGRADED_LIMIT);
 
-/// Answers a request for a stream.
+/// Handles a request for a streaming subresource.
 pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -56,12 +56,12 @@ pub async fn handle(
     }
 }
 
-/// 404 for a path that leads to nothing.
+/// The Kubernetes 404 error for an unknown path.
 fn not_found() -> ApiError {
     ApiError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
-/// A place for a connection that changes its protocol.
+/// Acquires a permit for an upgraded connection, or returns 429.
 fn slot() -> Result<SemaphorePermit<'static>, ApiError> {
     SLOTS.try_acquire().map_err(|_| {
         let error = ApiError::new(Reason::TooManyRequests, "too many streams are open; please try again");
@@ -69,7 +69,7 @@ fn slot() -> Result<SemaphorePermit<'static>, ApiError> {
     })
 }
 
-/// Serves a connection that has changed its protocol, until it ends or the gateway stops.
+/// Runs `serving` in a task until it finishes or the gateway stops.
 fn spawn(gateway: &Gateway, slot: SemaphorePermit<'static>, serving: impl Future<Output = ()> + Send + 'static) {
     let stop = gateway.stopping().clone();
     tokio::spawn(async move {
@@ -81,7 +81,7 @@ fn spawn(gateway: &Gateway, slot: SemaphorePermit<'static>, serving: impl Future
     });
 }
 
-/// Opens streams on the bus for one request of a client.
+/// Opens NATS streams on behalf of one client request.
 struct StreamOpener {
     bus: Bus,
     request: ApiRequest,
@@ -92,42 +92,42 @@ impl StreamOpener {
         Ok(Self { bus: gateway.bus()?.clone(), request })
     }
 
-    /// The stream that the request asks for.
+    /// Opens the stream that the request names.
     async fn open(&self) -> Result<(StreamSender, StreamReceiver), StreamError> {
         stream::open(&self.bus, self.request.clone()).await
     }
 
-    /// Whether the client may forward ports at all.
+    /// Checks that the client is authorized, without opening a stream.
     async fn check(&self) -> Result<(), BusError> {
         stream::check(&self.bus, ApiRequest { query: String::new(), ..self.request.clone() }).await
     }
 
-    /// One connection to a port of the pod.
+    /// Opens a connection to a port of the pod.
     async fn port(&self, port: u16) -> Result<(StreamSender, StreamReceiver), StreamError> {
         let (id, query) = (uuid::Uuid::new_v4(), format!("ports={port}"));
         stream::open(&self.bus, ApiRequest { id, query, ..self.request.clone() }).await
     }
 
-    /// Name of the pod.
+    /// The pod's name.
     fn pod(&self) -> &str {
         self.request.path.rsplit('/').nth(1).unwrap_or_default()
     }
 }
 
-/// Why there is no stream, as an API error.
+/// Maps a failure to open a stream to an API error.
 fn stream_error(error: StreamError) -> ApiError {
     match error {
         StreamError::Bus(error) => bus_error(error),
         StreamError::Silent => ApiError::new(
             Reason::InternalError,
-            "Internal error occurred: error dialing backend: the agent of the pod's node does not answer",
+            "Internal error occurred: error dialing backend: the node agent does not respond",
         ),
         other => ApiError::new(Reason::InternalError, format!("Internal error occurred: {other}")),
     }
 }
 
-/// Why a protocol cannot be changed: what the node says goes out as bare text, as a kubelet's words do, since kubectl puts
-/// its own before them.
+/// Reports a failed upgrade. An error from the node agent is sent as plain text, like the kubelet's, because kubectl
+/// adds its own prefix.
 fn failure(error: StreamError) -> Result<Response<Body>, ApiError> {
     let StreamError::Remote(text) = error else { return Err(stream_error(error)) };
     let mut out = Response::new(kubus_http::full(text));

@@ -1,5 +1,6 @@
-//! proxy of a node: the pages that its agent has for whoever watches over nodes. An agent opens no port, so what it tells
-//! comes over the bus. <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
+//! The node proxy: a node agent's health, metrics and resource usage. Node agents do not listen on the kubelet port, so
+//! these requests go over NATS.
+//! <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
 
 use super::proxy::failed;
 use super::{StreamOpener, not_found};
@@ -13,15 +14,15 @@ use kubus_proto::ApiError;
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
 use kubus_proto::subject::node_identity;
 
-/// What the paths of all nodes begin with.
+/// The path prefix of all nodes.
 pub(super) const PATH: &str = "/api/v1/nodes/";
 
-/// One page of an agent.
+/// A supported kubelet endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Endpoint {
-    /// Whether it answers.
+    /// `/healthz`.
     Health,
-    /// What it counts.
+    /// `/metrics`.
     Metrics,
     /// The resource usage of its pods.
     Usage,
@@ -32,17 +33,17 @@ pub(super) fn is_streamed(method: &Method, cut: &ProxyPath<'_>) -> bool {
     matches!(resolve(method, cut), Ok((_, Endpoint::Usage)))
 }
 
-/// Answers with a page of the node's agent.
+/// Serves a health or metrics request for a node.
 pub(super) async fn handle(
     opener: &StreamOpener,
     method: &Method,
     cut: &ProxyPath<'_>,
 ) -> Result<Response<Body>, ApiError> {
-    // Who may not see a node's pages does not learn which there are.
+    // Authorize first, so that an unauthorized client cannot probe for endpoints.
     opener.check().await.map_err(bus_error)?;
     let (node, endpoint) = resolve(method, cut)?;
     let reported = metrics::of(&opener.bus, &node_identity(&node)).await.map_err(bus_error)?;
-    let Some(text) = reported else { return Err(failed(&"the node's agent does not answer")) };
+    let Some(text) = reported else { return Err(failed(&"the node agent does not respond")) };
     let (text, content_type) = match endpoint {
         Endpoint::Health => ("ok".to_owned(), "text/plain; charset=utf-8"),
         Endpoint::Metrics | Endpoint::Usage => (text, metrics::CONTENT_TYPE),
@@ -52,11 +53,11 @@ pub(super) async fn handle(
     Ok(out)
 }
 
-/// Name of the node and the page that is meant.
+/// Returns the node name and the requested endpoint.
 fn resolve(method: &Method, cut: &ProxyPath<'_>) -> Result<(String, Endpoint), ApiError> {
     let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
     if !target.port.is_empty() && target.port.parse() != Ok(KUBELET_PORT) {
-        return Err(failed(&"nodes open no ports"));
+        return Err(failed(&"only the kubelet port of a node can be proxied"));
     }
     if !matches!(*method, Method::GET | Method::HEAD) {
         return Err(not_allowed());

@@ -1,5 +1,5 @@
-//! port-forward: a pair of SPDY streams for each connection, one for its bytes and one for what went wrong with it. SPDY
-//! comes bare, or inside a WebSocket.
+//! Port-forward over SPDY, either direct or tunnelled through a WebSocket. Each forwarded connection uses a pair of
+//! streams: data and error.
 
 use super::handshake::{self, UpgradeRequest};
 use super::spdy::{Connection, Stream};
@@ -21,14 +21,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// What clients speak inside of SPDY.
+/// The stream protocol inside SPDY.
 const PROTOCOL: &str = "portforward.k8s.io";
-/// The same inside of a WebSocket.
+/// The WebSocket subprotocol that tunnels SPDY.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
-/// How long one stream of a pair waits for the other, in milliseconds.
+/// How long a stream waits for the other stream of its pair.
 const PAIR_TIMEOUT_MS: u64 = 30_000;
 
-/// Answers a request to forward ports.
+/// Handles a request for the `portforward` subresource.
 pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -72,13 +72,13 @@ pub async fn handle(
     }
 }
 
-/// One stream that waits for the other of its pair.
+/// A stream that is waiting for the other stream of its pair.
 struct Half {
     stream: Stream,
     since: Instant,
 }
 
-/// Which half of a pair a stream is, and of which one.
+/// Identifies a stream's pair and its role in that pair.
 #[derive(Debug, PartialEq, Eq)]
 struct PairMember {
     request: String,
@@ -87,7 +87,7 @@ struct PairMember {
 }
 
 impl PairMember {
-    /// From a stream's headers; `None` for one that is no half of anything.
+    /// Parses a stream's headers. Returns `None` if they are invalid.
     fn of(stream_id: u32, kind: &str, port: &str, request: &str) -> Option<Self> {
         let is_data = match kind {
             "data" => true,
@@ -96,7 +96,7 @@ impl PairMember {
         };
         let port = port.parse().ok().filter(|port| *port > 0)?;
         let request = match request {
-            // Old clients do not number their pairs; the stream for errors comes just before its sister.
+            // Old clients send no request ID. They open the error stream immediately before the data stream.
             "" => stream_id.checked_sub(if is_data { 2 } else { 0 })?.to_string(),
             request => request.to_owned(),
         };
@@ -104,7 +104,7 @@ impl PairMember {
     }
 }
 
-/// Forwards each pair of streams that the client opens, until it goes.
+/// Forwards each pair of streams until the client disconnects.
 async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
     let mut waiting: HashMap<String, Half> = HashMap::new();
     let mut forwards = JoinSet::new();
@@ -125,7 +125,7 @@ async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
         let header = |name: &str| stream.headers.get(name);
         let Some(member) = PairMember::of(stream.id(), header("streamtype"), header("port"), header("requestid"))
         else {
-            tracing::debug!(headers = ?stream.headers, "a stream that belongs to no forwarded port");
+            tracing::debug!(headers = ?stream.headers, "ignoring a port-forward stream with invalid headers");
             continue;
         };
         if stream.accept().await.is_err() {
@@ -143,9 +143,9 @@ async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
     }
 }
 
-/// One connection, from its beginning to its end.
+/// Forwards one connection.
 async fn forward(opener: Arc<StreamOpener>, port: u16, mut data: Stream, mut error: Stream) {
-    // A client that is gone hears nothing of what follows.
+    // Write errors mean that the client has disconnected, and are ignored.
     match opener.port(port).await {
         Ok(bus) => {
             if relay(bus, &mut data).await {
@@ -161,7 +161,7 @@ async fn forward(opener: Arc<StreamOpener>, port: u16, mut data: Stream, mut err
     let _ = error.writer.finish().await;
 }
 
-/// Carries bytes both ways; `true` where the pod's side ended well and the client is still to be told.
+/// Relays data in both directions. Returns `true` if the pod closed cleanly and the client still needs a FIN.
 async fn relay((mut sender, mut receiver): (StreamSender, StreamReceiver), data: &mut Stream) -> bool {
     let Stream { reader, writer, .. } = data;
     let up = async {
@@ -169,7 +169,7 @@ async fn relay((mut sender, mut receiver): (StreamSender, StreamReceiver), data:
             let sent = match reader.next().await {
                 Ok(Some(bytes)) => sender.send(channel::STDIN, bytes).await,
                 Ok(None) => {
-                    // The client has said everything and may still listen; its going is seen by the other direction.
+                    // The client half-closed and may still read. The other direction detects a disconnect.
                     let _ = sender.close(channel::STDIN).await;
                     return std::future::pending().await;
                 }

@@ -1,4 +1,4 @@
-//! exec and attach: a process' ends on a node joined to a client's, whichever protocol the client speaks.
+//! Exec and attach: connects a client to the standard streams of a process on a node, over WebSocket or SPDY.
 
 use super::channels::{self, Decoded, PROTOCOLS, Protocol};
 use super::handshake::{self, UpgradeRequest};
@@ -18,39 +18,39 @@ use kubus_proto::stream::channel;
 use kubus_proto::user::OnBehalf;
 use serde_json::{Value, json};
 
-/// What the client says to the process.
+/// Input from the client.
 #[derive(Debug)]
 pub enum FromClient {
-    /// Input.
+    /// Data for stdin.
     Input(Bytes),
-    /// There is no more input.
+    /// The client closed stdin.
     InputEnd,
-    /// The terminal's size, in JSON.
+    /// The new terminal size, as JSON.
     Resize(Bytes),
 }
 
-/// The client takes nothing any more.
+/// The client has disconnected.
 #[derive(Clone, Copy, Debug)]
 pub struct Disconnected;
 
-/// Where the client hears of the process.
+/// Sends a process's output to the client.
 pub trait ToClient {
-    /// Output of a channel; waits while the client does not read.
+    /// Sends data on a channel. Waits while the client is not reading.
     fn output(&mut self, channel: u8, data: Bytes) -> impl Future<Output = Result<(), Disconnected>> + Send;
-    /// How the process ended, as a `Status`. The last thing to be said.
+    /// Sends the exit status, which is the last message.
     fn finish(self, status: &Value) -> impl Future<Output = Result<(), Disconnected>> + Send;
 }
 
-/// Which ends the client wants, from its query.
+/// The streams that the client requested in its query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamOptions {
-    /// Input.
+    /// Forward stdin.
     pub stdin: bool,
-    /// Output.
+    /// Forward stdout.
     pub stdout: bool,
-    /// Errors; a terminal has none of its own.
+    /// Forward stderr. Always false with a TTY, which merges it into stdout.
     pub stderr: bool,
-    /// A terminal.
+    /// Allocate a TTY.
     pub tty: bool,
 }
 
@@ -73,7 +73,7 @@ impl StreamOptions {
     }
 }
 
-/// Answers a request for exec or attach.
+/// Handles a request for the `exec` or `attach` subresource.
 pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -117,7 +117,7 @@ pub async fn handle(
     }
 }
 
-/// Joins a process and a WebSocket.
+/// Connects a process to a WebSocket.
 async fn run_session(
     bus: (StreamSender, StreamReceiver),
     options: StreamOptions,
@@ -133,7 +133,7 @@ async fn run_session(
     } else {
         channels::ERROR
     };
-    // An empty message tells the client that the connection is there.
+    // An empty message tells the client that the connection is established.
     if messages.send(protocol.encode(first, b"")).await.is_err() {
         return incoming;
     }
@@ -173,7 +173,7 @@ impl ToClient for SocketOutput {
     }
 }
 
-/// A process' end as the client's version of the protocol has it: a `Status`, or a text where it failed.
+/// Formats the exit status. Newer protocols always send a `Status`; older ones send text, and only on failure.
 pub fn exit_message(status: &Value, as_status: bool) -> Option<String> {
     if as_status {
         return Some(status.to_string());
@@ -181,7 +181,7 @@ pub fn exit_message(status: &Value, as_status: bool) -> Option<String> {
     (status["status"] != "Success").then(|| status["message"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Carries input and output until the process has ended or the client has gone, which `input` ends with.
+/// Relays input and output until the process exits or `input` ends, which means that the client disconnected.
 pub async fn join(
     (mut sender, mut receiver): (StreamSender, StreamReceiver),
     input: impl Stream<Item = FromClient>,
@@ -193,7 +193,7 @@ pub async fn join(
         let mut open = true;
         while let Some(message) = input.next().await {
             if !open {
-                // Read on only to see when the client goes.
+                // Keep reading only to detect a disconnect.
                 continue;
             }
             let sent = match message {
@@ -214,7 +214,7 @@ pub async fn join(
                 }
                 Ok(Received::Close { .. }) => {}
                 Ok(Received::End { exit_code }) => {
-                    // Whether it hears is the client's affair now.
+                    // The client may have disconnected.
                     let _ = output.finish(&status(exit_code, command)).await;
                     return;
                 }
@@ -231,7 +231,7 @@ pub async fn join(
     }
 }
 
-/// How a process ended, as the kubelet tells it.
+/// The `Status` that the kubelet reports for an exit code.
 fn status(exit_code: Option<i32>, command: &[String]) -> Value {
     match exit_code.unwrap_or(0) {
         0 => json!({"metadata": {}, "status": "Success"}),
@@ -248,7 +248,7 @@ fn status(exit_code: Option<i32>, command: &[String]) -> Value {
     }
 }
 
-/// A stream that broke.
+/// The `Status` for a broken stream.
 fn failed(error: &str) -> Value {
     let error = format!("error executing command in container: {error}");
     json!({

@@ -1,5 +1,5 @@
-//! proxy: an HTTP request handed to whoever listens on a pod's port, through a connection that the bus carries. What
-//! nodes tell of themselves needs no connection.
+//! The `proxy` subresource: forwards an HTTP request to a pod or Service over a connection tunnelled through NATS. The
+//! `node` module serves node health and metrics, which need no tunnel.
 
 use super::{StreamOpener, links, node, not_found, slot, spawn, stream_error};
 use crate::Gateway;
@@ -19,10 +19,9 @@ use kubus_proto::{ApiError, Reason};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// How long a service without endpoints is asked for again, in milliseconds: the bus takes their absence for something
-/// that passes.
+/// How long to retry a Service without endpoints. The NATS client treats that error as transient.
 const DEADLINE_MS: u64 = 3_000;
-/// Headers that are about one connection, and those that are about who speaks to the cluster: neither is for the pod.
+/// Hop-by-hop headers and cluster credentials, which must not reach the pod.
 const STRIPPED_HEADERS: [HeaderName; 7] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
@@ -33,7 +32,7 @@ const STRIPPED_HEADERS: [HeaderName; 7] = [
     header::AUTHORIZATION,
 ];
 
-/// Answers a request to a proxy.
+/// Handles a request for the `proxy` subresource.
 pub async fn handle(
     gateway: &Gateway,
     on_behalf: OnBehalf,
@@ -68,12 +67,12 @@ pub async fn handle(
     }
 }
 
-/// Whoever is behind the proxy cannot be asked.
+/// The 503 error for an unreachable backend.
 pub(super) fn failed(error: &dyn std::fmt::Display) -> ApiError {
     ApiError::new(Reason::ServiceUnavailable, format!("error trying to reach service: {error}"))
 }
 
-/// Why nobody listens. Who waits for a service asks again on a 503, and on no other code.
+/// Maps a connection failure to 503, the only code on which clients that wait for a Service retry.
 fn connect_error(error: StreamError) -> ApiError {
     match error {
         StreamError::Bus(_) => stream_error(error),
@@ -81,7 +80,7 @@ fn connect_error(error: StreamError) -> ApiError {
     }
 }
 
-/// Relative links need a folder to be relative to.
+/// Redirects to the path with a trailing slash, so that relative links resolve.
 fn with_slash(uri: &Uri) -> Response<Body> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let mut out = Response::new(kubus_http::full(""));
@@ -92,7 +91,7 @@ fn with_slash(uri: &Uri) -> Response<Body> {
     out
 }
 
-/// One request and its answer over a connection of its own.
+/// Sends one request over a dedicated connection and returns the response.
 async fn exchange<C>(
     gateway: &Gateway,
     connection: C,
@@ -105,10 +104,10 @@ where
 {
     let handshake = http1::handshake(TokioIo::new(connection)).await;
     let (mut sender, driver) = handshake.map_err(|error| failed(&error))?;
-    // It ends with the answer's body, or with the request that is dropped.
+    // The task ends with the response body, or when the request is dropped.
     tokio::spawn(async move {
         if let Err(error) = driver.with_upgrades().await {
-            tracing::debug!(%error, "a proxied connection broke");
+            tracing::debug!(%error, "proxied connection failed");
         }
     });
     let client = hyper::upgrade::on(&mut request);
@@ -128,14 +127,14 @@ where
     spawn(gateway, slot()?, async move {
         if let (Ok(client), Ok(server)) = tokio::join!(client, server) {
             let (mut client, mut server) = (TokioIo::new(client), TokioIo::new(server));
-            // Either end may break at any time.
+            // Either side may disconnect at any time.
             let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
         }
     });
     Ok(Response::from_parts(parts, kubus_http::full("")))
 }
 
-/// The request as the pod gets it.
+/// Builds the request that the pod receives.
 fn forwarded(
     request: Request<Incoming>,
     cut: &ProxyPath<'_>,
@@ -176,7 +175,7 @@ fn forwarded(
     Ok(Request::from_parts(parts, body))
 }
 
-/// Takes out what is about one connection, whatever the connection's own header names too.
+/// Removes [`STRIPPED_HEADERS`] and the headers that `Connection` lists.
 fn strip(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
@@ -191,7 +190,7 @@ fn strip(headers: &mut HeaderMap) {
     }
 }
 
-/// A redirect to the pod's own place leads through the proxy again.
+/// Rewrites a redirect to the backend itself, so that it goes through the proxy.
 fn relocate(headers: &mut HeaderMap, resource: &str, target: &ProxyTarget<'_>) {
     let Some(location) = headers.get(header::LOCATION).and_then(|location| location.to_str().ok()) else { return };
     let Ok(uri) = location.parse::<Uri>() else { return };

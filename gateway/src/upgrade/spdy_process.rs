@@ -1,4 +1,4 @@
-//! exec and attach over SPDY: one stream for each of the process' ends, and one for how it ended.
+//! Exec and attach over SPDY, with one stream for each standard stream and one for the exit status.
 
 use super::process::{Disconnected, FromClient, StreamOptions, ToClient, exit_message, join};
 use super::spdy::{Connection, Stream, StreamReader, StreamWriter};
@@ -13,23 +13,23 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long the client may take to open its streams, in milliseconds.
+/// How long the client may take to open its streams.
 const STREAM_CREATION_TIMEOUT_MS: u64 = 30_000;
-/// Longest text of a terminal's size, in bytes.
+/// Maximum length of a terminal size message.
 const SIZE_LIMIT_BYTES: usize = 1_024;
 
 /// A version of the protocol.
 #[derive(Debug)]
 pub struct Protocol {
-    /// As it is named in headers.
+    /// The name in `X-Stream-Protocol-Version`.
     pub name: &'static str,
-    /// Terminals have a stream for their sizes.
+    /// A TTY has a resize stream.
     resize: bool,
-    /// How a process ended is exit_message as a `Status`, not as text.
+    /// The exit status is a `Status` object instead of text.
     status: bool,
 }
 
-/// All versions; the first is spoken with clients that name none.
+/// All versions. The first is the default for clients that offer none.
 pub static PROTOCOLS: [Protocol; 4] = [
     Protocol { name: "channel.k8s.io", resize: false, status: false },
     Protocol { name: "v2.channel.k8s.io", resize: false, status: false },
@@ -37,7 +37,7 @@ pub static PROTOCOLS: [Protocol; 4] = [
     Protocol { name: "v4.channel.k8s.io", resize: true, status: true },
 ];
 
-/// Names of the streams that the client is going to open.
+/// The stream types that the client must open.
 fn expected(options: StreamOptions, protocol: &Protocol) -> Vec<&'static str> {
     let all = [
         ("error", true),
@@ -49,7 +49,7 @@ fn expected(options: StreamOptions, protocol: &Protocol) -> Vec<&'static str> {
     all.into_iter().filter(|(_, wanted)| *wanted).map(|(name, _)| name).collect()
 }
 
-/// Serves a connection until the process has ended or the client has gone.
+/// Serves a connection until the process exits or the client disconnects.
 pub async fn serve(
     upgraded: Upgraded,
     bus: (StreamSender, StreamReceiver),
@@ -66,7 +66,7 @@ pub async fn serve(
     };
     let Some(error) = streams.remove("error") else { return };
     let mut reader = |name: &str| streams.remove(name).map(|stream| (stream.reader, stream.writer));
-    // The other halves are held, so that the streams are not reset while the process runs.
+    // Keep the unused halves, so that the streams are not reset while the process runs.
     let (stdin, resize) = (reader("stdin"), reader("resize"));
     let (stdin, _stdin) = stdin.unzip();
     let (resize, _resize) = resize.unzip();
@@ -74,19 +74,19 @@ pub async fn serve(
     let (stdout, _stdout) = writer("stdout").unzip();
     let (stderr, _stderr) = writer("stderr").unzip();
     let output = Streams { protocol, stdout, stderr, error: error.writer };
-    // What the client says ends with its connection and not before: the process may still have something to say.
+    // EOF on stdin must not end the session, because the process may still write output.
     let input = stream::select(stdin_input(stdin), sizes(resize)).chain(stream::pending());
-    // Streams that the protocol does not have are reset; the last of them is the connection's end.
+    // Reset any further streams until the connection closes.
     let lasting = async { while connection.next().await.is_some() {} };
     tokio::select! {
         () = join(bus, input, output, command) => {}
-        // A client that has gone is missed at once, also while its input waits for a process that does not read.
+        // Detects a disconnect even while input is blocked on a process that does not read.
         () = lasting => {}
     }
     connection.close().await;
 }
 
-/// Takes the streams that are expected, by name; `None` where the client goes before all are there.
+/// Accepts the expected streams. Returns `None` if the client disconnects first.
 async fn collect(
     connection: &mut Connection,
     mut expected: Vec<&'static str>,
@@ -95,7 +95,7 @@ async fn collect(
     while !expected.is_empty() {
         let stream = connection.next().await?;
         let name = stream.headers.get("streamtype");
-        // One that nobody expects, or a second one, is reset.
+        // Unexpected and duplicate streams are dropped, which resets them.
         if let Some(position) = expected.iter().position(|wanted| *wanted == name) {
             stream.accept().await.ok()?;
             streams.insert(expected.swap_remove(position), stream);
@@ -116,7 +116,7 @@ fn stdin_input(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
     .boxed()
 }
 
-/// Sizes come as lines of JSON, however they are cut.
+/// Reads terminal sizes, which arrive as lines of JSON in arbitrary chunks.
 fn sizes(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
     let Some(reader) = reader else { return stream::empty().boxed() };
     stream::unfold((reader, BytesMut::new()), |(mut reader, mut rest)| async move {
@@ -131,7 +131,7 @@ fn sizes(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
     .boxed()
 }
 
-/// The first whole line of `rest`. What becomes too long to be a size is forgotten.
+/// Removes the first complete line from `rest`. Discards an overlong partial line.
 fn line(rest: &mut BytesMut) -> Option<Bytes> {
     if let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
         return Some(rest.split_to(end + 1).freeze());

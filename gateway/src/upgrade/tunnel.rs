@@ -1,4 +1,4 @@
-//! A WebSocket as a connection of bytes: newer kubectls put all of SPDY into one.
+//! Adapts a WebSocket to a byte stream. Newer kubectl versions tunnel SPDY through one.
 
 use super::web_socket::Socket;
 use futures::{Sink, Stream};
@@ -8,18 +8,18 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_tungstenite::tungstenite::{Bytes, Error, Message};
 
-/// Largest message that is sent, in bytes.
+/// Maximum size of an outgoing message.
 const MESSAGE_BYTES: usize = 64 * 1024;
 
-/// Bytes in messages.
+/// A byte stream over WebSocket messages.
 pub struct Tunnel {
     socket: Socket,
-    /// What is left of the message that is being read.
+    /// The unread part of the current message.
     rest: Bytes,
 }
 
 impl Tunnel {
-    /// Through this socket.
+    /// Wraps `socket`.
     pub fn new(socket: Socket) -> Self {
         Self { socket, rest: Bytes::new() }
     }

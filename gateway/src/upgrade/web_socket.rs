@@ -1,4 +1,4 @@
-//! A WebSocket at work: messages in and out, signs of life, and a goodbye that is heard.
+//! The server side of a WebSocket: message queues, pings and graceful close.
 
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, Stream, StreamExt};
@@ -12,23 +12,22 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Message};
 
-/// Largest message of a client in bytes.
+/// Maximum size of a client message.
 const MESSAGE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
-/// Messages that may wait to be written.
+/// Maximum messages queued for writing.
 const MESSAGES_LIMIT: usize = 8;
-/// How often the client is asked whether it is there, in milliseconds.
+/// Interval between pings.
 const PING_INTERVAL_MS: u64 = 5_000;
-/// A client that says nothing for so long is gone, in milliseconds. It is long since programs in Python answer pings
-/// only while they read, and may keep a shell open that they have no use for at the moment. A client whose host has
-/// vanished takes no pings, which the system notices by then.
+/// A client that sends nothing for this long is disconnected. The timeout is long because Python clients reply to pings
+/// only while they read, and may leave a shell idle. TCP detects a vanished host earlier, from unacknowledged pings.
 const READ_TIMEOUT_MS: u64 = 15 * 60 * 1_000;
-/// How long the client may take to hear what is left to say when the socket is closed, in milliseconds.
+/// How long a graceful close may take.
 const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
-/// What both halves come from.
+/// A WebSocket over an upgraded HTTP connection.
 pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// The server's side of a WebSocket over a connection whose protocol was changed.
+/// Wraps an upgraded connection as a server-side WebSocket.
 pub async fn socket(upgraded: Upgraded) -> Socket {
     let config = WebSocketConfig::default()
         .max_message_size(Some(MESSAGE_LIMIT_BYTES))
@@ -36,11 +35,10 @@ pub async fn socket(upgraded: Upgraded) -> Socket {
     WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
 }
 
-/// Where messages go; waits while the client does not read.
+/// The queue of outgoing messages. Sending waits while the client is not reading.
 pub type Messages = mpsc::Sender<Message>;
 
-/// Serves a socket: `work` gets what the client says, which ends with the client, and where to send what it is told.
-/// When the work is done, the client hears what was sent before the socket is closed.
+/// Runs `work` with the socket's incoming messages and outgoing queue, then flushes the queue and closes the socket.
 pub async fn serve<F, Work>(socket: Socket, work: F)
 where
     F: FnOnce(Incoming, Messages) -> Work,
@@ -50,21 +48,19 @@ where
     let (messages, queue) = mpsc::channel(MESSAGES_LIMIT);
     let mut writing = std::pin::pin!(write(sink, queue));
     let mut incoming = tokio::select! {
-        // The client has gone.
+        // The client disconnected.
         () = &mut writing => return,
         incoming = work(Incoming { stream }, messages) => incoming,
     };
     let ending = async {
         writing.await;
-        // What the client still says is read and forgotten: a socket closed with something unread in it may take the
-        // last words with it.
+        // Drain the input. Closing a socket with unread data sends a reset, which can discard our last messages.
         while incoming.next().await.is_some() {}
     };
     let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), ending).await;
 }
 
-/// Sends the client what `told` has for it, until that ends or breaks off, or the client goes. What the client says is
-/// read only to see when it goes.
+/// Sends `outgoing` until it ends or fails, or the client disconnects. Incoming messages are discarded.
 pub async fn send_all<E>(
     outgoing: impl Stream<Item = Result<Message, E>> + Send,
     mut incoming: Incoming,
@@ -86,13 +82,13 @@ pub async fn send_all<E>(
     incoming
 }
 
-/// What the client says.
+/// The messages from the client.
 pub struct Incoming {
     stream: SplitStream<Socket>,
 }
 
 impl Incoming {
-    /// The next message; `None` when the client has gone or is silent.
+    /// Returns the next message, or `None` after a disconnect or read timeout.
     pub async fn next(&mut self) -> Option<Message> {
         match tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), self.stream.next()).await {
             Ok(Some(Ok(Message::Close(_)))) | Ok(Some(Err(_)) | None) | Err(_) => None,
@@ -100,7 +96,7 @@ impl Incoming {
         }
     }
 
-    /// The messages as a stream that borrows them.
+    /// Borrows the messages as a stream.
     pub fn messages(&mut self) -> impl Stream<Item = Message> + Send {
         futures::stream::unfold(
             self,
@@ -109,7 +105,7 @@ impl Incoming {
     }
 }
 
-/// Writes until nobody has anything to say any more, or the client has gone.
+/// Writes queued messages and pings until all senders are dropped or the client disconnects.
 async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>) {
     let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -121,8 +117,8 @@ async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<M
                 None => break,
             },
             _ = pings.tick() => {
-                // A client whose own pings are not read, because the container does not read its input, must not take
-                // us for gone: a pong that nobody asked for says that we are there.
+                // While a container does not read stdin, the client's pings are not read either. An unsolicited pong
+                // keeps the client from timing out.
                 let both = [Message::Ping(Bytes::new()), Message::Pong(Bytes::new())];
                 sink.send_all(&mut futures::stream::iter(both.map(Ok))).await
             }
@@ -132,6 +128,6 @@ async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<M
         }
     }
     let close = CloseFrame { code: CloseCode::Normal, reason: "".into() };
-    // A client that has gone needs none.
+    // The client may have disconnected.
     let _ = sink.send(Message::Close(Some(close))).await;
 }

@@ -1,4 +1,4 @@
-//! A SPDY connection at work: one task reads, one writes.
+//! The server side of a SPDY connection, with one reader task and one writer task.
 
 use super::frame::{Decoder, Encoder, Frame, status};
 use super::streams::{Chunk, Stream, Table};
@@ -11,40 +11,40 @@ use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Most streams of one connection at a time; a forwarded connection takes two.
+/// Maximum concurrent streams per connection. A forwarded connection uses two.
 const STREAMS_LIMIT: usize = 1_024;
-/// Streams that may wait to be taken up.
+/// Maximum streams waiting to be accepted.
 const BACKLOG_LIMIT: usize = 64;
-/// Bytes that may wait for readers that do not read; beyond them the connection is not read.
+/// Budget for received data that the streams have not consumed. When it is used up, the connection is not read.
 const BUFFER_LIMIT_BYTES: usize = 2 * 1024 * 1024;
-/// What a waiting piece of data costs at least, in bytes of that budget.
+/// Minimum charge against that budget for one chunk.
 const PIECE_COST_BYTES: usize = 256;
-/// Pieces smaller than this are copied, in bytes.
+/// Smaller chunks are copied out of the read buffer.
 const COPY_BYTES: usize = 8 * 1024;
-/// Frames that may wait to be written.
+/// Maximum frames queued for writing.
 const FRAMES_LIMIT: usize = 32;
-/// Bytes that are written at once.
+/// Target size of one write.
 const WRITE_BYTES: usize = 64 * 1024;
-/// What is read at once, in bytes.
+/// Size of one read.
 const READ_BYTES: usize = 32 * 1024;
-/// How often the client is asked whether it is there, in milliseconds.
+/// Interval between pings.
 const PING_INTERVAL_MS: u64 = 5_000;
-/// A client that says nothing for so long, asked a dozen times, is gone, in milliseconds.
+/// A client that sends nothing for this long, despite the pings, is disconnected.
 const READ_TIMEOUT_MS: u64 = 60_000;
-/// How long the client may take to hear what is left to say when the connection is closed, in milliseconds.
+/// How long a graceful close may take.
 const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
-/// The server's side of a connection. Dropping it cuts it off; [`Connection::close`] lets the client hear the end.
+/// A SPDY connection. Dropping it aborts it; [`Connection::close`] flushes it first.
 pub struct Connection {
     streams: mpsc::Receiver<Stream>,
-    /// Lets the writer end after what is queued.
+    /// Tells the writer to flush its queue and stop.
     closing: CancellationToken,
     writer: JoinHandle<()>,
     _abort: DropGuard,
 }
 
 impl Connection {
-    /// Serves a connection whose protocol was changed to SPDY.
+    /// Serves a connection that has been upgraded to SPDY.
     pub fn new(io: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         let (read, write) = tokio::io::split(io);
         let (frames, queue) = mpsc::channel(FRAMES_LIMIT);
@@ -85,25 +85,25 @@ impl Connection {
                 () = writing.cancelled() => false,
             };
             if !written {
-                // A client that cannot be written to is gone, though a reader that waits for room does not see it.
+                // A write failed, so the client is gone. Stop the reader, which cannot notice while it waits for buffer
+                // space.
                 writing.cancel();
             }
         });
         Self { streams, closing, writer, _abort: abort.drop_guard() }
     }
 
-    /// The next stream that the client opens; `None` when the connection has ended.
+    /// Returns the next stream that the client opens, or `None` once the connection has closed.
     pub async fn next(&mut self) -> Option<Stream> {
         self.streams.recv().await
     }
 
-    /// Says goodbye, and waits a while until everything is written and the client has gone.
+    /// Sends GOAWAY, then waits up to a timeout for queued frames to be written and the client to disconnect.
     pub async fn close(mut self) {
         self.closing.cancel();
         let ending = async {
             let _ = (&mut self.writer).await;
-            // What the client still says is read and forgotten: a socket closed with something unread in it may take
-            // the last words with it.
+            // Drain the input. Closing a socket with unread data sends a reset, which can discard our last frames.
             while self.streams.recv().await.is_some() {}
         };
         let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), ending).await;
@@ -116,12 +116,12 @@ struct Reader<S> {
     frames: mpsc::Sender<Frame>,
     opened: mpsc::Sender<Stream>,
     budget: Arc<Semaphore>,
-    /// Number of the last stream.
+    /// The highest stream ID so far.
     last: u32,
 }
 
 impl<S: AsyncRead + AsyncWrite> Reader<S> {
-    /// Reads until the client ends, breaks the rules or is silent for too long.
+    /// Reads until the client disconnects, violates the protocol or times out.
     async fn run(mut self) {
         let (mut decoder, mut buffer) = (Decoder::default(), BytesMut::new());
         loop {
@@ -134,9 +134,9 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        tracing::debug!(%error, "a SPDY connection cannot go on");
+                        tracing::debug!(%error, "closing a SPDY connection after a protocol error");
                         let go_away = Frame::GoAway { last_stream: self.last, status: status::PROTOCOL_ERROR };
-                        // A client that does not read hears nothing.
+                        // Best effort: the client may not be reading.
                         let _ = self.frames.try_send(go_away);
                         return;
                     }
@@ -151,7 +151,7 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
         }
     }
 
-    /// Takes one frame; `false` where the connection cannot go on.
+    /// Handles one frame. Returns `false` if the connection must close.
     async fn take(&mut self, frame: Frame) -> bool {
         match frame {
             Frame::SynStream { stream, fin, headers, .. } => return self.open(stream, fin, headers).await,
@@ -159,12 +159,12 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
                 if let Some(sink) = self.table.sink(stream)
                     && !data.is_empty()
                 {
-                    // A piece is far smaller than the budget. A small one is copied, since it would hold all of what was
-                    // read with it.
+                    // A chunk is far smaller than the budget. Copy a small one, or it would keep the whole read buffer
+                    // alive.
                     let wanted = u32::try_from(data.len().max(PIECE_COST_BYTES)).unwrap_or(u32::MAX);
                     let data = if data.len() < COPY_BYTES { Bytes::copy_from_slice(&data) } else { data };
                     let Ok(permit) = self.budget.clone().acquire_many_owned(wanted).await else { return false };
-                    // A reader that is gone wants nothing; its stream is being reset.
+                    // If the stream's reader was dropped, the stream is being reset.
                     let _ = sink.send(Chunk { data, _permit: permit });
                 }
                 if fin {
@@ -173,7 +173,7 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
             }
             Frame::Headers { stream, fin: true, .. } => self.table.client_finished(stream),
             Frame::RstStream { stream, .. } => self.table.remove(stream),
-            // Even numbers are answers to our own.
+            // Even IDs are replies to our own pings.
             Frame::Ping(number) if number % 2 == 1 => return self.frames.send(Frame::Ping(number)).await.is_ok(),
             Frame::Ping(_)
             | Frame::Headers { .. }
@@ -197,7 +197,7 @@ impl<S: AsyncRead + AsyncWrite> Reader<S> {
             return self.frames.send(refusal).await.is_ok();
         }
         let stream = self.table.open(id, fin, headers);
-        // Whoever serves the connection may have stopped taking streams; dropping this one resets it.
+        // If the receiver is gone, the stream is dropped, which resets it.
         let _ = self.opened.send(stream).await;
         true
     }
@@ -213,7 +213,7 @@ struct Writer<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite> Writer<S> {
-    /// Writes until the connection is closed, and then what is queued; `false` where the client is gone.
+    /// Writes until the connection closes, then flushes the queue. Returns `false` if a write fails.
     async fn run(mut self, closing: CancellationToken) -> bool {
         let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -240,12 +240,12 @@ impl<S: AsyncRead + AsyncWrite> Writer<S> {
 
     fn add(&mut self, frame: &Frame) {
         if let Err(error) = self.encoder.encode(frame, &mut self.buffer) {
-            tracing::warn!(%error, "a SPDY frame cannot be written");
+            tracing::warn!(%error, "failed to encode a SPDY frame");
         }
     }
 
     fn reset(&mut self, (stream, status): (u32, u32)) {
-        // What was said on the stream before goes first: a client wants nothing more of one that is reset.
+        // Write queued frames first, because a client ignores data that follows a reset.
         for _ in 0..FRAMES_LIMIT {
             let Ok(frame) = self.queue.try_recv() else { break };
             self.add(&frame);
@@ -254,7 +254,7 @@ impl<S: AsyncRead + AsyncWrite> Writer<S> {
         self.table.remove(stream);
     }
 
-    /// Writes what there is, and whatever else is ready to be written with it.
+    /// Writes the buffer, batched with any other queued frames.
     async fn flush(&mut self) -> bool {
         loop {
             while self.buffer.len() < WRITE_BYTES {
@@ -283,7 +283,7 @@ mod tests {
     use crate::upgrade::spdy::{Headers, StreamClosed};
     use tokio::io::DuplexStream;
 
-    /// The other side of a connection, frame by frame.
+    /// A frame-level test client.
     struct Client {
         io: DuplexStream,
         encoder: Encoder,
@@ -313,7 +313,7 @@ mod tests {
             self.send(Frame::Data { stream, fin, data: Bytes::from_static(data) }).await;
         }
 
-        /// The next frame; `None` at the end.
+        /// Returns the next frame, or `None` at EOF.
         async fn next(&mut self) -> Option<Frame> {
             loop {
                 if let Some(frame) = self.decoder.decode(&mut self.buffer).expect("a frame") {
@@ -362,7 +362,7 @@ mod tests {
         }
         let mut first = connection.next().await.expect("a stream");
         drop(connection.next().await.expect("another"));
-        // One that nobody wants.
+        // The dropped stream is reset.
         assert_eq!(client.next().await, Some(Frame::RstStream { stream: 3, status: status::CANCEL }));
         client.send(Frame::RstStream { stream: 1, status: status::CANCEL }).await;
         assert_eq!(first.reader.next().await, Err(StreamClosed));
@@ -377,7 +377,7 @@ mod tests {
         client.open(1).await;
         let mut stream = connection.next().await.expect("a stream");
         stream.writer.send(Bytes::from_static(b"refused")).await.expect("sent");
-        // The client has not said everything.
+        // The client has not sent FIN.
         drop(stream);
         let said = Frame::Data { stream: 1, fin: false, data: Bytes::from_static(b"refused") };
         assert_eq!(client.next().await, Some(said));
@@ -413,7 +413,7 @@ mod tests {
         for _ in 0..1_000 {
             tokio::task::yield_now().await;
         }
-        // What is in the pipe, and in the hands of the reader, comes on top.
+        // The pipe and the read buffer hold a few more.
         assert!(sent.load(std::sync::atomic::Ordering::SeqCst) <= full + 6);
         let mut got = 0;
         while let Some(data) = slow.reader.next().await.expect("data") {
@@ -429,7 +429,7 @@ mod tests {
         client.open(1).await;
         let mut stream = connection.next().await.expect("a stream");
         static BYTES: [u8; 16 * 1024] = [7; 16 * 1024];
-        // More than the connection takes: it reads no more.
+        // Exceed the budget, so that the connection stops reading.
         let flooding = async {
             loop {
                 client.data(1, &BYTES, false).await;
@@ -465,7 +465,7 @@ mod tests {
         }
         let stream = 2 * STREAMS_LIMIT as u32 + 1;
         assert_eq!(client.next().await, Some(Frame::RstStream { stream, status: status::REFUSED_STREAM }));
-        // What is closed makes room.
+        // Closing streams frees their slots.
         held.clear();
         for _ in 0..STREAMS_LIMIT {
             assert!(matches!(client.next().await, Some(Frame::RstStream { .. })));

@@ -1,9 +1,8 @@
-//! The text that both sides' compressors of headers know before the first byte, as section 2.6.10.1 of the protocol gives
-//! it: common names and values, each behind its length, and a tail of fragments.
+//! The preset zlib dictionary for header compression, from section 2.6.10.1 of the SPDY specification.
 
 use std::sync::LazyLock;
 
-/// Names and values behind their lengths.
+/// Common header names and values. Each is length-prefixed in the dictionary.
 const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -11,7 +10,7 @@ const WORDS: &str = "options head post put delete trace accept accept-charset ac
     proxy-authenticate proxy-authorization range referer retry-after server te trailer transfer-encoding upgrade \
     user-agent vary via warning www-authenticate method get status 200_OK version HTTP/1.1 url public set-cookie \
     keep-alive origin";
-/// Fragments without lengths.
+/// The tail of the dictionary, which has no length prefixes.
 const TAIL: &str = "100101201202205206300302303304305306307402405406407408409410411412413414415416417502504505\
     203 Non-Authoritative Information204 No Content301 Moved Permanently400 Bad Request401 Unauthorized403 Forbidden\
     404 Not Found500 Internal Server Error501 Not Implemented503 Service UnavailableJan Feb Mar Apr May Jun Jul Aug Sept \
@@ -19,12 +18,12 @@ const TAIL: &str = "100101201202205206300302303304305306307402405406407408409410
     application/xml,application/xhtml+xml,text/plain,text/javascript,publicprivatemax-age=gzip,deflate,sdch\
     charset=utf-8charset=iso-8859-1,utf-,*,enq=0.";
 
-/// The whole text.
+/// The assembled dictionary.
 pub(super) static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut all = Vec::new();
     for word in WORDS.split(' ') {
         let word = word.replace('_', " ");
-        // Words of a dozen letters.
+        // The words are short, so the cast cannot truncate.
         all.extend((word.len() as u32).to_be_bytes());
         all.extend(word.bytes());
     }
@@ -36,7 +35,7 @@ pub(super) static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
 mod tests {
     use super::*;
 
-    /// The checksum that every SPDY/3 header block begins with.
+    /// The Adler-32 checksum, which identifies the dictionary in a SPDY/3 header stream.
     #[test]
     fn the_checksum_matches_the_specification() {
         let (mut a, mut b) = (1u32, 0u32);

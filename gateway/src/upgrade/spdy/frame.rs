@@ -1,19 +1,19 @@
-//! Frames: bytes to frames and back, without I/O.
+//! The SPDY frame codec. No I/O.
 
 use super::headers::{Deflater, Headers, Inflater};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// Version in every control frame.
+/// The version in every control frame.
 const VERSION: u16 = 3;
-/// Head of every frame in bytes.
+/// Size of a frame header.
 const HEAD_BYTES: usize = 8;
-/// Largest control frame in bytes.
+/// Maximum size of a control frame.
 pub const CONTROL_LIMIT_BYTES: usize = 64 * 1024;
-/// Data comes out in pieces of at most as many bytes, however large its frame is.
+/// Data frames are decoded in chunks of at most this size.
 pub const PIECE_BYTES: usize = 32 * 1024;
-/// The sender of this frame has said everything on its stream.
+/// Flag: the sender has finished sending on this stream.
 const FIN: u8 = 1;
-/// Nobody will answer on this stream.
+/// Flag: the recipient must not send on this stream.
 const UNIDIRECTIONAL: u8 = 2;
 
 const SYN_STREAM: u16 = 1;
@@ -25,32 +25,32 @@ const GOAWAY: u16 = 7;
 const HEADERS: u16 = 8;
 const WINDOW_UPDATE: u16 = 9;
 
-/// Why a stream is reset.
+/// Status codes of RST_STREAM and GOAWAY frames.
 pub mod status {
-    /// The other side broke the rules.
+    /// The peer violated the protocol.
     pub const PROTOCOL_ERROR: u32 = 1;
     /// There are too many streams.
     pub const REFUSED_STREAM: u32 = 3;
-    /// Whoever wanted it does not any more.
+    /// The stream is no longer needed.
     pub const CANCEL: u32 = 5;
 }
 
-/// Bytes that are no frames. The connection cannot go on: its compression is out of step.
+/// A malformed frame. It is fatal to the connection, because the header compression state is lost.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Another protocol, or another version of it.
+    /// Not SPDY version 3.
     #[error("SPDY version {0} is not supported")]
     Version(u16),
-    /// A frame with more or less in it than its kind has.
+    /// The length is invalid for the frame type.
     #[error("a SPDY frame of type {kind} cannot have {length} bytes")]
     Length {
-        /// Type of the frame.
+        /// The frame type.
         kind: u16,
-        /// Its length.
+        /// The payload length.
         length: usize,
     },
-    /// Headers that are none.
-    #[error("SPDY headers are damaged: {0}")]
+    /// The header block is invalid.
+    #[error("invalid SPDY headers: {0}")]
     Headers(&'static str),
 }
 
@@ -59,77 +59,77 @@ pub enum FrameError {
 pub enum Frame {
     /// Opens a stream.
     SynStream {
-        /// Its number: odd where the client opens it.
+        /// The stream ID, which is odd for streams that the client opens.
         stream: u32,
-        /// Nothing else will come on it.
+        /// The sender will send no data.
         fin: bool,
-        /// Nothing may be answered on it.
+        /// The recipient must not send on this stream.
         unidirectional: bool,
-        /// What it is for.
+        /// The stream's headers.
         headers: Headers,
     },
-    /// The other side takes part in a stream.
+    /// Accepts a stream.
     SynReply {
-        /// Which one.
+        /// The stream ID.
         stream: u32,
-        /// Nothing else will come.
+        /// The sender will send no data.
         fin: bool,
-        /// Anything to say about it.
+        /// The reply headers.
         headers: Headers,
     },
-    /// A stream is at its end at once, in both directions.
+    /// Aborts a stream in both directions.
     RstStream {
-        /// Which one.
+        /// The stream ID.
         stream: u32,
         /// See [`status`].
         status: u32,
     },
-    /// Wishes about the connection, as identifier and value.
+    /// Connection settings, as ID and value.
     Settings(Vec<(u32, u32)>),
-    /// To be sent back.
+    /// A ping, which the recipient echoes.
     Ping(u32),
-    /// No more streams will be taken.
+    /// The sender accepts no more streams.
     GoAway {
-        /// The last one that was.
+        /// The last stream that was accepted.
         last_stream: u32,
-        /// Why.
+        /// The reason, or 0 for a normal close.
         status: u32,
     },
-    /// More headers.
+    /// Additional headers.
     Headers {
-        /// Of this stream.
+        /// The stream ID.
         stream: u32,
-        /// Nothing else will come.
+        /// This is the sender's last frame on the stream.
         fin: bool,
         /// The headers.
         headers: Headers,
     },
-    /// The sender may say more.
+    /// Increases a flow-control window.
     WindowUpdate {
-        /// On this stream, or on all of them for 0.
+        /// The stream ID, or 0 for the connection.
         stream: u32,
-        /// As many bytes.
+        /// The increment.
         bytes: u32,
     },
-    /// Data, or a piece of it.
+    /// A data frame, or a chunk of one.
     Data {
-        /// Of this stream.
+        /// The stream ID.
         stream: u32,
-        /// Nothing else will come.
+        /// This is the sender's last frame on the stream.
         fin: bool,
         /// At most [`PIECE_BYTES`].
         data: Bytes,
     },
 }
 
-/// A data frame that has not come whole.
+/// A partly received data frame.
 struct Pending {
     stream: u32,
     fin: bool,
     left: usize,
 }
 
-/// Bytes to frames. After an error it is of no more use.
+/// Decodes frames. It must not be used after an error.
 #[derive(Default)]
 pub struct Decoder {
     inflater: Inflater,
@@ -137,7 +137,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Takes the next frame, or piece of one, from the front of `buffer`; `None` until more has come.
+    /// Removes the next frame or data chunk from `buffer`. Returns `None` if more input is needed.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         loop {
             if let Some(pending) = &mut self.pending {
@@ -156,7 +156,7 @@ impl Decoder {
             let mut head = &head[..];
             let first = head.get_u32();
             let last = head.get_u32();
-            // Three bytes.
+            // The length is 24 bits.
             let (flags, length) = ((last >> 24) as u8, (last & 0xff_ffff) as usize);
             if first >> 31 == 0 {
                 buffer.advance(HEAD_BYTES);
@@ -181,7 +181,7 @@ impl Decoder {
         }
     }
 
-    /// A control frame; `None` for kinds that nobody knows, which are to be passed over.
+    /// Decodes a control frame. Returns `None` for unknown types, which must be ignored.
     fn control(&mut self, kind: u16, flags: u8, mut body: Bytes) -> Result<Option<Frame>, FrameError> {
         let length = body.len();
         let wrong = FrameError::Length { kind, length };
@@ -200,7 +200,7 @@ impl Decoder {
         Ok(Some(match kind {
             SYN_STREAM => {
                 let stream = number(&mut body);
-                // The stream it belongs to, its priority and the certificate of its client are nothing to us.
+                // Skip the associated stream ID, the priority and the credential slot.
                 body.advance(6);
                 let headers = self.inflater.headers(&body)?;
                 Frame::SynStream { stream, fin, unidirectional: flags & UNIDIRECTIONAL != 0, headers }
@@ -222,21 +222,21 @@ impl Decoder {
                 if body.len() as u64 != u64::from(count) * 8 {
                     return Err(wrong);
                 }
-                // The first byte of each identifier is its flags.
+                // The first byte of each ID holds its flags.
                 Frame::Settings((0..count).map(|_| (body.get_u32() & 0xff_ffff, body.get_u32())).collect())
             }
         }))
     }
 }
 
-/// Frames to bytes.
+/// Encodes frames.
 #[derive(Default)]
 pub struct Encoder {
     deflater: Deflater,
 }
 
 impl Encoder {
-    /// Adds a frame to `out`. Data must fit into one frame, which [`PIECE_BYTES`] do.
+    /// Appends a frame to `out`. Data must fit into one frame, as [`PIECE_BYTES`] does.
     pub fn encode(&mut self, frame: &Frame, out: &mut BytesMut) -> Result<(), FrameError> {
         let fin_flag = |fin: bool| if fin { FIN } else { 0 };
         match frame {
@@ -269,7 +269,7 @@ impl Encoder {
             }
             Frame::Settings(settings) => {
                 control(out, SETTINGS, 0, 4 + 8 * settings.len());
-                // As many as fit into a frame.
+                // The frame size limit keeps the count within `u32`.
                 out.put_u32(settings.len() as u32);
                 for (identifier, value) in settings {
                     out.put_u32(*identifier & 0xff_ffff);
@@ -303,7 +303,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Everything that comes out of bytes that come in pieces of `cut`.
+    /// Decodes `bytes`, fed in chunks of size `cut`.
     fn decode(bytes: &[u8], cut: usize) -> (Vec<Frame>, Option<FrameError>) {
         let (mut decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
         for part in bytes.chunks(cut) {
@@ -320,7 +320,7 @@ mod tests {
         (frames, None)
     }
 
-    /// Pieces of data put together again.
+    /// Merges consecutive data chunks.
     fn joined(frames: Vec<Frame>) -> Vec<Frame> {
         let mut all: Vec<Frame> = Vec::new();
         for frame in frames {
@@ -392,7 +392,7 @@ mod tests {
             decode(&bytes, cut);
         }
 
-        /// Bytes that begin like a control frame get further than those that do not.
+        /// A valid control frame header gets further into the decoder than random bytes.
         #[test]
         fn no_control_frame_does_harm(kind in 0u16..12, flags in any::<u8>(), body in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut bytes = BytesMut::new();
@@ -414,7 +414,7 @@ mod tests {
         ] {
             assert_eq!(decode(bytes, 5).1, expected, "{bytes:?}");
         }
-        // Kinds that nobody knows are passed over.
+        // Unknown frame types are ignored.
         let unknown = [0x80, 3, 0, 11, 0, 0, 0, 2, 9, 9, 0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 7];
         assert_eq!(decode(&unknown, 3), (vec![Frame::Ping(7)], None));
     }

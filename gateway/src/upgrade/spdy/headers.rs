@@ -1,33 +1,33 @@
-//! Blocks of headers: names and values, compressed with a state that lasts as long as the connection.
+//! SPDY header blocks. Their zlib state lasts for the whole connection.
 
 use super::dictionary::DICTIONARY;
 use super::frame::FrameError;
 use bytes::Buf;
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
-/// Largest block once it is unpacked, in bytes.
+/// Maximum size of a decompressed block.
 pub const HEADERS_LIMIT_BYTES: usize = 64 * 1024;
-/// How much is packed or unpacked at once, in bytes.
+/// Output size of one zlib call.
 const STEP_BYTES: usize = 4 * 1024;
 
-/// Names, in small letters, with their values.
+/// Headers with lowercase names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Headers(Vec<(String, String)>);
 
 impl Headers {
-    /// Of names and values.
+    /// Creates headers from name-value pairs.
     pub fn new(pairs: &[(&str, &str)]) -> Self {
         Self(pairs.iter().map(|(name, value)| (name.to_lowercase(), (*value).to_owned())).collect())
     }
 
-    /// A header's value, empty where there is none; `name` in small letters.
+    /// Returns a header's value, or an empty string. `name` must be lowercase.
     pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(found, _)| found == name).map_or("", |(_, value)| value.as_str())
     }
 
     fn pack(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        // Blocks are limited to far less than four gigabytes.
+        // Blocks are far smaller than 4 GiB, so the casts cannot truncate.
         let mut text = |bytes: &[u8]| {
             out.extend((bytes.len() as u32).to_be_bytes());
             out.extend(bytes);
@@ -42,21 +42,21 @@ impl Headers {
     fn unpack(mut block: &[u8]) -> Result<Self, FrameError> {
         fn text(block: &mut &[u8]) -> Result<String, FrameError> {
             let length = number(block)?;
-            let bytes = block.get(..length).ok_or(FrameError::Headers("a text is cut off"))?;
-            let text = std::str::from_utf8(bytes).map_err(|_| FrameError::Headers("a text is not UTF-8"))?.to_owned();
+            let bytes = block.get(..length).ok_or(FrameError::Headers("truncated string"))?;
+            let text = std::str::from_utf8(bytes).map_err(|_| FrameError::Headers("invalid UTF-8"))?.to_owned();
             block.advance(length);
             Ok(text)
         }
         fn number(block: &mut &[u8]) -> Result<usize, FrameError> {
-            let number = block.try_get_u32().map_err(|_| FrameError::Headers("a length is cut off"))?;
-            usize::try_from(number).map_err(|_| FrameError::Headers("a length is too large"))
+            let number = block.try_get_u32().map_err(|_| FrameError::Headers("truncated length"))?;
+            usize::try_from(number).map_err(|_| FrameError::Headers("length too large"))
         }
         let count = number(&mut block)?;
         let mut all: Vec<(String, String)> = Vec::new();
         for _ in 0..count {
             let (name, value) = (text(&mut block)?.to_lowercase(), text(&mut block)?);
             if all.iter().any(|(other, _)| *other == name) {
-                return Err(FrameError::Headers("a name comes twice"));
+                return Err(FrameError::Headers("duplicate name"));
             }
             all.push((name, value));
         }
@@ -64,7 +64,7 @@ impl Headers {
     }
 }
 
-/// Unpacks the blocks of one direction, in their order.
+/// Decompresses the header blocks of one direction, in order.
 pub struct Inflater {
     state: Decompress,
 }
@@ -76,7 +76,7 @@ impl Default for Inflater {
 }
 
 impl Inflater {
-    /// The headers of the next block.
+    /// Decodes the next block.
     pub fn headers(&mut self, mut packed: &[u8]) -> Result<Headers, FrameError> {
         let mut block = Vec::new();
         loop {
@@ -84,24 +84,24 @@ impl Inflater {
             block.resize(written + STEP_BYTES, 0);
             let before = self.state.total_out();
             let result = self.state.decompress(packed, &mut block[written..], FlushDecompress::Sync);
-            // What a step takes and gives fits into what it was handed.
+            // The byte counts are bounded by the buffer sizes.
             packed.advance((self.state.total_in() - read) as usize);
             let gained = (self.state.total_out() - before) as usize;
             block.truncate(written + gained);
             match result {
                 Err(error) if error.needs_dictionary().is_some() => {
                     let known = self.state.set_dictionary(&DICTIONARY);
-                    known.map_err(|_| FrameError::Headers("another dictionary is wanted"))?;
+                    known.map_err(|_| FrameError::Headers("unknown compression dictionary"))?;
                     continue;
                 }
-                Err(_) => return Err(FrameError::Headers("they cannot be unpacked")),
-                Ok(Status::StreamEnd) => return Err(FrameError::Headers("their compression has ended")),
+                Err(_) => return Err(FrameError::Headers("decompression failed")),
+                Ok(Status::StreamEnd) => return Err(FrameError::Headers("unexpected end of the zlib stream")),
                 Ok(Status::Ok | Status::BufError) => {}
             }
             if block.len() > HEADERS_LIMIT_BYTES {
-                return Err(FrameError::Headers("they are too large"));
+                return Err(FrameError::Headers("block too large"));
             }
-            // A step that did not fill its room has nothing more to say.
+            // The output buffer was not filled, so the block is complete.
             if gained < STEP_BYTES {
                 return Headers::unpack(&block);
             }
@@ -109,7 +109,7 @@ impl Inflater {
     }
 }
 
-/// Packs the blocks of one direction, in their order.
+/// Compresses the header blocks of one direction, in order.
 pub struct Deflater {
     state: Compress,
     begun: bool,
@@ -122,9 +122,9 @@ impl Default for Deflater {
 }
 
 impl Deflater {
-    /// The next block.
+    /// Encodes the next block.
     pub fn block(&mut self, headers: &Headers) -> Result<Vec<u8>, FrameError> {
-        let failed = |_| FrameError::Headers("they cannot be packed");
+        let failed = |_| FrameError::Headers("compression failed");
         if !std::mem::replace(&mut self.begun, true) {
             self.state.set_dictionary(&DICTIONARY).map_err(failed)?;
         }

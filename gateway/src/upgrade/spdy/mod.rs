@@ -1,6 +1,7 @@
-//! SPDY/3.1, which older kubectls speak for exec and attach, and all of them for port-forward: many streams of bytes, each
-//! with headers, in one connection. Only what a server of Kubernetes needs: clients open streams, nobody pushes, and
-//! windows are not used (Kubernetes' clients never widen them; the connection itself is what paces).
+//! SPDY/3.1, which kubectl uses for port-forward and older versions also use for exec and attach.
+//!
+//! Only the subset that a Kubernetes server needs is implemented: clients open all streams, and there is no server
+//! push. Flow-control windows are ignored, because Kubernetes clients never update them; TCP provides the backpressure.
 //! <https://www.chromium.org/spdy/spdy-protocol/spdy-protocol-draft3-1/>
 
 pub mod connection;

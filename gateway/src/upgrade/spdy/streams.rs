@@ -1,5 +1,5 @@
-//! One stream of a SPDY connection: what its client says and what it is told. A connection holds a bounded number of
-//! bytes for readers that do not read; then it reads no more itself.
+//! The streams of a SPDY connection. They share a bounded receive buffer, and the connection is not read while it is
+//! full.
 
 use super::frame::{Frame, PIECE_BYTES, status};
 use super::headers::Headers;
@@ -9,33 +9,34 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// The stream or its connection is gone.
+/// The stream was reset or its connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the stream is closed")]
 pub struct StreamClosed;
 
-/// Data that waits for its reader, and the room that it takes in the connection's budget.
+/// Received data, with its share of the connection's buffer budget.
 pub(super) struct Chunk {
     pub(super) data: Bytes,
     pub(super) _permit: OwnedSemaphorePermit,
 }
 
-/// What the connection knows of a stream.
+/// The state of one stream.
 pub(super) struct Entry {
-    /// Where its data goes; none once the client has said everything.
+    /// Delivers received data. `None` after the client's FIN.
     pub(super) pieces: Option<mpsc::UnboundedSender<Chunk>>,
     /// Cancelled when the stream is reset or the connection ends.
     closed: CancellationToken,
-    /// This side has said everything.
+    /// This side has sent FIN.
     finished: bool,
 }
 
 /// The open streams of a connection.
 pub(super) struct Table {
     entries: Mutex<HashMap<u32, Entry>>,
-    /// Frames to be sent; bounded, so that whoever writes waits for the client to read.
+    /// Frames to send. The queue is bounded, so writers wait for a slow client.
     frames: mpsc::Sender<Frame>,
-    /// Streams to be reset; not bounded by itself, but each stream stays in the table until its reset is sent.
+    /// Streams to reset. The stream limit bounds this queue, because a stream stays in the table until its reset is
+    /// sent.
     resets: mpsc::UnboundedSender<(u32, u32)>,
 }
 
@@ -52,7 +53,7 @@ impl Table {
         self.lock().len()
     }
 
-    /// Takes a stream in that the client has opened.
+    /// Registers a stream that the client opened.
     pub(super) fn open(self: &Arc<Self>, id: u32, fin: bool, headers: Headers) -> Stream {
         let (sender, pieces) = mpsc::unbounded_channel();
         let closed = CancellationToken::new();
@@ -63,12 +64,12 @@ impl Table {
         Stream { headers, reader, writer: StreamWriter { held, closed } }
     }
 
-    /// Where a stream's data goes.
+    /// Returns the sender for a stream's received data.
     pub(super) fn sink(&self, id: u32) -> Option<mpsc::UnboundedSender<Chunk>> {
         self.lock().get(&id).and_then(|entry| entry.pieces.clone())
     }
 
-    /// The client has said everything on a stream.
+    /// Records the client's FIN.
     pub(super) fn client_finished(&self, id: u32) {
         self.update(id, |entry| entry.pieces = None);
     }
@@ -83,14 +84,14 @@ impl Table {
         }
     }
 
-    /// A stream is no more.
+    /// Closes a stream.
     pub(super) fn remove(&self, id: u32) {
         if let Some(entry) = self.lock().remove(&id) {
             entry.closed.cancel();
         }
     }
 
-    /// No stream is any more.
+    /// Closes all streams.
     pub(super) fn clear(&self) {
         for (_, entry) in self.lock().drain() {
             entry.closed.cancel();
@@ -99,7 +100,7 @@ impl Table {
 
     async fn send(&self, frame: Frame, closed: &CancellationToken) -> Result<(), StreamClosed> {
         tokio::select! {
-            // What is closed takes nothing more, although there were room for it.
+            // Check for closure first, even if the queue has space.
             biased;
             () = closed.cancelled() => Err(StreamClosed),
             sent = self.frames.send(frame) => sent.map_err(|_| StreamClosed),
@@ -107,7 +108,7 @@ impl Table {
     }
 }
 
-/// Resets the stream when nobody holds either half, unless both sides have said everything.
+/// Resets the stream when both halves are dropped, unless both sides have sent FIN.
 struct Held {
     id: u32,
     table: Arc<Table>,
@@ -116,36 +117,36 @@ struct Held {
 impl Drop for Held {
     fn drop(&mut self) {
         if self.table.lock().contains_key(&self.id) {
-            // A connection that is gone needs no word.
+            // This fails only if the connection has closed.
             let _ = self.table.resets.send((self.id, status::CANCEL));
         }
     }
 }
 
-/// A stream that the client has opened and that waits for an answer.
+/// A stream that the client has opened.
 pub struct Stream {
-    /// What it is for.
+    /// The headers of its SYN_STREAM frame.
     pub headers: Headers,
-    /// What the client says.
+    /// The receiving half.
     pub reader: StreamReader,
-    /// What it is told.
+    /// The sending half.
     pub writer: StreamWriter,
 }
 
 impl Stream {
-    /// Its number.
+    /// The stream ID.
     pub fn id(&self) -> u32 {
         self.writer.held.id
     }
 
-    /// Takes part in it. One that is dropped without this is reset.
+    /// Sends SYN_REPLY. A stream that is dropped without being accepted is reset.
     pub async fn accept(&self) -> Result<(), StreamClosed> {
         let reply = Frame::SynReply { stream: self.id(), fin: false, headers: Headers::default() };
         self.writer.held.table.send(reply, &self.writer.closed).await
     }
 }
 
-/// What the client says on a stream.
+/// The receiving half of a stream.
 pub struct StreamReader {
     pieces: mpsc::UnboundedReceiver<Chunk>,
     closed: CancellationToken,
@@ -153,10 +154,10 @@ pub struct StreamReader {
 }
 
 impl StreamReader {
-    /// The next data; `None` when the client has said everything, an error when the stream was reset.
+    /// Returns the next chunk, `None` after the client's FIN, or an error if the stream was reset.
     pub async fn next(&mut self) -> Result<Option<Bytes>, StreamClosed> {
         tokio::select! {
-            // What is closed takes nothing more, although there were room for it.
+            // Deliver buffered data before reporting a reset.
             biased;
             piece = self.pieces.recv() => match piece {
                 Some(piece) => Ok(Some(piece.data)),
@@ -168,14 +169,14 @@ impl StreamReader {
     }
 }
 
-/// What the client is told on a stream.
+/// The sending half of a stream.
 pub struct StreamWriter {
     held: Arc<Held>,
     closed: CancellationToken,
 }
 
 impl StreamWriter {
-    /// Sends data; waits as long as the client does not read.
+    /// Sends data. Waits while the client is not reading.
     pub async fn send(&mut self, mut data: Bytes) -> Result<(), StreamClosed> {
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(PIECE_BYTES));
@@ -184,14 +185,14 @@ impl StreamWriter {
         Ok(())
     }
 
-    /// Says that this was everything.
+    /// Sends FIN.
     pub async fn finish(&mut self) -> Result<(), StreamClosed> {
         self.put(Bytes::new(), true).await?;
         self.held.table.update(self.held.id, |entry| entry.finished = true);
         Ok(())
     }
 
-    /// Ready when the stream was reset or its connection has ended.
+    /// A token that is cancelled when the stream is reset or the connection closes.
     pub fn closed(&self) -> CancellationToken {
         self.closed.clone()
     }
