@@ -1,4 +1,4 @@
-//! The API of three apiservers: creates, gets, lists, watch fan-out, memory.
+//! API server benchmarks: creates, gets, lists, watch fan-out and memory.
 
 use crate::etcd::{Peer, VALUE_BYTES};
 use crate::figures::{Figure, print_value};
@@ -16,64 +16,64 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A part of the figures, for work on that part.
+/// A subset of the API benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Only {
-    /// Creates beside etcd's puts.
+    /// Creates, compared with etcd puts
     Creates,
-    /// Pod starts beside bare docker.
+    /// Pod start latency, compared with plain Docker
     Pods,
-    /// What a change costs the apiservers by how many watch it.
+    /// Watch fan-out and its CPU cost
     Watches,
 }
 
-/// Where the objects of the measurements are.
+/// The collection that the benchmarks use.
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// Objects that memory is measured at.
+/// Minimum number of objects when memory is measured.
 const OBJECTS: u64 = 20_000;
-/// Objects of a measured list.
+/// Objects per list.
 pub const LIST_OBJECTS: u64 = 500;
-/// Changes made under each number of watchers.
+/// Writes per fan-out measurement.
 const WATCHED_CHANGES: u64 = 2_000;
-/// Changes whose cost is measured, at a pace that leaves the processors time: where the watchers' own process fills them, a change
-/// costs everybody more.
+/// Writes per CPU measurement. They are paced to leave the CPUs idle, because contention with the watchers inflates the
+/// cost.
 const PACED_CHANGES: u64 = 200;
-/// Between two of them.
+/// Interval between paced writes.
 const PACE: Duration = Duration::from_millis(50);
-/// Silence after which all watchers have seen what there is.
+/// Time without events after which the watchers count as caught up.
 const QUIET: Duration = Duration::from_millis(500);
-/// Connections that many watchers are spread over.
+/// NATS connections that the watchers share.
 const WATCH_CONNECTIONS: usize = 10;
 
-/// Starts apiservers, and nodes with simulated containers.
+/// Starts a cluster with simulated containers.
 pub fn cluster(control_planes: u8, nodes: u16) -> Cluster {
     Cluster::up(&["--control-planes", &control_planes.to_string(), "--nodes", &nodes.to_string(), "--runtime", "sim"])
 }
 
-/// Measures the API beside `peer`.
+/// Runs the API benchmarks and compares them with `peer`.
 pub async fn measure(span: Duration, peer: &Peer, control_planes: u8, only: Option<Only>) -> anyhow::Result<()> {
-    println!("\nkubus, {control_planes} apiserver(s) on this machine, synced to disk");
+    println!("\nKubus: {control_planes} API server(s) on this machine, writes synced to disk");
     let cluster = cluster(control_planes, 0);
     let bus = cluster.bus().await;
     for (server, status) in statuses(&bus).await? {
-        print_value(&format!("apiserver-{server}: memory, idle"), megabytes(status.memory_bytes));
+        print_value(&format!("apiserver-{server}: resident memory, idle"), megabytes(status.memory_bytes));
     }
-    create(&bus, "one", 1, span).await?.print_beside("kubus: creates of 700 B, 1 client", &peer.put_1, "etcd's");
+    create(&bus, "one", 1, span).await?.print_beside("Kubus: creates of 700 B, 1 client", &peer.put_1, "etcd");
     let one = format!("{CONFIG_MAPS}/one-0");
-    gets(&bus, 1, span, &one, "").await?.print("kubus: gets, 1 client");
-    create(&bus, "many", 64, span).await?.print_beside("kubus: creates of 700 B, 64 clients", &peer.put_64, "etcd's");
+    gets(&bus, 1, span, &one, "").await?.print("Kubus: gets, 1 client");
+    create(&bus, "many", 64, span).await?.print_beside("Kubus: creates of 700 B, 64 clients", &peer.put_64, "etcd");
     if only == Some(Only::Creates) {
         return Ok(());
     }
-    gets(&bus, 64, span, &one, "").await?.print_beside("kubus: gets, 64 clients", &peer.get_64, "etcd's");
+    gets(&bus, 64, span, &one, "").await?.print_beside("Kubus: gets, 64 clients", &peer.get_64, "etcd");
     let local = gets(&bus, 64, span, &one, "resourceVersion=0").await?;
-    local.print_beside("kubus: gets at resourceVersion=0", &peer.get_64, "etcd's");
+    local.print_beside("Kubus: gets at resourceVersion=0, 64 clients", &peer.get_64, "etcd");
     lists(&bus, span).await?;
     fan_outs(&cluster, &bus).await?;
     memory(&bus).await
 }
 
-/// Only what watches cost.
+/// Runs only the watch benchmarks.
 pub async fn watches(control_planes: u8) -> anyhow::Result<()> {
     let cluster = cluster(control_planes, 0);
     let bus = cluster.bus().await;
@@ -87,7 +87,7 @@ async fn fan_outs(cluster: &Cluster, bus: &Bus) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sends a request; an answer that is an error fails.
+/// Sends a request and fails on an error status.
 pub async fn expect_ok(bus: Bus, request: ApiRequest) -> anyhow::Result<()> {
     let response = bus.request(request).await?;
     if response.code >= 300 {
@@ -97,41 +97,41 @@ pub async fn expect_ok(bus: Bus, request: ApiRequest) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An object of the measured size.
+/// A ConfigMap with [`VALUE_BYTES`] of data.
 pub fn config_map(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"text": "x".repeat(VALUE_BYTES)}})
 }
 
-/// Creates such an object.
+/// Creates one such ConfigMap.
 pub async fn create_one(bus: Bus, namespace: &str, name: String) -> anyhow::Result<()> {
     let path = format!("/api/v1/namespaces/{namespace}/configmaps");
     let body = codec::encode(&config_map(&name))?.into();
     expect_ok(bus, ApiRequest { body, ..ApiRequest::new(Method::Post, path) }).await
 }
 
-/// Creates objects for `span`.
+/// Measures creates for `span`.
 pub async fn create(bus: &Bus, prefix: &'static str, clients: usize, span: Duration) -> anyhow::Result<Figure> {
     let bus = bus.clone();
     load::run(clients, span, move |_, i| create_one(bus.clone(), "default", format!("{prefix}-{i}"))).await
 }
 
-/// Asks for what is at `path` for `span`.
+/// Measures GET requests to `path` for `span`.
 pub async fn gets(bus: &Bus, clients: usize, span: Duration, path: &str, query: &str) -> anyhow::Result<Figure> {
     let (bus, path, query) = (bus.clone(), path.to_owned(), query.to_owned());
-    let ask = move |_, _| {
+    let get = move |_, _| {
         let request = ApiRequest { query: query.clone(), ..ApiRequest::new(Method::Get, path.clone()) };
         expect_ok(bus.clone(), request)
     };
-    load::run(clients, span, ask).await
+    load::run(clients, span, get).await
 }
 
-/// What one of the apiservers knows of itself.
+/// The status of any one API server.
 pub async fn status(bus: &Bus) -> anyhow::Result<ServerStatus> {
     let response = bus.request(ApiRequest::new(Method::Get, STATUS_PATH)).await?;
     Ok(codec::decode(&response.body)?)
 }
 
-/// Every apiserver's view of itself: asked until every member has answered.
+/// Polls until every API server has reported its status.
 async fn statuses(bus: &Bus) -> anyhow::Result<BTreeMap<u64, ServerStatus>> {
     let mut all = BTreeMap::new();
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -145,7 +145,7 @@ async fn statuses(bus: &Bus) -> anyhow::Result<BTreeMap<u64, ServerStatus>> {
     }
 }
 
-/// Bytes as a person reads them.
+/// Formats a size in megabytes.
 pub fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1e6)
 }
@@ -162,7 +162,7 @@ async fn lists(bus: &Bus, span: Duration) -> anyhow::Result<()> {
     for i in 0..LIST_OBJECTS {
         create_one(bus.clone(), "lists", format!("c{i}")).await?;
     }
-    gets(bus, 8, span, "/api/v1/namespaces/lists/configmaps", "").await?.print("kubus: lists of 500, 8 clients");
+    gets(bus, 8, span, "/api/v1/namespaces/lists/configmaps", "").await?.print("Kubus: lists of 500 objects, 8 clients");
     Ok(())
 }
 
@@ -185,14 +185,14 @@ async fn fan_out(cluster: &Cluster, bus: &Bus, watchers: usize) -> anyhow::Resul
             }
         });
     }
-    // Every watcher is there when it has seen a first change: what opening costs is not counted.
+    // Wait until every watcher has received an event, so that setup is not measured.
     while seen.load(Ordering::Relaxed) < watchers as u64 {
         let marker = seen.load(Ordering::Relaxed);
         create_one(bus.clone(), &name, format!("marker-{marker}-{}", started_ms())).await?;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     quiet(&seen).await;
-    let cost = cost_of_a_change(bus, &name).await?;
+    let cost = cpu_per_write(bus, &name).await?;
     quiet(&seen).await;
     seen.store(0, Ordering::Relaxed);
     let started = Instant::now();
@@ -208,7 +208,7 @@ async fn fan_out(cluster: &Cluster, bus: &Bus, watchers: usize) -> anyhow::Resul
     print_value(
         &format!("watch fan-out, {watchers} watcher(s)"),
         format!(
-            "{got} of {expected} events in {:.2} s ({:.0}/s); CPU of the apiservers per change {cost} µs",
+            "{got} of {expected} events in {:.2} s ({:.0} events/s); API server CPU {cost} µs/write",
             took.as_secs_f64(),
             got as f64 / took.as_secs_f64(),
         ),
@@ -216,8 +216,8 @@ async fn fan_out(cluster: &Cluster, bus: &Bus, watchers: usize) -> anyhow::Resul
     Ok(())
 }
 
-/// Processor time that a change takes of all apiservers together, in microseconds, without what they take when nothing changes.
-async fn cost_of_a_change(bus: &Bus, namespace: &str) -> anyhow::Result<u64> {
+/// CPU time per write in microseconds, summed over all API servers, minus their idle usage.
+async fn cpu_per_write(bus: &Bus, namespace: &str) -> anyhow::Result<u64> {
     let span = PACE * u32::try_from(PACED_CHANGES)?;
     let before = cpu(bus).await?;
     tokio::time::sleep(span).await;
@@ -235,7 +235,7 @@ fn started_ms() -> u128 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_millis()
 }
 
-/// Waits until nothing has been seen for a while.
+/// Waits until no more events arrive.
 async fn quiet(seen: &AtomicU64) {
     let mut last = u64::MAX;
     while seen.load(Ordering::Relaxed) != last {
@@ -257,7 +257,7 @@ async fn memory(bus: &Bus) -> anyhow::Result<()> {
     futures::stream::iter(creates).buffer_unordered(64).for_each(|done| async { drop(done) }).await;
     for (server, status) in statuses(bus).await? {
         print_value(
-            &format!("apiserver-{server}: memory, {} objects", there.max(OBJECTS)),
+            &format!("apiserver-{server}: resident memory, {} objects", there.max(OBJECTS)),
             megabytes(status.memory_bytes),
         );
     }

@@ -1,4 +1,4 @@
-//! The peer: a three-member etcd on loopback, driven over gRPC.
+//! The baseline for the API benchmarks: a three-member etcd cluster on loopback, used over gRPC.
 
 use crate::figures::Figure;
 use crate::load;
@@ -9,10 +9,10 @@ use tonic::transport::Channel;
 
 /// How long etcd may take to elect a leader.
 const START_LIMIT: Duration = Duration::from_secs(20);
-/// Bytes of a value: as large as the ConfigMaps beside it.
+/// Size of a value, and of the data in the ConfigMaps that it is compared with.
 pub const VALUE_BYTES: usize = 700;
 
-/// What etcd did in this run.
+/// The etcd results of this run.
 pub struct Peer {
     /// Puts of one client.
     pub put_1: Figure,
@@ -22,7 +22,7 @@ pub struct Peer {
     pub get_64: Figure,
 }
 
-/// `etcdserverpb.PutRequest`, as far as it is used.
+/// The fields of `etcdserverpb.PutRequest` that are used.
 #[derive(Clone, PartialEq, prost::Message)]
 struct PutRequest {
     #[prost(bytes = "vec", tag = "1")]
@@ -31,16 +31,16 @@ struct PutRequest {
     value: Vec<u8>,
 }
 
-/// `etcdserverpb.RangeRequest`, as far as it is used.
+/// The fields of `etcdserverpb.RangeRequest` that are used.
 #[derive(Clone, PartialEq, prost::Message)]
 struct RangeRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
 }
 
-/// Any answer: nothing in it is looked at.
+/// Any response. Its content is ignored.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Answer {}
+struct AnyResponse {}
 
 struct Members {
     children: Vec<Child>,
@@ -91,7 +91,7 @@ async fn unary<R: prost::Message + Clone + 'static>(
 ) -> anyhow::Result<()> {
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await?;
-    let codec = tonic_prost::ProstCodec::<R, Answer>::default();
+    let codec = tonic_prost::ProstCodec::<R, AnyResponse>::default();
     let path = http::uri::PathAndQuery::from_static(path);
     client.unary(tonic::Request::new(request), path, codec).await?;
     Ok(())
@@ -102,9 +102,9 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Measures puts and gets of a fresh three-member etcd.
 pub async fn measure(span: Duration) -> anyhow::Result<Peer> {
-    println!("etcd, three members on this machine, synced to disk");
+    println!("etcd: 3 members on this machine, writes synced to disk");
     let members = start()?;
-    // Clients are spread over the members, as an apiserver beside each would be.
+    // Spread the clients over the members, as colocated API servers would be.
     let channels: Vec<Channel> = members
         .endpoints
         .iter()
@@ -120,7 +120,7 @@ pub async fn measure(span: Duration) -> anyhow::Result<Peer> {
     };
     let deadline = Instant::now() + START_LIMIT;
     while let Err(error) = put(&channels)(0, 0).await {
-        anyhow::ensure!(Instant::now() < deadline, "etcd does not start: {error}");
+        anyhow::ensure!(Instant::now() < deadline, "etcd did not start: {error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let put_1 = load::run(1, span, put(&channels)).await?;

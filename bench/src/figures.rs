@@ -1,8 +1,8 @@
-//! What was measured, and how it is printed: rate, median, 99th percentile, ratio to the peer.
+//! Benchmark results and their output: throughput, latency percentiles and ratios to a baseline.
 
 use std::time::Duration;
 
-/// Latencies of one kind of operation and the time they took together.
+/// The latencies of one type of operation, and the total wall time.
 #[derive(Clone, Debug, Default)]
 pub struct Figure {
     latencies: Vec<Duration>,
@@ -10,18 +10,18 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// From all latencies and the wall time of the whole.
+    /// Creates a measurement from latencies in any order.
     pub fn new(mut latencies: Vec<Duration>, span: Duration) -> Self {
         latencies.sort();
         Self { latencies, span }
     }
 
-    /// All of them, the shortest first.
+    /// The latencies in ascending order.
     pub fn latencies(&self) -> &[Duration] {
         &self.latencies
     }
 
-    /// Operations a second.
+    /// Throughput in operations per second.
     pub fn rate(&self) -> f64 {
         self.latencies.len() as f64 / self.span.as_secs_f64().max(f64::EPSILON)
     }
@@ -32,16 +32,16 @@ impl Figure {
         self.latencies.get((last as f64 * share).round() as usize).copied().unwrap_or_default()
     }
 
-    /// Prints a line.
+    /// Prints throughput and latency.
     pub fn print(&self, name: &str) {
         println!("{}", self.line(name));
     }
 
-    /// Prints a line that ends with the ratios to what a peer did in the same run; `whose` as in "etcd's".
-    pub fn print_beside(&self, name: &str, peer: &Figure, whose: &str) {
-        let slower = self.percentile(0.5).as_secs_f64() / peer.percentile(0.5).as_secs_f64().max(f64::EPSILON);
-        let rate = self.rate() / peer.rate().max(f64::EPSILON);
-        println!("{}   rate {rate:.2}x, p50 {slower:.2}x of {whose}", self.line(name));
+    /// Prints throughput and latency, with their ratios to a baseline from the same run.
+    pub fn print_beside(&self, name: &str, baseline: &Figure, baseline_name: &str) {
+        let slower = self.percentile(0.5).as_secs_f64() / baseline.percentile(0.5).as_secs_f64().max(f64::EPSILON);
+        let rate = self.rate() / baseline.rate().max(f64::EPSILON);
+        println!("{}   vs {baseline_name}: throughput {rate:.2}x, p50 latency {slower:.2}x", self.line(name));
     }
 
     fn line(&self, name: &str) -> String {
@@ -50,7 +50,7 @@ impl Figure {
             _ => format!("{:.2} ms", d.as_secs_f64() * 1e3),
         };
         format!(
-            "{name:<38} {:>9.0}/s   p50 {:>9}   p99 {:>9}   n={}",
+            "{name:<46} {:>7.0} ops/s   latency p50 {:>9}   p99 {:>9}   n={}",
             self.rate(),
             ms(self.percentile(0.5)),
             ms(self.percentile(0.99)),
@@ -59,7 +59,7 @@ impl Figure {
     }
 }
 
-/// One value with its unit.
+/// Prints a labelled value, which must include its unit.
 pub fn print_value(name: &str, value: impl std::fmt::Display) {
-    println!("{name:<38} {value}");
+    println!("{name:<46} {value}");
 }

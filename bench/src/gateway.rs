@@ -1,4 +1,4 @@
-//! The figures of the API through HTTPS beside the same over the bus, and what a thousand watching clients cost.
+//! Gateway benchmarks: HTTPS compared with direct NATS requests, and memory per watch.
 
 use crate::api::{self, CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes};
 use crate::figures::print_value;
@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Clients that ask at once, each over a connection of its own.
+/// Concurrent clients, each with its own connection.
 const CLIENTS: usize = 64;
-/// Clients of measured lists.
+/// Concurrent clients for lists.
 const LIST_CLIENTS: usize = 8;
-/// Connections with a watch each.
+/// Watches, each with its own connection.
 const WATCHES: usize = 1_000;
-/// Watches that are opened at a time.
+/// Connections opened concurrently.
 const OPENING: usize = 32;
 const LISTED: &str = "/api/v1/namespaces/lists/configmaps";
 
-/// Measures one gateway in front of `control_planes` apiservers.
+/// Measures one gateway in front of `control_planes` API servers.
 pub async fn measure(span: Duration, control_planes: u8) -> anyhow::Result<()> {
-    println!("one gateway and {control_planes} apiserver(s) on this machine, synced to disk");
+    println!("1 gateway and {control_planes} API server(s) on this machine, writes synced to disk");
     let cluster = api::cluster(control_planes, 0);
     let bus = cluster.bus().await;
     api::namespace(&bus, "lists").await?;
@@ -31,31 +31,31 @@ pub async fn measure(span: Duration, control_planes: u8) -> anyhow::Result<()> {
         create_one(bus.clone(), "lists", format!("c{i}")).await?;
     }
     let creates = api::create(&bus, "bus", CLIENTS, span).await?;
-    creates.print("bus: creates of 700 B, 64 clients");
+    creates.print("NATS: creates of 700 B, 64 clients");
     let one = format!("{CONFIG_MAPS}/bus-0");
     let gets = api::gets(&bus, CLIENTS, span, &one, "").await?;
-    gets.print("bus: gets, 64 clients");
+    gets.print("NATS: gets, 64 clients");
     let lists = api::gets(&bus, LIST_CLIENTS, span, LISTED, "").await?;
-    lists.print("bus: lists of 500, 8 clients");
+    lists.print("NATS: lists of 500 objects, 8 clients");
 
     let clients = connections(&cluster).await;
     let create = {
         let clients = clients.clone();
         move |client: usize, i: u64| {
             let body = config_map(&format!("https-{i}")).to_string();
-            ask(clients[client].clone(), "POST", CONFIG_MAPS.to_owned(), body)
+            send(clients[client].clone(), "POST", CONFIG_MAPS.to_owned(), body)
         }
     };
-    load::run(CLIENTS, span, create).await?.print_beside("https: creates of 700 B, 64 clients", &creates, "the bus'");
+    load::run(CLIENTS, span, create).await?.print_beside("HTTPS: creates of 700 B, 64 clients", &creates, "NATS");
     let get = |path: String| {
         let clients = clients.clone();
-        move |client: usize, _: u64| ask(clients[client].clone(), "GET", path.clone(), String::new())
+        move |client: usize, _: u64| send(clients[client].clone(), "GET", path.clone(), String::new())
     };
     let local = format!("{one}?resourceVersion=0");
-    load::run(CLIENTS, span, get(one)).await?.print_beside("https: gets, 64 clients", &gets, "the bus'");
-    load::run(CLIENTS, span, get(local)).await?.print_beside("https: gets at resourceVersion=0", &gets, "the bus'");
+    load::run(CLIENTS, span, get(one)).await?.print_beside("HTTPS: gets, 64 clients", &gets, "NATS");
+    load::run(CLIENTS, span, get(local)).await?.print_beside("HTTPS: gets at resourceVersion=0, 64 clients", &gets, "NATS");
     let listing = load::run(LIST_CLIENTS, span, get(LISTED.to_owned())).await?;
-    listing.print_beside("https: lists of 500, 8 clients", &lists, "the bus'");
+    listing.print_beside("HTTPS: lists of 500 objects, 8 clients", &lists, "NATS");
     watches(&cluster).await
 }
 
@@ -67,14 +67,14 @@ async fn connections(cluster: &Cluster) -> Vec<Client> {
     futures::stream::iter(connecting).buffered(OPENING).collect().await
 }
 
-async fn ask(client: Client, method: &'static str, path: String, body: String) -> anyhow::Result<()> {
+async fn send(client: Client, method: &'static str, path: String, body: String) -> anyhow::Result<()> {
     let headers: &[&str] = if body.is_empty() { &[] } else { &["content-type: application/json"] };
-    let answer = client.lock().await.whole(request(method, &path, headers, body)).await;
-    ensure!(answer.code < 300, "{method} {path}: {}", answer.text());
+    let response = client.lock().await.whole(request(method, &path, headers, body)).await;
+    ensure!(response.code < 300, "{method} {path}: {}", response.text());
     Ok(())
 }
 
-/// Memory of the gateway with a thousand connections that each watch 500 objects.
+/// Measures the gateway's memory with [`WATCHES`] watches of 500 objects each.
 async fn watches(cluster: &Cluster) -> anyhow::Result<()> {
     let before = cluster.memory_bytes("gateway-1");
     let https = cluster.https(1);
@@ -87,10 +87,10 @@ async fn watches(cluster: &Cluster) -> anyhow::Result<()> {
     let open: Vec<Lines> = futures::stream::iter(opening).buffer_unordered(OPENING).collect().await;
     let after = cluster.memory_bytes("gateway-1");
     let each = after.saturating_sub(before) / open.len() as u64;
-    print_value("gateway: memory before", megabytes(before));
+    print_value("gateway: resident memory, no watches", megabytes(before));
     print_value(
-        &format!("gateway: memory, {} watches", open.len()),
-        format!("{} ({:.0} kB a watch)", megabytes(after), each as f64 / 1e3),
+        &format!("gateway: resident memory, {} watches", open.len()),
+        format!("{} ({:.0} kB/watch)", megabytes(after), each as f64 / 1e3),
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A closed loop: some clients, each asking again when it is answered.
+//! A closed-loop load generator: each client sends its next request when the previous one completes.
 
 use crate::figures::Figure;
 use std::future::Future;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Runs `operation` with a running number from `clients` at once for `span`. Fails where one operation fails.
+/// Runs `operation(client, sequence_number)` from `clients` concurrent tasks for `span`. Fails if any operation fails.
 pub async fn run<F, O>(clients: usize, span: Duration, operation: F) -> anyhow::Result<Figure>
 where
     F: Fn(usize, u64) -> O + Clone + Send + 'static,
@@ -20,9 +20,9 @@ where
         tasks.spawn(async move {
             let mut latencies = Vec::new();
             while started.elapsed() < span {
-                let asked = Instant::now();
+                let sent = Instant::now();
                 operation(client, next.fetch_add(1, Ordering::Relaxed)).await?;
-                latencies.push(asked.elapsed());
+                latencies.push(sent.elapsed());
             }
             anyhow::Ok(latencies)
         });

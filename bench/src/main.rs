@@ -1,4 +1,4 @@
-//! `kubus-bench`: figures beside a peer's or a floor's, measured in the same run. Nothing here asserts on time.
+//! `kubus-bench`: benchmarks with baselines measured in the same run. It reports timings and never asserts on them.
 
 mod api;
 mod etcd;
@@ -14,8 +14,13 @@ mod scheduler;
 use clap::{Parser, Subcommand};
 use std::time::Duration;
 
+const EXAMPLES: &str = "\
+Examples:
+  cargo xtask bench api --seconds 10
+  cargo xtask bench scheduler --nodes 1000 --only cycle";
+
 #[derive(Parser)]
-#[command(name = "kubus-bench", about = "Figures beside a peer's or a floor's, measured in the same run")]
+#[command(name = "kubus-bench", about = "Run Kubus benchmarks, with baselines measured in the same run", after_help = EXAMPLES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -23,67 +28,66 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The API: three apiservers, all synced to disk, beside a three-member etcd; watches, memory; pod starts beside
-    /// bare docker
+    /// API throughput, latency, watch fan-out and memory, compared with etcd; pod start latency, compared with Docker
     Api {
-        /// How long each figure is measured, in seconds
+        /// Duration of each measurement in seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
-        /// Only a part of the figures
+        /// Run only this subset
         #[arg(long, value_enum)]
         only: Option<api::Only>,
-        /// How many apiservers
+        /// Number of API servers
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
     },
-    /// The API through HTTPS beside the same over the bus, and memory with a thousand watching clients
+    /// API throughput and latency over HTTPS, compared with NATS; gateway memory with 1,000 watches
     Gateway {
-        /// How long each figure is measured, in seconds
+        /// Duration of each measurement in seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
-        /// How many apiservers
+        /// Number of API servers
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
     },
-    /// Memory of every process while a bounded number of objects is written as fast as that goes
+    /// Memory of every process under sustained writes to a fixed set of objects
     Memory {
-        /// How long they are written, in seconds
+        /// Total duration in seconds
         #[arg(long, default_value_t = 600)]
         seconds: u64,
-        /// How many apiservers
+        /// Number of API servers
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
-        /// Size of an object, in bytes
+        /// Size of an object's data in bytes
         #[arg(long, default_value_t = 700)]
         object_bytes: usize,
     },
-    /// Pods' network beside a bare cable, names, and a node with thousands of services. Needs root
+    /// Pod network throughput and latency, compared with a veth pair; DNS; scaling to many Services (needs root)
     Network {
-        /// How long each figure is measured, in seconds
+        /// Duration of each measurement in seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
-        /// How many services, of ten endpoints each
+        /// Number of Services, with 10 endpoints each
         #[arg(long, default_value_t = 5_000)]
         services: usize,
     },
-    /// What simulated nodes cost that do nothing but live
+    /// Control plane CPU usage and write rate with many idle simulated nodes
     Nodes {
-        /// How many
+        /// Number of nodes
         #[arg(long, default_value_t = 1_000)]
         count: u16,
-        /// How long they are measured, in seconds
+        /// Duration of the measurement in seconds
         #[arg(long, default_value_t = 20)]
         seconds: u64,
     },
-    /// How many pods the scheduler places, by itself and through the store
+    /// Scheduling throughput, in isolation and end to end
     Scheduler {
-        /// How many simulated nodes; a fifth of them are measured too, to see how it grows
+        /// Number of simulated nodes; the scheduling cycle is also measured with a fifth of them
         #[arg(long, default_value_t = 5_000)]
         nodes: usize,
-        /// How many pods of each kind
+        /// Number of pods per workload
         #[arg(long, default_value_t = 10_000)]
         pods: usize,
-        /// Only a part of the figures
+        /// Run only this subset
         #[arg(long, value_enum)]
         only: Option<scheduler::Only>,
     },

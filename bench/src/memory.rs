@@ -1,5 +1,5 @@
-//! Memory of every process while a bounded number of objects is written for long, as fast as that goes: what a busy cluster writes
-//! in a day is written in minutes, and whatever is kept of each write shows.
+//! Memory usage under sustained writes to a fixed set of objects. A busy cluster's daily writes take minutes here, so
+//! any per-write leak shows.
 
 use crate::api::{CONFIG_MAPS, cluster, create_one, expect_ok, megabytes};
 use crate::figures::print_value;
@@ -12,19 +12,19 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Clients that write at once.
+/// Concurrent writers.
 const CLIENTS: usize = 16;
-/// Objects that are changed again and again.
+/// Objects that are updated repeatedly.
 const OBJECTS: u64 = 1_500;
-/// One write of so many makes another object and deletes it.
-const PASSING: u64 = 8;
-/// How often it is looked how much memory there is.
-const LOOKS: u32 = 20;
+/// One in this many operations creates and deletes a temporary object.
+const TEMPORARY_EVERY: u64 = 8;
+/// Number of memory samples.
+const SAMPLES: u32 = 20;
 
-/// Writes objects of `object_bytes` for `span` in all.
+/// Writes objects of `object_bytes` for `span`.
 pub async fn measure(span: Duration, control_planes: u8, object_bytes: usize) -> anyhow::Result<()> {
     println!(
-        "{control_planes} apiserver(s), {OBJECTS} objects of {object_bytes} B changed again and again by {CLIENTS} clients"
+        "{control_planes} API server(s), {OBJECTS} objects of {object_bytes} B updated continuously by {CLIENTS} clients"
     );
     let cluster = cluster(control_planes, 3);
     let bus = cluster.bus().await;
@@ -32,35 +32,35 @@ pub async fn measure(span: Duration, control_planes: u8, object_bytes: usize) ->
         create_one(bus.clone(), "default", format!("kept-{i}")).await?;
     }
     let (mut changes, mut seen) = (0, BTreeMap::<String, Vec<u64>>::new());
-    for look in 0..LOOKS {
+    for sample in 0..SAMPLES {
         let bus = bus.clone();
-        let change = move |_, i| change(bus.clone(), format!("passing-{look}-{i}"), i, object_bytes);
-        changes += load::run(CLIENTS, span / LOOKS, change).await?.latencies().len();
+        let change = move |_, i| change(bus.clone(), format!("temporary-{sample}-{i}"), i, object_bytes);
+        changes += load::run(CLIENTS, span / SAMPLES, change).await?.latencies().len();
         let now = resident(&cluster)?;
         let all: Vec<String> = now.iter().map(|(name, bytes)| format!("{name} {}", megabytes(*bytes))).collect();
-        println!("{changes:>9} changes: {}", all.join(", "));
+        println!("resident memory after {changes:>9} operations: {}", all.join(", "));
         now.into_iter().for_each(|(name, bytes)| seen.entry(name).or_default().push(bytes));
     }
     for (name, bytes) in seen {
         let (early, late) = bytes.split_at(bytes.len() / 2);
         let most = |part: &[u64]| megabytes(part.iter().copied().max().unwrap_or_default());
-        print_value(&name, format!("at most {} in the first half, {} in the second", most(early), most(late)));
+        print_value(&name, format!("peak {} in the first half of the run, {} in the second", most(early), most(late)));
     }
     Ok(())
 }
 
-/// Changes one of the objects, or lets one called `passing` come and go.
-async fn change(bus: Bus, passing: String, i: u64, object_bytes: usize) -> anyhow::Result<()> {
-    if i.is_multiple_of(PASSING) {
-        create_one(bus.clone(), "default", passing.clone()).await?;
-        return expect_ok(bus, ApiRequest::new(Method::Delete, format!("{CONFIG_MAPS}/{passing}"))).await;
+/// Updates an object, or creates and deletes one named `temporary`.
+async fn change(bus: Bus, temporary: String, i: u64, object_bytes: usize) -> anyhow::Result<()> {
+    if i.is_multiple_of(TEMPORARY_EVERY) {
+        create_one(bus.clone(), "default", temporary.clone()).await?;
+        return expect_ok(bus, ApiRequest::new(Method::Delete, format!("{CONFIG_MAPS}/{temporary}"))).await;
     }
     let request = ApiRequest::new(Method::Patch, format!("{CONFIG_MAPS}/kept-{}", i % OBJECTS));
     let body = codec::encode(&json!({"data": {"text": format!("{i:object_bytes$}")}}))?.into();
     expect_ok(bus, ApiRequest { body, content_type: "application/merge-patch+json".to_owned(), ..request }).await
 }
 
-/// Memory of each process of the cluster, in bytes.
+/// The resident memory of each process in bytes.
 fn resident(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(cluster.home().join("run"))? {

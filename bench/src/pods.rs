@@ -1,4 +1,4 @@
-//! From nothing to a running pod, beside bare docker with the same containers.
+//! Cluster and pod start latency, compared with starting the same containers in plain Docker.
 
 use crate::figures::{Figure, print_value};
 use anyhow::{Context, ensure};
@@ -6,20 +6,20 @@ use kubus_tests::{Cluster, images};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Pods started one after the other for each figure.
+/// Pods started sequentially per measurement.
 const ROUNDS: usize = 10;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Measures `up` to first Running, and apply to Running beside `docker run`.
+/// Measures the time from `kubus up` to the first ready pod, and from `kubus apply` to a ready pod.
 pub async fn measure() -> anyhow::Result<()> {
-    println!("\npods on real containers");
+    println!("\nPod start with Docker");
     images::ensure();
     let bare = bare_docker()?;
     let started = Instant::now();
     let cluster = Cluster::up(&[]);
-    print_value("up, 1 control plane and 1 node", format!("{:.2} s", started.elapsed().as_secs_f64()));
+    print_value("kubus up, 1 control plane and 1 node", format!("{:.2} s", started.elapsed().as_secs_f64()));
     run_pod(&cluster, "first")?;
-    print_value("up to first pod Running", format!("{:.2} s", started.elapsed().as_secs_f64()));
+    print_value("kubus up to first pod Ready", format!("{:.2} s", started.elapsed().as_secs_f64()));
     let mut latencies = Vec::new();
     let whole = Instant::now();
     for i in 0..ROUNDS {
@@ -32,19 +32,19 @@ pub async fn measure() -> anyhow::Result<()> {
         format!("{:.0} ms (median)", bare.percentile(0.5).as_secs_f64() * 1e3),
     );
     print_value(
-        "apply to Running",
-        format!("{:.0} ms (median), {ratio:.2}x of bare docker", pods.percentile(0.5).as_secs_f64() * 1e3),
+        "kubus apply to pod Ready",
+        format!("{:.0} ms (median)   vs docker run: {ratio:.2}x", pods.percentile(0.5).as_secs_f64() * 1e3),
     );
     Ok(())
 }
 
 fn docker(arguments: &[&str]) -> anyhow::Result<()> {
-    let output = Command::new("docker").args(arguments).output().context("docker runs")?;
+    let output = Command::new("docker").args(arguments).output().context("cannot run docker")?;
     ensure!(output.status.success(), "docker {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
-/// A sandbox and a container that joins it, as a pod has them.
+/// Starts a sandbox and a container that joins it, like a pod.
 fn bare_docker() -> anyhow::Result<Figure> {
     let mut latencies = Vec::new();
     let whole = Instant::now();
@@ -60,7 +60,7 @@ fn bare_docker() -> anyhow::Result<Figure> {
     Ok(Figure::new(latencies, whole.elapsed()))
 }
 
-/// Applies a pod and waits until it is Running, through a watch so that nothing is lost to polling.
+/// Applies a pod and waits until it is ready. `kubus wait` uses a watch, so polling adds no latency.
 fn run_pod(cluster: &Cluster, name: &str) -> anyhow::Result<Duration> {
     let manifest = format!(
         "apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\nspec:\n  terminationGracePeriodSeconds: 0\n  containers:\n  - name: c\n    \

@@ -1,4 +1,4 @@
-//! Many inputs from one seed. A failure is made as small as it goes, and kept.
+//! Runs a target on seeded inputs. A failing input is minimized and saved to the corpus.
 
 use crate::trial::{self, Fault};
 use crate::{Target, corpus, mutation};
@@ -12,47 +12,47 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Stack of the thread that tries inputs, in bytes: that of the threads that serve requests.
+/// Stack size of the fuzzing thread, the same as that of the threads that serve requests.
 const STACK_BYTES: usize = 2 * 1024 * 1024;
-/// Most inputs that are tried to make one smaller.
+/// Maximum attempts to minimize an input.
 const SHRINKING_LIMIT: usize = 2_000;
 
-/// Why a campaign ended before its time.
+/// Why a campaign stopped early.
 #[derive(Debug, thiserror::Error)]
 pub enum CampaignError {
     /// The corpus cannot be read or written.
-    #[error("the corpus of {0}: {1}")]
+    #[error("cannot access the corpus of {0}: {1}")]
     Corpus(&'static str, io::Error),
-    /// An input of the corpus fails.
-    #[error("{target}: {fault}\nThe input is {input}")]
+    /// An input in the corpus fails.
+    #[error("{target}: {fault}\nFailing input: {input}")]
     Kept {
-        /// Name of the target.
+        /// The target's name.
         target: &'static str,
-        /// What is wrong.
+        /// The failure.
         fault: Fault,
-        /// Where the input is.
+        /// The input's path.
         input: String,
     },
-    /// An input that was made fails.
-    #[error("{target}: {fault}\nThe input is kept in {} (seed {seed}, number {number})", input.display())]
+    /// A generated input fails.
+    #[error("{target}: {fault}\nFailing input saved to {} (seed {seed}, iteration {number})", input.display())]
     Found {
-        /// Name of the target.
+        /// The target's name.
         target: &'static str,
-        /// What is wrong.
+        /// The failure.
         fault: Fault,
-        /// Where the input is.
+        /// The path of the minimized input.
         input: PathBuf,
-        /// The seed it came from.
+        /// The campaign's seed.
         seed: u64,
-        /// Which one it was.
+        /// The input's sequence number.
         number: u64,
     },
-    /// The thread that tries inputs cannot begin.
+    /// The fuzzing thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }
 
-/// Tries one input with as much stack as a campaign has.
+/// Runs one input with the same stack size as a campaign.
 pub fn replay(target: &'static Target, input: &[u8]) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         let trying = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -61,8 +61,8 @@ pub fn replay(target: &'static Target, input: &[u8]) -> anyhow::Result<()> {
     })
 }
 
-/// Tries what is kept, and then new inputs for as long as `time`; gives how many. Should the process die, the last
-/// input is in `last`.
+/// Runs the corpus, then generated inputs for `time`, and returns how many it generated. Each input is first written to
+/// `last`, in case the process crashes.
 pub fn run(target: &'static Target, seed: u64, time: Duration, last: &File) -> Result<u64, CampaignError> {
     std::thread::scope(|scope| {
         let trying = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -101,13 +101,13 @@ fn attempt(target: &'static Target, seed: u64, time: Duration, last: &File) -> R
     Ok(number)
 }
 
-/// Each input comes from the seed and its number alone.
+/// Generates an input deterministically from the corpus, the seed and `number`.
 fn nth(target: &Target, kept: &[Vec<u8>], seed: u64, number: u64) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     mutation::input(target, kept, &mut random)
 }
 
-/// A smaller input with a fault of the same sort, by leaving parts out.
+/// Minimizes an input by removing parts while it still fails in the same way.
 fn shrink(target: &Target, mut input: Vec<u8>, fault: &Fault) -> Vec<u8> {
     let same = |other: &Fault| std::mem::discriminant(other) == std::mem::discriminant(fault);
     let (mut part, mut tried) = (input.len() / 2, 0);

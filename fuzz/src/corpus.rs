@@ -1,14 +1,14 @@
-//! Inputs that are kept: small ones that lead far into a parser, and those at which one failed once.
+//! The corpus: small seed inputs that reach deep into a parser, and inputs that once failed.
 
 use crate::Target;
 use std::path::{Path, PathBuf};
 
-/// Folder of a target's inputs.
+/// The corpus directory of a target.
 pub fn folder(target: &Target) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(target.name)
 }
 
-/// The inputs of a target with their names, in the order of these.
+/// A target's inputs with their file names, sorted by name.
 pub fn of(target: &Target) -> std::io::Result<Vec<(String, Vec<u8>)>> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(folder(target))? {

@@ -1,8 +1,8 @@
-//! Every parser of what comes from outside, tried with inputs that nobody would send who means well.
+//! Fuzzes every parser of untrusted input.
 //!
-//! One row of [`TARGETS`] says which functions it tries, and its function says what must hold of them. Inputs are made
-//! from those in `corpus/` by a seed, so that a failure can be had again; `cargo test` does so for a moment, `cargo xtask
-//! fuzz` for as long as is wanted. An input that failed once stays in the corpus.
+//! Each entry of [`TARGETS`] lists the functions it covers and asserts their invariants. Inputs are seeded mutations of
+//! the files in `corpus/`, so failures are reproducible. The tests run each target briefly, and `cargo xtask fuzz` runs
+//! for longer. Failing inputs stay in the corpus as regression tests.
 #![forbid(unsafe_code)]
 
 pub mod campaign;
@@ -13,35 +13,35 @@ pub mod trial;
 
 pub use targets::TARGETS;
 
-/// What the inputs of a target look like, so that changes of them still do.
+/// The format of a target's inputs, which mutations mostly preserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Anything.
+    /// Arbitrary bytes.
     Bytes,
     /// A JSON value.
     Json,
 }
 
-/// Parsers that belong together, and what must hold of them.
+/// A fuzz target: related parsers and their invariants.
 #[derive(Debug)]
 pub struct Target {
-    /// Name of its folder in `corpus/`.
+    /// The name of its directory in `corpus/`.
     pub name: &'static str,
-    /// What its inputs look like.
+    /// The input format.
     pub form: Form,
-    /// The functions it tries: their file and their name. A test looks for those that nobody tries.
+    /// The functions it covers, as file and name. A test reports parsers that no target covers.
     pub parsers: &'static [(&'static str, &'static str)],
-    /// Words that lead inputs further into the parser than chance does.
+    /// A dictionary of tokens that help mutations reach deeper into the parser.
     pub words: &'static [&'static str],
-    /// Most bytes of memory at a time for each byte of the input, beside `memory_base_bytes`.
+    /// Peak memory allowed per input byte, in addition to `memory_base_bytes`.
     pub memory_multiple: u64,
-    /// Memory at a time that any input may take: tables that are made once, and what the parser's own limits allow.
+    /// Peak memory allowed for any input: lazily built tables, and what the parser's own limits permit.
     pub memory_base_bytes: u64,
-    /// Takes an input; panics where something does not hold.
+    /// Runs one input. Panics if an invariant is violated.
     pub run: fn(&[u8]),
 }
 
-/// What rows say nothing else about.
+/// Default field values for targets.
 const PLAIN: Target = Target {
     name: "",
     form: Form::Bytes,
@@ -52,7 +52,7 @@ const PLAIN: Target = Target {
     run: |_| (),
 };
 
-/// The target of that name.
+/// Finds a target by name.
 pub fn target(name: &str) -> Option<&'static Target> {
     TARGETS.iter().copied().find(|target| target.name == name)
 }

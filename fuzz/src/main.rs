@@ -1,4 +1,4 @@
-//! `kubus-fuzz`: tries targets for as long as is wanted; see `cargo xtask fuzz --help`.
+//! `kubus-fuzz`: the fuzzer behind `cargo xtask fuzz`.
 #![forbid(unsafe_code)]
 
 use anyhow::{Context, bail};
@@ -7,20 +7,25 @@ use kubus_fuzz::{TARGETS, Target, campaign, target};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Tries parsers with inputs that nobody would send who means well.
+const EXAMPLES: &str = "\
+Examples:
+  cargo xtask fuzz --target yaml-bodies --seconds 600
+  cargo xtask fuzz --target yaml-bodies --input crash.yaml";
+
+/// Fuzz the parsers of untrusted input
 #[derive(Debug, Parser)]
-#[command(name = "cargo xtask fuzz")]
+#[command(name = "cargo xtask fuzz", after_help = EXAMPLES)]
 struct Arguments {
-    /// Only this target; all of them, one after the other, where it is not given
+    /// Run only this target [default: all, in turn]
     #[arg(long, value_name = "NAME")]
     target: Option<String>,
-    /// How long each target is tried, in seconds
+    /// Time to spend on each target
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     seconds: u64,
-    /// Where the inputs come from; another one each time where it is not given
+    /// Seed for input generation [default: random]
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Try only the input in this file
+    /// Replay the input in this file instead of fuzzing
     #[arg(long, value_name = "FILE", requires = "target")]
     input: Option<PathBuf>,
 }
@@ -31,7 +36,7 @@ fn main() -> anyhow::Result<()> {
         None => TARGETS.to_vec(),
         Some(name) => vec![target(name).with_context(|| {
             let known: Vec<&str> = TARGETS.iter().map(|target| target.name).collect();
-            format!("there is no target {name:?}; there are {}", known.join(", "))
+            format!("unknown target {name:?}; valid targets: {}", known.join(", "))
         })?],
     };
     if let (Some(path), [target]) = (&arguments.input, chosen.as_slice()) {
@@ -43,9 +48,9 @@ fn main() -> anyhow::Result<()> {
     for target in chosen {
         let last = std::env::temp_dir().join(format!("kubus-fuzz-{}-{}", target.name, std::process::id()));
         let file = std::fs::File::create(&last).with_context(|| format!("cannot write {}", last.display()))?;
-        println!("{}: seed {seed}; should this process die, its last input is in {}", target.name, last.display());
+        println!("{}: seed {seed}; after a crash, the last input is in {}", target.name, last.display());
         match campaign::run(target, seed, Duration::from_secs(arguments.seconds), &file) {
-            Ok(count) => println!("{}: {count} inputs, nothing found", target.name),
+            Ok(count) => println!("{}: {count} inputs, no failures", target.name),
             Err(error) => {
                 failures += 1;
                 println!("{error}");

@@ -1,20 +1,20 @@
-//! New inputs from old ones. Pure: the random numbers are an argument.
+//! Mutates corpus inputs. Deterministic for a given random number generator.
 
 use crate::{Form, Target};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use serde_json::{Map, Value, json};
 
-/// Longest input that is made, in bytes.
+/// Maximum size of a generated input.
 pub const INPUT_LIMIT_BYTES: usize = 64 * 1024;
-/// Most changes of one input.
+/// Maximum mutations per input.
 const CHANGES_LIMIT: u32 = 6;
-/// Most times that something is repeated at once.
+/// Maximum repetitions in one mutation.
 const REPEATS_LIMIT: usize = 300;
-/// Numbers at which programs err.
+/// Boundary values for integers.
 const EDGES: [i64; 12] =
     [0, -1, 1, 127, 128, 255, 65_535, 65_536, i32::MAX as i64, i32::MIN as i64, i64::MAX, i64::MIN];
-/// Texts at which programs err.
+/// Strings that often expose bugs.
 const ODD_TEXTS: [&str; 14] = [
     "",
     " ",
@@ -32,13 +32,13 @@ const ODD_TEXTS: [&str; 14] = [
     "$(a)",
 ];
 
-/// An input like some of `corpus`, which must not be empty.
+/// Generates an input by mutating entries of `corpus`, which must not be empty.
 pub fn input(target: &Target, corpus: &[Vec<u8>], random: &mut impl Rng) -> Vec<u8> {
     let pick = |random: &mut _| corpus.choose(random).cloned().unwrap_or_default();
     let (mut input, other) = (pick(random), pick(random));
     let changes = random.random_range(1..=CHANGES_LIMIT);
     let parsed = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
-    // One in eight is broken as text, so that the first reader is tried too.
+    // Mutate one in eight JSON inputs as raw bytes, to exercise the JSON parser too.
     if target.form == Form::Json
         && random.random_ratio(7, 8)
         && let (Some(mut value), Some(other)) = (parsed(&input), parsed(&other))
@@ -58,7 +58,7 @@ pub fn input(target: &Target, corpus: &[Vec<u8>], random: &mut impl Rng) -> Vec<
 
 fn range(length: usize, random: &mut impl Rng) -> std::ops::Range<usize> {
     let start = random.random_range(0..=length);
-    // Short ones more often than long ones.
+    // Prefer short ranges.
     let most = if random.random_bool(0.7) { (length - start).min(8) } else { length - start };
     start..start + random.random_range(0..=most)
 }
@@ -96,7 +96,7 @@ fn change_bytes(input: &mut Vec<u8>, other: &[u8], words: &[&str], random: &mut 
     }
 }
 
-/// A random place in a value: every step down is as likely as staying.
+/// Picks a random node of a JSON value, descending each level with probability 4/5.
 fn place<'v>(value: &'v mut Value, random: &mut impl Rng) -> &'v mut Value {
     let count = match &*value {
         Value::Array(items) => items.len(),
@@ -147,7 +147,7 @@ fn change_value(value: &mut Value, other: &Value, words: &[&str], random: &mut i
             let times = if random.random_bool(0.8) { 1 } else { random.random_range(1..=REPEATS_LIMIT) };
             items.extend(std::iter::repeat_n(item, times));
         }
-        // A field under another's name, or a new one.
+        // Copy a field under another name, or add a new one.
         (1 | 2, Value::Object(fields)) => {
             let value = fields.values().nth(random.random_range(0..=fields.len())).cloned();
             let value = value.unwrap_or_else(|| odd_value(words, random));
@@ -164,7 +164,7 @@ fn change_value(value: &mut Value, other: &Value, words: &[&str], random: &mut i
             *place = self::place(&mut other, random).take();
         }
         (5, place) => {
-            // Something in itself.
+            // Nest the value.
             let most = if random.random_bool(0.9) { 2 } else { 100 };
             for _ in 0..random.random_range(1..=most) {
                 let inner = place.take();

@@ -1,45 +1,45 @@
-//! One input tried: whether what must hold does, and whether it costs what an input of its length may.
+//! Runs one input and checks for panics and for excessive time or memory use.
 
 use crate::Target;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-/// Time that any input may take, in milliseconds.
+/// Time allowed for any input.
 const TIME_BASE_MS: u64 = 8_000;
-/// Time that each byte of an input may take besides, in microseconds, in a build for tests.
+/// Additional time allowed per input byte, sized for a debug build.
 const TIME_BYTE_US: u64 = 50;
-/// How often a slow input is tried again: the fastest time counts, since others use the machine too.
+/// How often a slow input is retried. The fastest run counts, because the machine may be busy.
 const RETRIES: usize = 4;
 
-/// What is wrong with a parser.
+/// How a target failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// It panicked, or something did not hold.
+    /// It panicked or failed an assertion.
     #[error("{0}")]
     Panic(String),
-    /// It took too much memory.
-    #[error("{taken} bytes of memory for an input of {length} bytes; {allowed} are allowed")]
+    /// It exceeded its memory limit.
+    #[error("used {taken} bytes of memory for an input of {length} bytes; the limit is {allowed}")]
     Memory {
-        /// Most at a time.
+        /// Peak memory in bytes.
         taken: u64,
-        /// Of the input.
+        /// The input's length.
         length: usize,
-        /// For that length.
+        /// The limit for that length.
         allowed: u64,
     },
-    /// It took too long.
-    #[error("{taken:?} for an input of {length} bytes; {allowed:?} are allowed")]
+    /// It exceeded its time limit.
+    #[error("took {taken:?} for an input of {length} bytes; the limit is {allowed:?}")]
     Time {
-        /// The fastest of several.
+        /// The fastest run.
         taken: Duration,
-        /// Of the input.
+        /// The input's length.
         length: usize,
-        /// For that length.
+        /// The limit for that length.
         allowed: Duration,
     },
 }
 
-/// Tries an input.
+/// Runs `target` on one input.
 pub fn run(target: &Target, input: &[u8]) -> Result<(), Fault> {
     let length = input.len();
     let allowed = Duration::from_millis(TIME_BASE_MS) + Duration::from_micros(TIME_BYTE_US * length as u64);
@@ -65,7 +65,7 @@ pub fn run(target: &Target, input: &[u8]) -> Result<(), Fault> {
 
 fn text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-    text.unwrap_or("a panic without words").to_owned()
+    text.unwrap_or("panic without a message").to_owned()
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! A cluster over several hosts under load while hosts fail: faults by a seed, what clients were told, and whether it was
-//! right.
+//! Chaos tests: injects seeded faults into a multi-host cluster under load, and checks what clients observed.
 
 pub mod absences;
 pub mod changes;
@@ -20,48 +19,48 @@ use report::Sample;
 use std::time::{Duration, Instant};
 use workload::{Record, Workload};
 
-/// How long a cluster may take to take writes again when nothing is broken any more.
+/// How long writes may take to resume after a fault is cleared.
 const HEALED: Duration = Duration::from_secs(30);
 
-/// What was seen of one fault.
+/// The measured effect of one fault.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// What was done, and for how long.
+    /// The fault and its duration.
     pub step: Step,
-    /// When, since the beginning.
+    /// When it began, from the start of the run.
     pub at: Duration,
-    /// Whether it was the host of the apiserver that led.
+    /// Whether it affected the Raft leader's host.
     pub hits_leader: bool,
-    /// The longest time without an acknowledged write until the next fault.
+    /// Write unavailability: the longest interval without an acknowledged write, up to the next fault.
     pub standstill: Duration,
-    /// The longest time that one client was told nothing meanwhile.
+    /// The longest interval in which any single client got no response, over the same period.
     pub silence: Duration,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Replays the same faults.
+    /// The seed that reproduces the faults.
     pub seed: u64,
-    /// Every fault.
+    /// The injected faults.
     pub faults: Vec<Seen>,
-    /// What clients and watchers were told.
+    /// What clients and watchers observed.
     pub record: Record,
-    /// Memory of every process over time.
+    /// Memory samples of all processes.
     pub memory: Vec<Sample>,
-    /// What was wrong; nothing, if all promises were kept.
+    /// The violated guarantees. Empty if the run passed.
     pub violations: Vec<String>,
-    /// How often it was looked at what runs on the hosts while they failed; `None` where containers are simulated.
+    /// How often the hosts were checked for duplicate containers. `None` with simulated containers.
     pub looks: Option<usize>,
-    /// Workers that were away for longer meanwhile.
+    /// The long worker outages during the run.
     pub absences: Vec<Absence>,
-    /// How often what runs was changed meanwhile.
+    /// The number of workload changes during the run.
     pub changes: usize,
-    /// What was wrong with pods when everything was healed; `None` where nobody looked.
+    /// Problems with pods after recovery. `None` if they were not checked.
     pub pods: Option<Vec<String>>,
 }
 
-/// Credentials of the admin user for each control plane, that one first and all others behind it.
+/// Admin credentials for each control plane, with its own NATS server listed first.
 pub fn credentials(testbed: &Testbed, control_planes: usize) -> anyhow::Result<Vec<Credentials>> {
     let hosts = &testbed.hosts[..control_planes];
     let admin = Credentials::load(&hosts[0].home().join("credentials/admin.json"))?;
@@ -74,7 +73,7 @@ pub fn credentials(testbed: &Testbed, control_planes: usize) -> anyhow::Result<V
     Ok((0..control_planes).map(turned).collect())
 }
 
-/// Lets faults happen to the control planes under load, one after another until `limit` is over, and judges what was seen.
+/// Injects `steps` one at a time under load until `limit` has passed, then checks the history.
 pub async fn run(
     testbed: &Testbed,
     control_planes: usize,
@@ -92,7 +91,7 @@ pub async fn run(
         }
         eprintln!("{:>6.1} s  {}", at.as_secs_f32(), step.fault);
         let hits_leader = step.fault.host().is_some_and(|host| leader(testbed) == Some(host));
-        // What the testbed cannot do is told and costs nothing of what was seen.
+        // Report a testbed failure as a violation, so that the results so far are kept.
         let failed = |error: anyhow::Error| format!("the testbed failed at {:.1} s: {error:#}", at.as_secs_f32());
         violations.extend(step.fault.change(testbed, true).map_err(failed).err());
         rest(step.lasts, testbed, &workload, &mut memory).await;
@@ -104,7 +103,7 @@ pub async fn run(
         }
         rest(step.rest, testbed, &workload, &mut memory).await;
         if let Err(error) = workload.wait_for_writes(HEALED).await {
-            // What was seen until now tells why.
+            // Stop here; the history so far helps to explain the failure.
             violations.push(format!("{error:#}"));
             break;
         }
@@ -126,7 +125,7 @@ pub async fn run(
     Ok(Outcome { seed, faults, record, memory, violations, looks, absences: Vec::new(), changes: 0, pods: None })
 }
 
-/// Number of the host whose apiserver leads, from 0.
+/// The zero-based index of the Raft leader's host.
 fn leader(testbed: &Testbed) -> Option<usize> {
     let members = testbed.kubus(&["member", "list"]).ok()?;
     let line = members.lines().find(|line| line.split_whitespace().nth(2) == Some("true"))?;

@@ -1,19 +1,19 @@
-//! The floor: two networks with a cable between them and nothing else.
+//! The network baseline: two namespaces connected by a veth pair.
 
 use kubus_tests::testbed::command::run;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-/// Two networks, gone when this is dropped.
+/// Two connected network namespaces, deleted on drop.
 pub struct Cable {
     names: [String; 2],
 }
 
 impl Cable {
-    /// Address of the second end.
+    /// The address in the second namespace.
     pub const FAR: Ipv4Addr = Ipv4Addr::new(198, 18, 75, 2);
 
-    /// Makes both.
+    /// Creates the namespaces and the veth pair.
     pub fn new() -> anyhow::Result<Self> {
         let id = std::process::id();
         let cable = Self { names: [format!("kubus-bench-{id}-a"), format!("kubus-bench-{id}-b")] };
@@ -29,7 +29,7 @@ impl Cable {
         Ok(cable)
     }
 
-    /// Both ends, as files to enter them by.
+    /// The paths of both namespaces.
     pub fn ends(&self) -> [PathBuf; 2] {
         self.names.each_ref().map(|name| PathBuf::from(format!("/run/netns/{name}")))
     }

@@ -1,4 +1,4 @@
-//! Pods' network beside a bare cable in the same run, names, and what thousands of services cost a node.
+//! Network benchmarks: pod traffic compared with a veth pair, DNS, and scaling to thousands of Services.
 
 mod cable;
 mod names;
@@ -11,15 +11,15 @@ use kubus_tests::{Cluster, images};
 use std::time::Duration;
 use wire::Wire;
 
-/// Port that swallows what it is sent, and one that answers byte by byte.
+/// The ports of the discard server and the echo server.
 const STREAM: u16 = 7_001;
 const ECHO: u16 = 7_002;
-/// Each way is measured so often, in turns: the machine's speed changes meanwhile.
+/// The paths are measured in alternating rounds, because the machine's speed varies over time.
 const ROUNDS: u32 = 5;
-/// Questions for names under way at the same time.
+/// Concurrent DNS clients.
 const CLIENTS: usize = 16;
 
-/// Two pods, and a service before the second.
+/// Two pods, and a Service in front of the second.
 const MANIFEST: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -37,7 +37,7 @@ metadata: {name: far}
 spec: {selector: {app: far}, ports: [{name: stream, port: 7001}, {name: echo, port: 7002}]}
 "#;
 
-/// Measures everything; each figure takes `span`.
+/// Runs all network benchmarks. Each measurement takes `span`.
 pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
     images::ensure();
     let cable = Cable::new()?;
@@ -55,29 +55,29 @@ pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
         wire::answer(network, ECHO, 1)?;
     }
     let bare = Wire { network: near, to: Cable::FAR };
-    let ways = [
-        ("a bare cable", bare),
+    let paths = [
+        ("veth pair", bare),
         ("pod to pod", Wire { network: pod.clone(), to: behind }),
-        ("pod through a service", Wire { network: pod.clone(), to: service }),
+        ("pod to Service", Wire { network: pod.clone(), to: service }),
     ];
-    ways[2].1.until(ECHO, 1, Duration::from_secs(10))?;
-    println!("\nbetween two pods of one node");
-    compare(&ways, span / ROUNDS)?;
+    paths[2].1.until(ECHO, 1, Duration::from_secs(10))?;
+    println!("\nTCP between two pods on one node");
+    compare(&paths, span / ROUNDS)?;
 
-    println!("\nnames");
+    println!("\nDNS");
     let name = "kubernetes.default.svc.cluster.local";
-    names::ask(&pod, name, 1, span)?.print("a service's address, 1 client");
-    names::ask(&pod, name, CLIENTS, span)?.print(&format!("a service's address, {CLIENTS} clients"));
+    names::ask(&pod, name, 1, span)?.print("Service name lookups, 1 client");
+    names::ask(&pod, name, CLIENTS, span)?.print(&format!("Service name lookups, {CLIENTS} clients"));
     scale::measure(&cluster, &pod, span, services).await
 }
 
-/// Measures all ways in turns, and prints each beside the first.
-fn compare(ways: &[(&str, Wire)], span: Duration) -> anyhow::Result<()> {
-    let mut rates = vec![Vec::new(); ways.len()];
-    let mut trips = vec![Vec::new(); ways.len()];
-    let mut connections = vec![Vec::new(); ways.len()];
+/// Measures all paths in alternating rounds and compares each with the first.
+fn compare(paths: &[(&str, Wire)], span: Duration) -> anyhow::Result<()> {
+    let mut rates = vec![Vec::new(); paths.len()];
+    let mut trips = vec![Vec::new(); paths.len()];
+    let mut connections = vec![Vec::new(); paths.len()];
     for _ in 0..ROUNDS {
-        for (i, (_, wire)) in ways.iter().enumerate() {
+        for (i, (_, wire)) in paths.iter().enumerate() {
             rates[i].push(wire.throughput(STREAM, span)?);
             trips[i].extend(wire.round_trips(ECHO, span)?.latencies().iter().copied());
             connections[i].extend(wire.connections(ECHO, span)?.latencies().iter().copied());
@@ -88,17 +88,17 @@ fn compare(ways: &[(&str, Wire)], span: Duration) -> anyhow::Result<()> {
         rates.sort_by(f64::total_cmp);
         rates[rates.len() / 2]
     };
-    let floor = median(&rates[0]);
-    for ((name, _), rates) in ways.iter().zip(&rates) {
+    let baseline = median(&rates[0]);
+    for ((name, _), rates) in paths.iter().zip(&rates) {
         let rate = median(rates);
-        let text = format!("{:.1} Gbit/s, {:.2}x of the cable", rate * 8.0 / 1e9, rate / floor);
-        print_value(&format!("{name}: one stream"), text);
+        let text = format!("{:.1} Gbit/s   vs veth pair: {:.2}x", rate * 8.0 / 1e9, rate / baseline);
+        print_value(&format!("{name}: throughput, 1 stream"), text);
     }
-    for (what, latencies) in [("there and back", trips), ("new connection", connections)] {
+    for (what, latencies) in [("1-byte round trips", trips), ("new connections", connections)] {
         let whole = span * ROUNDS;
         let figures: Vec<Figure> = latencies.into_iter().map(|all| Figure::new(all, whole)).collect();
-        for ((name, _), figure) in ways.iter().zip(&figures) {
-            figure.print_beside(&format!("{name}: {what}"), &figures[0], "the cable");
+        for ((name, _), figure) in paths.iter().zip(&figures) {
+            figure.print_beside(&format!("{name}: {what}"), &figures[0], "veth pair");
         }
     }
     Ok(())

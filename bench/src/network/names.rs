@@ -1,4 +1,4 @@
-//! Questions for names, as pods ask them.
+//! DNS lookups from a pod's network namespace.
 
 use super::wire::repeat;
 use crate::figures::Figure;
@@ -8,7 +8,7 @@ use kubus_tests::traffic::within;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Asks for the address of `name` from the network of a pod, `clients` at once.
+/// Resolves `name` repeatedly from `clients` threads in the namespace `network`.
 pub fn ask(network: &Path, name: &'static str, clients: usize, span: Duration) -> anyhow::Result<Figure> {
     let begun = Instant::now();
     let ask = move || {
@@ -18,7 +18,7 @@ pub fn ask(network: &Path, name: &'static str, clients: usize, span: Duration) -
     let all: Vec<_> = (0..clients).map(|_| within(network, ask)).collect::<std::io::Result<_>>()?;
     let mut latencies = Vec::new();
     for client in all {
-        let figure = client.join().ok().context("a client panicked")??.context("a question failed")?;
+        let figure = client.join().ok().context("a client panicked")??.context("a DNS query failed")?;
         latencies.extend(figure.latencies().iter().copied());
     }
     Ok(Figure::new(latencies, begun.elapsed()))

@@ -1,5 +1,4 @@
-//! What thousands of services cost a node: time until its rules have them, time until a change is in them, time of a new
-//! connection, memory.
+//! The cost of thousands of Services on a node: rule programming latency, connection latency and memory.
 
 use super::wire::{self, Wire};
 use crate::api::{expect_ok, megabytes};
@@ -15,29 +14,29 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Endpoints of each service.
+/// Endpoints per Service.
 const ENDPOINTS: usize = 10;
-/// Services that there are at first.
+/// Services in the baseline measurement.
 const FEW: usize = 10;
-/// Creates under way at the same time.
+/// Concurrent creates.
 const CREATES: usize = 32;
-/// Changes of which each is waited for.
+/// Endpoint updates per measurement.
 const CHANGES: u8 = 21;
-/// Ports of the pod that answer with different words, from which a changed service is known.
-const WORDS: [(u16, u8); 2] = [(7_011, 11), (7_012, 12)];
-/// How long anything may take.
+/// The backend's ports and the byte that each returns, which shows where the Service points.
+const BACKENDS: [(u16, u8); 2] = [(7_011, 11), (7_012, 12)];
+/// Timeout for an update to take effect.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// Measures a node with few services, and then with `count`.
+/// Measures a node with [`FEW`] Services and then with `count`.
 pub async fn measure(cluster: &Cluster, pod: &Path, span: Duration, count: usize) -> anyhow::Result<()> {
     let bus = cluster.bus().await;
-    for (port, word) in WORDS {
+    for (port, word) in BACKENDS {
         wire::answer(&cluster.network_of("far"), port, word)?;
     }
     let behind = cluster.run("kubus get pod far -o jsonpath={.status.podIP}");
     let probe = Probe { bus: bus.clone(), behind: behind.trim().to_owned(), wire: None };
     probe.put(Method::Post, "/api/v1/namespaces/default/services", &service("probe")).await?;
-    probe.lead_to(Method::Post, 0).await?;
+    probe.point_to(Method::Post, 0).await?;
     let to: Ipv4Addr = cluster.run("kubus get service probe -o jsonpath={.spec.clusterIP}").trim().parse()?;
     let probe = Probe { wire: Some(Wire { network: pod.to_owned(), to }), ..probe };
     create(&bus, 0..FEW).await?;
@@ -47,22 +46,22 @@ pub async fn measure(cluster: &Cluster, pod: &Path, span: Duration, count: usize
     create(&bus, FEW..count).await?;
     let created = begun.elapsed();
     let caught_up = probe.change(1).await?;
-    print_value("services made", format!("{} in {:.1} s", count - FEW, created.as_secs_f64()));
-    print_value("a change made right after them is in the rules", format!("{} ms later", caught_up.as_millis()));
+    print_value("Service creation", format!("{} Services in {:.1} s", count - FEW, created.as_secs_f64()));
+    print_value("latency of the next endpoint update", format!("{} ms", caught_up.as_millis()));
     probe.measure(cluster, count, span).await?;
 
-    // An agent that starts again has everything to read and to load.
+    // A restarted node agent must list everything and reload all rules.
     let agent = "nodeagent-kubus";
     cluster.signal(agent, nix::sys::signal::Signal::SIGKILL);
     let begun = Instant::now();
     cluster.run("kubus up");
     probe.change(1).await?;
     let took = begun.elapsed().as_secs_f64();
-    print_value("an agent that starts again has changed the rules", format!("{took:.1} s after it was killed"));
+    print_value("node agent restart to rules updated", format!("{took:.1} s"));
     Ok(())
 }
 
-/// A service that is led now here, now there.
+/// A Service that is switched between two backend ports.
 struct Probe {
     bus: Bus,
     behind: String,
@@ -75,31 +74,31 @@ impl Probe {
         expect_ok(self.bus.clone(), ApiRequest { body, ..ApiRequest::new(method, path) }).await
     }
 
-    async fn lead_to(&self, method: Method, word: usize) -> anyhow::Result<()> {
+    async fn point_to(&self, method: Method, word: usize) -> anyhow::Result<()> {
         let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
         let path = if method == Method::Put { format!("{path}/probe") } else { path.to_owned() };
-        self.put(method, &path, &slice("probe", WORDS[word].0, std::slice::from_ref(&self.behind))).await
+        self.put(method, &path, &slice("probe", BACKENDS[word].0, std::slice::from_ref(&self.behind))).await
     }
 
-    /// Leads the service elsewhere; how long that took, from the answer of the store.
+    /// Switches the backend port. Returns the time from the API response until new connections reach that port.
     async fn change(&self, word: usize) -> anyhow::Result<Duration> {
-        let wire = self.wire.clone().context("an address")?;
-        self.lead_to(Method::Put, word).await?;
+        let wire = self.wire.clone().context("the probe Service has no address")?;
+        self.point_to(Method::Put, word).await?;
         let begun = Instant::now();
-        let changed = tokio::task::spawn_blocking(move || wire.until(80, WORDS[word].1, LIMIT)).await??;
+        let changed = tokio::task::spawn_blocking(move || wire.until(80, BACKENDS[word].1, LIMIT)).await??;
         Ok(changed.saturating_duration_since(begun))
     }
 
     async fn measure(&self, cluster: &Cluster, services: usize, span: Duration) -> anyhow::Result<()> {
-        println!("\n{services} services with {} endpoints", services * ENDPOINTS);
+        println!("\n{services} Services with {} endpoints", services * ENDPOINTS);
         let (begun, mut changes) = (Instant::now(), Vec::new());
         for change in 0..CHANGES {
             changes.push(self.change(usize::from(change % 2)).await?);
         }
-        Figure::new(changes, begun.elapsed()).print("from the store to the rules");
-        let wire = self.wire.clone().context("an address")?;
-        tokio::task::spawn_blocking(move || wire.connections(80, span)).await??.print("new connection to a service");
-        print_value("memory of the agent", megabytes(cluster.memory_bytes("nodeagent-kubus")));
+        Figure::new(changes, begun.elapsed()).print("endpoint updates, commit to nftables");
+        let wire = self.wire.clone().context("the probe Service has no address")?;
+        tokio::task::spawn_blocking(move || wire.connections(80, span)).await??.print("new connections to a Service");
+        print_value("node agent: resident memory", megabytes(cluster.memory_bytes("nodeagent-kubus")));
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Two ends of a network and what goes between them: streams, single bytes there and back, new connections.
+//! TCP servers and clients that measure throughput, round-trip latency and connection setup.
 
 use crate::figures::Figure;
 use anyhow::Context;
@@ -9,21 +9,21 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// What is written at a time.
+/// Size of one write in bytes.
 const BLOCK: usize = 128 << 10;
-/// How long the other end may be silent.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Connect and read timeout.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Where clients are, and the address that they speak to.
+/// A client's network namespace and its destination.
 #[derive(Clone, Debug)]
 pub struct Wire {
-    /// Their network.
+    /// The path of the client's namespace.
     pub network: PathBuf,
-    /// Address of the other end.
+    /// The destination address.
     pub to: Ipv4Addr,
 }
 
-/// Takes in whatever is sent to `port` in a network, as long as this program runs.
+/// Starts a discard server in the namespace `network`. It runs until the process exits.
 pub fn swallow(network: &Path, port: u16) -> anyhow::Result<()> {
     serve(network, port, |mut stream| {
         let mut buffer = vec![0; BLOCK];
@@ -31,7 +31,7 @@ pub fn swallow(network: &Path, port: u16) -> anyhow::Result<()> {
     })
 }
 
-/// Answers each byte with `word`.
+/// Starts a server that replies to each byte with `word`.
 pub fn answer(network: &Path, port: u16, word: u8) -> anyhow::Result<()> {
     serve(network, port, move |mut stream| {
         let _ = stream.set_nodelay(true);
@@ -50,7 +50,7 @@ fn serve(network: &Path, port: u16, with: impl Fn(TcpStream) + Clone + Send + 's
             std::thread::spawn(move || with(stream));
         }
     })?;
-    is_ready.recv().context("the server is in its network")?.map_err(anyhow::Error::msg)
+    is_ready.recv().context("the server could not enter its network namespace")?.map_err(anyhow::Error::msg)
 }
 
 impl Wire {
@@ -64,7 +64,7 @@ impl Wire {
         done?.with_context(|| format!("no connection to {to}"))
     }
 
-    /// Bytes a second over one connection.
+    /// Measures the throughput of one connection in bytes per second.
     pub fn throughput(&self, port: u16, span: Duration) -> anyhow::Result<f64> {
         self.run(port, move |to| {
             let mut stream = connect(to)?;
@@ -77,27 +77,27 @@ impl Wire {
         })
     }
 
-    /// A byte there and one back, again and again.
+    /// Measures one-byte round trips on one connection.
     pub fn round_trips(&self, port: u16, span: Duration) -> anyhow::Result<Figure> {
         self.run(port, move |to| {
             let mut stream = connect(to)?;
-            repeat(span, || say(&mut stream).map(drop))
+            repeat(span, || round_trip(&mut stream).map(drop))
         })
     }
 
-    /// New connections, one after the other, each with a byte there and one back.
+    /// Measures sequential new connections with one round trip each.
     pub fn connections(&self, port: u16, span: Duration) -> anyhow::Result<Figure> {
-        self.run(port, move |to| repeat(span, || connect(to).and_then(|mut stream| say(&mut stream)).map(drop)))
+        self.run(port, move |to| repeat(span, || connect(to).and_then(|mut stream| round_trip(&mut stream)).map(drop)))
     }
 
-    /// Connects until `word` is answered; when that was.
+    /// Reconnects until the server replies with `word`, and returns that time.
     pub fn until(&self, port: u16, word: u8, limit: Duration) -> anyhow::Result<Instant> {
         self.run(port, move |to| {
             let begun = Instant::now();
-            // Nobody may answer yet.
-            while connect(to).and_then(|mut stream| say(&mut stream)).ok() != Some(word) {
+            // Connections may fail until the rules are in place.
+            while connect(to).and_then(|mut stream| round_trip(&mut stream)).ok() != Some(word) {
                 if begun.elapsed() > limit {
-                    return Err(std::io::Error::other(format!("{word} did not answer within {limit:?}")));
+                    return Err(std::io::Error::other(format!("backend {word} did not respond within {limit:?}")));
                 }
             }
             Ok(Instant::now())
@@ -106,28 +106,28 @@ impl Wire {
 }
 
 fn connect(to: SocketAddr) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&to, PATIENCE)?;
+    let stream = TcpStream::connect_timeout(&to, TIMEOUT)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    // Ends without a farewell, and leaves its port to the next one: to look for a free port would take longer than to connect.
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    // Close with RST to avoid TIME_WAIT. Otherwise finding a free port would take longer than connecting.
     SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
     Ok(stream)
 }
 
-fn say(stream: &mut TcpStream) -> std::io::Result<u8> {
+fn round_trip(stream: &mut TcpStream) -> std::io::Result<u8> {
     let mut answer = [0];
     stream.write_all(&[1])?;
     stream.read_exact(&mut answer)?;
     Ok(answer[0])
 }
 
-/// Does something again and again.
+/// Times `work` repeatedly for `span`.
 pub fn repeat(span: Duration, mut work: impl FnMut() -> std::io::Result<()>) -> std::io::Result<Figure> {
     let (begun, mut latencies) = (Instant::now(), Vec::new());
     while begun.elapsed() < span {
-        let asked = Instant::now();
+        let sent = Instant::now();
         work()?;
-        latencies.push(asked.elapsed());
+        latencies.push(sent.elapsed());
     }
     Ok(Figure::new(latencies, begun.elapsed()))
 }

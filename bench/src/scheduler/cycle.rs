@@ -1,4 +1,4 @@
-//! The scheduler's own cycle: everything it does between seeing a pod and sending its binding, without a cluster.
+//! The scheduling cycle in isolation: everything from observing a pod to deciding its binding, without a cluster.
 
 use super::workload::{FILLERS, Workload, plain, seen_node, seen_pod};
 use k8s_openapi::api::core::v1::Pod;
@@ -9,40 +9,40 @@ use kubus_scheduler::surroundings::Surroundings;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pods that are seen, and decided about, at once; as many as the executor takes.
+/// Pods per batch, as in the scheduler's executor.
 const BATCH: usize = 256;
-/// Time that passes between two batches: enough for every pod that waits to be tried again.
+/// Simulated time between rounds, which exceeds the backoff of every pending pod.
 const STEP_MS: u64 = 11_000;
-/// How often pods that were seen together are decided about before the next are seen.
+/// Maximum scheduling rounds per batch.
 const ROUNDS: usize = 8;
 
-/// What a measurement gave.
+/// The result of one measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Run {
-    /// Pods that got a node.
+    /// Pods scheduled.
     pub placed: usize,
-    /// Pods that were evicted for them.
+    /// Pods preempted.
     pub evicted: usize,
-    /// Processor time spent on decisions.
+    /// CPU time spent on scheduling decisions.
     pub deciding: Duration,
-    /// Processor time spent on taking in what changed.
+    /// CPU time spent on processing watch events.
     pub observing: Duration,
 }
 
 impl Run {
-    /// Pods a second.
+    /// Throughput in pods per second of CPU time.
     pub fn rate(&self) -> f64 {
         self.placed as f64 / (self.deciding + self.observing).as_secs_f64().max(f64::EPSILON)
     }
 }
 
-/// Processor time of this thread: what others do on the machine meanwhile is not counted.
+/// This thread's CPU time, which excludes other load on the machine.
 fn spent() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(text.split(' ').next().and_then(|spent| spent.parse().ok()).unwrap_or(0))
 }
 
-/// What `act` takes, added to `sum`.
+/// Adds the CPU time of `act` to `sum`.
 fn timed<T>(sum: &mut Duration, act: impl FnOnce() -> T) -> T {
     let begin = spent();
     let result = act();
@@ -54,7 +54,7 @@ fn observed(pod: &Pod) -> ObservedPod {
     ObservedPod::read(pod).expect("a whole pod")
 }
 
-/// Places `pods` pods of a workload on `nodes` nodes.
+/// Schedules `pods` pods of a workload onto `nodes` nodes.
 pub fn run(workload: Workload, nodes: usize, pods: usize) -> Run {
     let mut scheduler = Scheduler::default();
     for nothing in Surroundings::nothing() {
@@ -81,7 +81,7 @@ pub fn run(workload: Workload, nodes: usize, pods: usize) -> Run {
         timed(&mut run.observing, || {
             batch.into_iter().for_each(|pod| scheduler.observe_pod(Change::Seen(pod), now_ms));
         });
-        // Those that others have to leave for are tried a second time, and each has two decisions.
+        // A pod that preempts others needs a second round.
         for _ in 0..ROUNDS {
             now_ms += STEP_MS;
             let decisions = timed(&mut run.deciding, || scheduler.decide(now_ms, first as u64, BATCH));
@@ -104,7 +104,7 @@ pub fn run(workload: Workload, nodes: usize, pods: usize) -> Run {
 
 type Seen = (Option<Arc<PodInfo>>, PodChange);
 
-/// What is seen after a decision was carried out; with the pod where it was bound.
+/// The watch events that a decision causes, with the pod if it was bound.
 fn outcome(workload: Workload, decision: Decision, run: &mut Run) -> Vec<Seen> {
     match decision {
         Decision::Bind { pod, node } => {

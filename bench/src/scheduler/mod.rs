@@ -1,4 +1,4 @@
-//! Pods a second: in the scheduler's own cycle, and from their creation to a binding that is synced to disk.
+//! Scheduling throughput: of the cycle alone, and end to end from pod creation to a committed binding.
 
 mod cycle;
 mod store;
@@ -7,24 +7,24 @@ mod workload;
 use crate::figures::print_value;
 use workload::Workload;
 
-/// A part of the figures.
+/// A subset of the scheduler benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Only {
-    /// Without a cluster.
+    /// The scheduling cycle alone, without a cluster
     Cycle,
-    /// Through the store.
+    /// End to end, through the API server
     Store,
 }
 
-/// Measures every kind of pod.
+/// Measures every workload.
 pub async fn measure(nodes: usize, pods: usize, only: Option<Only>) -> anyhow::Result<()> {
     if only != Some(Only::Store) {
-        println!("the scheduler's cycle, processor time of its one thread, {pods} pods of each kind");
+        println!("Scheduling cycle alone: throughput per second of CPU time, 1 thread, {pods} pods per workload");
         for workload in Workload::ALL {
             for nodes in [nodes / 5, nodes] {
                 let run = cycle::run(workload, nodes, pods);
-                let evicted = if run.evicted > 0 { format!(", {} evicted", run.evicted) } else { String::new() };
-                let text = format!("{:.0}/s, {} of {pods} placed{evicted}", run.rate(), run.placed);
+                let evicted = if run.evicted > 0 { format!(", {} preempted", run.evicted) } else { String::new() };
+                let text = format!("{:.0} pods/s, {} of {pods} scheduled{evicted}", run.rate(), run.placed);
                 print_value(&format!("{}, {nodes} nodes", workload.name()), text);
             }
         }

@@ -1,4 +1,4 @@
-//! The whole path: pods are created, seen, placed and bound, and the binding is in the store.
+//! End-to-end scheduling throughput, from pod creation to a committed binding.
 
 use super::workload::{Workload, node};
 use crate::api::{CONFIG_MAPS, expect_ok};
@@ -13,19 +13,19 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How many objects are created at once.
+/// Concurrent creates.
 const CREATES_IN_FLIGHT: usize = 64;
-/// After how long without an end a measurement is given up.
+/// Timeout of one measurement.
 const LIMIT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(50);
-/// How long the nodes may be silent, in milliseconds: nobody is to write in the middle of a measurement that they are gone.
+/// A long node grace period, so that the agentless nodes are not marked lost during a measurement.
 const NODE_GRACE_MS: &str = "3600000";
-/// Where the pods are.
+/// The pod collection.
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Measures the workloads that need nothing but nodes, on one apiserver.
+/// Measures the workloads that need only nodes, with one API server.
 pub async fn measure(nodes: usize, pods: usize) -> anyhow::Result<()> {
-    println!("\nfrom creation to binding in the store, one apiserver, {nodes} nodes without agents, {pods} pods");
+    println!("\nEnd to end, pod creation to committed binding: 1 API server, {nodes} nodes without agents, {pods} pods");
     for workload in [Workload::Plain, Workload::NodeAffinity, Workload::PodAffinity, Workload::Spread, Workload::Mixed]
     {
         let cluster = Cluster::up(&["--nodes", "0", "--runtime", "sim", "--node-grace-ms", NODE_GRACE_MS]);
@@ -35,16 +35,16 @@ pub async fn measure(nodes: usize, pods: usize) -> anyhow::Result<()> {
         let begin = Instant::now();
         create(&bus, PODS, all.into_iter()).await?;
         let created = begin.elapsed();
-        while waits(&bus).await? {
+        while has_pending(&bus).await? {
             ensure!(begin.elapsed() < LIMIT, "{}: not all pods are bound after {LIMIT:?}", workload.name());
             tokio::time::sleep(POLL).await;
         }
         let bound = begin.elapsed();
-        // One that is gone waits no more, either.
+        // A deleted pod would also no longer be pending.
         let left = count(&bus).await?;
-        ensure!(left == pods, "{}: only {left} of {pods} pods are there at the end", workload.name());
+        ensure!(left == pods, "{}: only {left} of {pods} pods exist at the end", workload.name());
         let rate = |span: Duration| pods as f64 / span.as_secs_f64();
-        let text = format!("{:.0}/s bound ({:.0}/s created)", rate(bound), rate(created));
+        let text = format!("{:.0} pods/s bound, {:.0} pods/s created", rate(bound), rate(created));
         print_value(workload.name(), text);
     }
     Ok(())
@@ -58,12 +58,11 @@ async fn create(bus: &Bus, path: &str, objects: impl Iterator<Item = Value>) -> 
     futures::stream::iter(creates).buffer_unordered(CREATES_IN_FLIGHT).try_collect().await
 }
 
-/// Gives the pods of each application an owner that exists, as those of a controller have: pods whose owner cannot be found
-/// are deleted.
+/// Gives each application's pods an existing owner. The garbage collector would delete pods whose owner is missing.
 async fn owned(bus: &Bus, mut pods: Vec<Value>) -> anyhow::Result<Vec<Value>> {
     let mut owners: BTreeMap<String, Value> = BTreeMap::new();
     for pod in &mut pods {
-        let app = pod["metadata"]["labels"]["app"].as_str().context("a pod is of no application")?;
+        let app = pod["metadata"]["labels"]["app"].as_str().context("a pod has no app label")?;
         let owner = match owners.get(app) {
             Some(owner) => owner.clone(),
             None => {
@@ -82,22 +81,22 @@ async fn owned(bus: &Bus, mut pods: Vec<Value>) -> anyhow::Result<Vec<Value>> {
     Ok(pods)
 }
 
-/// The first page of the pods that `fields` select, one pod long.
-async fn look(bus: &Bus, fields: &str) -> anyhow::Result<Value> {
+/// Lists pods with `limit=1` and the extra query `fields`.
+async fn first_page(bus: &Bus, fields: &str) -> anyhow::Result<Value> {
     let query = format!("limit=1{fields}");
     let page = bus.request_ok(ApiRequest { query, ..ApiRequest::new(Method::Get, PODS) }).await?;
     Ok(codec::decode(&page)?)
 }
 
-/// Whether a pod has no node yet.
-async fn waits(bus: &Bus) -> anyhow::Result<bool> {
-    let page = look(bus, "&fieldSelector=spec.nodeName%3D").await?;
+/// Whether any pod is still unscheduled.
+async fn has_pending(bus: &Bus) -> anyhow::Result<bool> {
+    let page = first_page(bus, "&fieldSelector=spec.nodeName%3D").await?;
     Ok(page["items"].as_array().is_some_and(|items| !items.is_empty()))
 }
 
-/// How many pods there are.
+/// The number of pods.
 async fn count(bus: &Bus) -> anyhow::Result<usize> {
-    let page = look(bus, "").await?;
+    let page = first_page(bus, "").await?;
     let more = usize::try_from(page["metadata"]["remainingItemCount"].as_u64().unwrap_or(0))?;
     Ok(page["items"].as_array().map_or(0, Vec::len) + more)
 }

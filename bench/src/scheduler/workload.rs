@@ -1,38 +1,38 @@
-//! Pods and nodes that a scheduler is measured with.
+//! The pods and nodes of the scheduler benchmarks.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
-/// Zones that the nodes are in.
+/// Number of zones.
 const ZONES: usize = 3;
-/// Pods of one application, as one controller has them.
+/// Pods per application.
 const PODS_OF_ONE: usize = 100;
-/// What every pod asks for.
+/// The CPU request of each pod.
 const CPU: &str = "100m";
-/// A node's processors: room for 40 such pods.
+/// A node's CPU capacity, enough for 40 pods.
 const NODE_CPU: &str = "4";
-/// Pods that fill a node for those that then preempt them, and what each asks for.
+/// The number and CPU request of the low-priority pods that fill each node for the preemption workload.
 pub const FILLERS: (usize, &str) = (4, "1");
 
-/// What the pods of a measurement are like.
+/// The scheduling constraints of a benchmark's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
-    /// They ask for CPU and memory, and have a controller.
+    /// Only CPU and memory requests.
     Plain,
-    /// They must be in one of two zones, and like one kind of disk.
+    /// Requires one of two zones and prefers a disk type.
     NodeAffinity,
-    /// No two of an application on one node; all of it in one zone, if possible.
+    /// Requires anti-affinity per node and prefers affinity per zone, within an application.
     PodAffinity,
-    /// Each application spread over zones, by one pod at most.
+    /// Spreads each application over zones with `maxSkew: 1`.
     Spread,
-    /// Every node is full of less important pods.
+    /// Every node is full of lower-priority pods.
     Preemption,
-    /// All but the last in turn, while every third pod that was placed ends.
+    /// The first four workloads in turn. In the cycle benchmark, every third scheduled pod is deleted.
     Mixed,
 }
 
 impl Workload {
-    /// Every one.
+    /// All workloads.
     pub const ALL: [Workload; 6] = [
         Workload::Plain,
         Workload::NodeAffinity,
@@ -42,13 +42,13 @@ impl Workload {
         Workload::Mixed,
     ];
 
-    /// As it is printed.
+    /// The label in the output.
     pub fn name(self) -> &'static str {
         match self {
             Workload::Plain => "plain pods",
             Workload::NodeAffinity => "node affinity",
             Workload::PodAffinity => "pod affinity and anti-affinity",
-            Workload::Spread => "spread over zones",
+            Workload::Spread => "topology spread",
             Workload::Preemption => "preemption",
             Workload::Mixed => "mixed, with churn",
         }
@@ -86,7 +86,7 @@ impl Workload {
                 pod["spec"]["priority"] = json!(1_000);
                 pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = json!(FILLERS.1);
             }
-            // Every application is of one kind.
+            // All pods of an application use the same workload.
             Workload::Mixed => return Self::ALL[(i / PODS_OF_ONE) % 4].pod(i),
         }
         pod
@@ -120,12 +120,12 @@ pub fn node(i: usize) -> Value {
     })
 }
 
-/// As the scheduler sees it.
+/// Node number `i` as a typed object.
 pub fn seen_node(i: usize) -> Node {
     serde_json::from_value(node(i)).expect("a node")
 }
 
-/// As the scheduler sees it, with its name for a uid; on `node`, if any.
+/// A typed pod whose UID is its name, optionally bound to `node`.
 pub fn seen_pod(mut pod: Value, node: Option<&str>) -> Pod {
     pod["metadata"]["uid"] = pod["metadata"]["name"].clone();
     pod["spec"]["schedulerName"] = json!("default-scheduler");

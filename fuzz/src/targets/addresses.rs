@@ -1,4 +1,4 @@
-//! Paths and queries. Two readers of one address must never take it for two different things.
+//! Request paths and queries. Two parsers must never interpret the same URI differently.
 
 use crate::{Form, PLAIN, Target};
 use http::{Method, Uri};
@@ -46,7 +46,7 @@ pub static ADDRESSES: Target = Target {
         let Ok(text) = std::str::from_utf8(input) else { return };
         assert_eq!(decode(&encode(text)), text);
         let Ok(uri) = text.parse::<Uri>() else { return };
-        // Whatever is accepted in an answer is read beside the path.
+        // Also use the input as an `Accept` header.
         drop(Format::negotiate(text, uri.path()));
         query_pairs(uri.query().unwrap_or_default());
         let Ok(route) = route::route(&Method::GET, &uri) else { return };

@@ -1,4 +1,4 @@
-//! Bodies of HTTP requests. What is read and written again is the same.
+//! HTTP request bodies, which must survive a round trip.
 
 use super::survives_the_bus;
 use crate::{Form, PLAIN, Target};
@@ -62,7 +62,7 @@ fn written_again(value: &Value) {
     assert!(again.duplicates.is_empty(), "nothing is written twice");
 }
 
-/// What an input's first byte stands for, so that few bytes lead into a message.
+/// The first input byte selects one of these kinds, so that short inputs get past the envelope.
 const KINDS: [(&str, &str); 8] = [
     ("v1", "Pod"),
     ("apps/v1", "Deployment"),
@@ -96,7 +96,7 @@ pub static PROTOBUF: Target = Target {
     ..PLAIN
 };
 
-/// A field of bytes as protobuf has it.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
     let mut length = content.len();

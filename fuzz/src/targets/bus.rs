@@ -1,4 +1,4 @@
-//! Messages on the bus. Whoever holds credentials of any part can send them.
+//! NATS messages, which any holder of component credentials can send.
 
 use super::survives_the_bus;
 use crate::{Form, PLAIN, Target};
@@ -12,11 +12,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// A message that was read says the same when it is written and read again.
-fn comes_back<T: DeserializeOwned + Serialize>(message: &T) {
+/// Asserts that a decoded message survives a round trip.
+fn assert_round_trip<T: DeserializeOwned + Serialize>(message: &T) {
     let first = codec::encode(message).expect("a message that was read can be written");
     let again: T = codec::decode(&first).expect("what was written can be read");
-    assert!(codec::encode(&again).expect("written") == first, "a message has changed on its way");
+    assert!(codec::encode(&again).expect("written") == first, "a round trip changed the message");
 }
 
 pub static API_MESSAGES: Target = Target {
@@ -32,14 +32,14 @@ pub static API_MESSAGES: Target = Target {
     run: |input| {
         let message = Bytes::copy_from_slice(input);
         if let Ok(request) = ApiRequest::decode(&message) {
-            comes_back(&request);
+            assert_round_trip(&request);
         }
         if let Ok(response) = ApiResponse::decode(&message) {
-            comes_back(&response);
+            assert_round_trip(&response);
             let mut joiner = Joiner::default();
-            let messages = chunk::split_response(&response).expect("an answer can be sent");
+            let messages = chunk::split_response(&response).expect("a response can be sent");
             let joined = messages.iter().find_map(|message| joiner.push(message).expect("a chunk"));
-            let joined = ApiResponse::decode(&joined.expect("whole")).expect("an answer");
+            let joined = ApiResponse::decode(&joined.expect("whole")).expect("a response");
             assert_eq!((joined.code, joined.body), (response.code, response.body));
         }
     },
@@ -55,10 +55,10 @@ pub static CHANGES: Target = Target {
     run: |input| {
         let message = Bytes::copy_from_slice(input);
         if let Ok(change) = Change::decode(&message) {
-            comes_back(&change);
+            assert_round_trip(&change);
         }
         if let Ok(changes) = Changes::decode(&message) {
-            comes_back(&changes);
+            assert_round_trip(&changes);
         }
     },
     ..PLAIN
@@ -71,11 +71,11 @@ pub static CHUNKS: Target = Target {
     words: &["index", "count", "data"],
     memory_multiple: 100,
     run: |input| {
-        // Messages of one payload, each behind its length.
+        // Treat the input as length-prefixed chunks of one payload.
         let (mut joiner, mut rest) = (Joiner::default(), input);
         while let Some((length, more)) = rest.split_first() {
             let (message, more) = more.split_at(usize::from(*length).min(more.len()));
-            // One that does not belong to the others is refused, and they can still become whole.
+            // A chunk that does not fit the others is rejected, and reassembly continues.
             drop(joiner.push(&Bytes::copy_from_slice(message)));
             rest = more;
         }
@@ -95,13 +95,13 @@ pub static STREAM_FRAMES: Target = Target {
     memory_multiple: 200,
     run: |input| {
         if let Ok(frame) = codec::decode::<Frame>(input) {
-            comes_back(&frame);
+            assert_round_trip(&frame);
         }
         if let Ok(ticket) = codec::decode::<StreamTicket>(input) {
-            comes_back(&ticket);
+            assert_round_trip(&ticket);
         }
         if let Ok(open) = codec::decode::<OpenStream>(input) {
-            comes_back(&open);
+            assert_round_trip(&open);
         }
     },
     ..PLAIN

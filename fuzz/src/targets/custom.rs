@@ -1,4 +1,4 @@
-//! Definitions of custom kinds: schemas, the objects they judge, and expressions.
+//! CRDs: their schemas, the custom resources that they validate, and CEL expressions.
 
 use crate::{Form, PLAIN, Target};
 use kubus_apiserver::cel::{Budget, Expression, Kind, Scope, dynamic};
@@ -156,7 +156,7 @@ pub static EXPRESSIONS: Target = Target {
         let Ok(expression) = Expression::compile(text, &[("self", Kind::Dyn)], &[]) else { return };
         let mut scope = Scope::default();
         scope.set("self", dynamic(&OBJECT));
-        // What costs too much or does not fit is an error; nothing else may happen.
+        // Cost and type errors are expected. Panics are not.
         drop(expression.evaluate(&scope, &mut Budget::default()));
     },
     ..PLAIN

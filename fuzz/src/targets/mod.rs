@@ -1,4 +1,4 @@
-//! Every target: its row, and what must hold.
+//! The fuzz targets and their shared helpers.
 
 mod addresses;
 mod bodies;
@@ -16,7 +16,7 @@ use crate::Target;
 use kubus_proto::codec;
 use serde_json::Value;
 
-/// Every target. A parser of what comes from outside belongs into one of these rows.
+/// All targets. Every parser of untrusted input must be covered by one.
 pub static TARGETS: &[&Target] = &[
     &addresses::ADDRESSES,
     &bodies::JSON,
@@ -46,18 +46,18 @@ pub static TARGETS: &[&Target] = &[
     &tokens::TOKENS,
 ];
 
-/// What one part read another can read, and it is the same.
+/// Asserts that a value survives a MessagePack round trip.
 fn survives_the_bus(value: &Value) {
     let packed = codec::encode(value).expect("a value that was read can be sent");
     assert_eq!(&codec::decode::<Value>(&packed).expect("what was sent can be read"), value);
 }
 
-/// A field by itself, null where there is none.
+/// Takes a field out of `value`, or returns null.
 fn part(value: &mut Value, field: &str) -> Value {
     value.get_mut(field).map(Value::take).unwrap_or_default()
 }
 
-/// A field's text, empty where there is none.
+/// Returns a string field, or an empty string.
 fn text<'v>(value: &'v Value, field: &str) -> &'v str {
     value[field].as_str().unwrap_or_default()
 }

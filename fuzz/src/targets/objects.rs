@@ -1,4 +1,4 @@
-//! Objects of every kind as they are written: their types, defaults and rules, and server-side apply.
+//! Objects of every kind: decoding, defaulting, validation and server-side apply.
 
 use super::{part, text};
 use crate::{Form, PLAIN, Target};
@@ -60,7 +60,7 @@ const WORDS: &[&str] = &[
     "default",
 ];
 
-/// The row of an object that its kind can read.
+/// The object's kind, if it is known and the object decodes as that kind.
 fn known(object: &Value) -> Option<&'static KindRow> {
     let row = by_kind(text(object, "apiVersion"), text(object, "kind"))?;
     behaviour::decode(row, object, FieldValidation::Ignore).ok().map(|_| row)
@@ -84,7 +84,7 @@ pub static OBJECTS: Target = Target {
         behaviour.default(&mut object);
         let mut again = object.clone();
         behaviour.default(&mut again);
-        assert_eq!(again, object, "what was filled in is not filled in again");
+        assert_eq!(again, object, "defaulting is idempotent");
         (behaviour.prepare_create)(&mut object);
         behaviour.validate(&object);
         behaviour.validate_update(&object, &sent);
@@ -114,12 +114,12 @@ pub static APPLY: Target = Target {
         };
         let once = match apply(&live, &stored.unwrap_or_default(), true) {
             Ok(once) => once,
-            Err(ApplyError::Conflicts(conflicts)) => panic!("forced, and yet in conflict: {conflicts}"),
+            Err(ApplyError::Conflicts(conflicts)) => panic!("a forced apply reported conflicts: {conflicts}"),
             Err(_) => return,
         };
         let managed = once.managed.unwrap_or(json!(null));
-        let twice = apply(&once.object, &managed, false).expect("what is so is in conflict with nobody");
-        assert_eq!(twice.object, once.object, "to apply again is no change");
+        let twice = apply(&once.object, &managed, false).expect("reapplying causes no conflict");
+        assert_eq!(twice.object, once.object, "apply is idempotent");
         assert_eq!(twice.managed.unwrap_or_default(), managed);
     },
     ..PLAIN

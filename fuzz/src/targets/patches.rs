@@ -1,4 +1,4 @@
-//! Patches in three languages, as `{"object": …, "patch": …}`, of a Pod's form.
+//! JSON, merge and strategic merge patches, applied with the Pod schema. Inputs are `{"object": …, "patch": …}`.
 
 use super::{part, survives_the_bus};
 use crate::{Form, PLAIN, Target};
@@ -6,12 +6,12 @@ use kubus_apiserver::patch::{PatchKind, apply_patch};
 use kubus_proto::kinds::pod;
 use serde_json::Value;
 
-/// What a patch makes of an object, where both are given and it fits.
+/// Returns the patched object and the patch, if the input parses and the patch applies.
 fn patched(kind: PatchKind, input: &[u8]) -> Option<(Value, Value)> {
     let mut read: Value = serde_json::from_slice(input).ok()?;
     let (object, patch) = (part(&mut read, "object"), part(&mut read, "patch"));
     let result = apply_patch(kind, &pod::ROW, &object, &patch).ok()?;
-    // Whoever lists the object after this must be able to read it.
+    // Clients that list the patched object must be able to decode it.
     survives_the_bus(&result);
     let text = result.to_string();
     assert_eq!(serde_json::from_str::<Value>(&text).ok(), Some(result.clone()), "clients can read the object");
@@ -41,7 +41,7 @@ pub static MERGE: Target = Target {
     run: |input| {
         if let Some((once, patch)) = patched(PatchKind::Merge, input) {
             let twice = apply_patch(PatchKind::Merge, &pod::ROW, &once, &patch);
-            assert_eq!(twice, Ok(once), "a merge patch applied twice is applied once");
+            assert_eq!(twice, Ok(once), "a merge patch is idempotent");
         }
     },
     ..PLAIN

@@ -1,4 +1,4 @@
-//! What members of the Raft group say to each other, as frames behind their lengths.
+//! Raft messages and their length-prefixed frames.
 
 use crate::{Form, PLAIN, Target};
 use bytes::Bytes;
@@ -8,13 +8,13 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-fn comes_back<T: Serialize + DeserializeOwned>(message: &[u8]) {
+fn assert_round_trip<T: Serialize + DeserializeOwned>(message: &[u8]) {
     let Ok(read) = wire::decode::<T>(message) else { return };
     let frames = wire::frames(1, &read).expect("a message that was read can be sent");
     let mut assembly = Assembly::default();
     let whole = frames.iter().find_map(|frame| assembly.push(frame).expect("a frame")).expect("a message");
     let again = wire::frames(1, &whole.decode::<T>().expect("a message")).expect("frames");
-    assert!(again == frames, "a message has changed on its way");
+    assert!(again == frames, "a round trip changed the message");
 }
 
 pub static RAFT: Target = Target {
@@ -30,9 +30,9 @@ pub static RAFT: Target = Target {
             drop(assembly.push(&Bytes::copy_from_slice(frame)));
             rest = more;
         }
-        comes_back::<AppendEntriesRequest<TypeConfig>>(input);
-        comes_back::<VoteRequest<TypeConfig>>(input);
-        comes_back::<TransferLeaderRequest<TypeConfig>>(input);
+        assert_round_trip::<AppendEntriesRequest<TypeConfig>>(input);
+        assert_round_trip::<VoteRequest<TypeConfig>>(input);
+        assert_round_trip::<TransferLeaderRequest<TypeConfig>>(input);
     },
     ..PLAIN
 };

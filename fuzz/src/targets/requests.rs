@@ -1,4 +1,4 @@
-//! Whole requests through the apiserver's pipeline, one after the other, as the admin user sends them.
+//! Sequences of admin requests through the whole API server pipeline.
 
 use super::text;
 use crate::{Form, PLAIN, Target};
@@ -14,10 +14,10 @@ use serde_json::Value;
 use std::sync::{Arc, LazyLock};
 use tokio::runtime::{Builder, Runtime};
 
-/// Most requests of one input.
+/// Maximum requests per input.
 const REQUESTS_LIMIT: usize = 8;
 
-/// Nobody is on the other side of a stream.
+/// A stub that opens no streams.
 struct NoStreams;
 
 impl OpenStreams for NoStreams {
@@ -29,11 +29,11 @@ impl OpenStreams for NoStreams {
 static RUNTIME: LazyLock<Runtime> =
     LazyLock::new(|| Builder::new_current_thread().enable_time().build().expect("a runtime"));
 
-/// What every cluster begins with.
-static BEGINNING: LazyLock<Arc<State>> = LazyLock::new(|| {
+/// The state of a newly bootstrapped cluster.
+static INITIAL_STATE: LazyLock<Arc<State>> = LazyLock::new(|| {
     let store = Arc::new(Local::new(State::default()));
     let api = Api::new(store.clone(), Arc::new(NoStreams));
-    assert!(RUNTIME.block_on(bootstrap::ensure(&api, None)), "what every cluster has");
+    assert!(RUNTIME.block_on(bootstrap::ensure(&api, None)), "bootstrap succeeds");
     store.state()
 });
 
@@ -90,47 +90,47 @@ pub static REQUESTS: Target = Target {
     memory_multiple: 40_000,
     run: |input| {
         let Ok(Value::Array(all)) = serde_json::from_slice::<Value>(input) else { return };
-        // Nobody out there is to be called.
+        // Skip webhook configurations, which would cause outgoing connections.
         if all.iter().any(|request| request.to_string().contains("clientConfig")) {
             return;
         }
-        let store = Arc::new(Local::new(State::clone(&BEGINNING)));
+        let store = Arc::new(Local::new(State::clone(&INITIAL_STATE)));
         let api = Api::new(store, Arc::new(NoStreams));
         for request in all.iter().take(REQUESTS_LIMIT) {
-            RUNTIME.block_on(ask(&api, request));
+            RUNTIME.block_on(send(&api, request));
         }
     },
     ..PLAIN
 };
 
-async fn ask(api: &Api, asked: &Value) {
-    let method = match text(asked, "method") {
+async fn send(api: &Api, input: &Value) {
+    let method = match text(input, "method") {
         "POST" => Method::Post,
         "PUT" => Method::Put,
         "PATCH" => Method::Patch,
         "DELETE" => Method::Delete,
         _ => Method::Get,
     };
-    let mut request = ApiRequest::new(method, text(asked, "path"));
-    (request.query, request.content_type) = (text(asked, "query").to_owned(), text(asked, "type").to_owned());
-    request.accept = text(asked, "accept").to_owned();
-    if !asked["body"].is_null() {
-        request.body = codec::encode(&asked["body"]).expect("a value").into();
+    let mut request = ApiRequest::new(method, text(input, "path"));
+    (request.query, request.content_type) = (text(input, "query").to_owned(), text(input, "type").to_owned());
+    request.accept = text(input, "accept").to_owned();
+    if !input["body"].is_null() {
+        request.body = codec::encode(&input["body"]).expect("a value").into();
     }
-    let answer = api.handle("admin", request).await;
-    let Ok(object) = codec::decode::<Value>(&answer.body) else { return };
-    // Kubernetes itself answers 500 to what is applied and does not fit its type.
+    let response = api.handle("admin", request).await;
+    let Ok(object) = codec::decode::<Value>(&response.body) else { return };
+    // Kubernetes also returns 500 for an apply patch that does not match the schema.
     let misfit = text(&object, "message").starts_with("failed to create typed patch object");
-    assert!(answer.code != 500 || misfit, "{object}");
-    // What was written can be read, and written back as it was read without a change.
-    let written = matches!(method, Method::Post | Method::Put | Method::Patch) && (200..300).contains(&answer.code);
+    assert!(response.code != 500 || misfit, "{object}");
+    // A written object must be readable, and writing it back must change nothing.
+    let written = matches!(method, Method::Post | Method::Put | Method::Patch) && (200..300).contains(&response.code);
     let name = text(&object["metadata"], "name");
-    if !written || name.is_empty() || text(asked, "query").contains("dryRun") {
+    if !written || name.is_empty() || text(input, "query").contains("dryRun") {
         return;
     }
     let path = match method {
-        Method::Post => format!("{}/{}", text(asked, "path").trim_end_matches('/'), kubus_proto::path::encode(name)),
-        _ => text(asked, "path").to_owned(),
+        Method::Post => format!("{}/{}", text(input, "path").trim_end_matches('/'), kubus_proto::path::encode(name)),
+        _ => text(input, "path").to_owned(),
     };
     let read = api.handle("admin", ApiRequest::new(Method::Get, path.clone())).await;
     if read.code != 200 {
@@ -141,6 +141,10 @@ async fn ask(api: &Api, asked: &Value) {
     let back = api.handle("admin", back).await;
     if back.code == 200 {
         let (before, after) = (codec::decode::<Value>(&read.body), codec::decode::<Value>(&back.body));
-        assert_eq!(after.expect("an object"), before.expect("an object"), "what is put back as it was read stays so");
+        assert_eq!(
+            after.expect("an object"),
+            before.expect("an object"),
+            "writing back an unchanged object is a no-op"
+        );
     }
 }

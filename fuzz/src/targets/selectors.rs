@@ -1,4 +1,4 @@
-//! Short texts with a grammar of their own: selectors, quantities, JSON paths.
+//! Small grammars: selectors, quantities and JSONPath.
 
 use crate::{Form, PLAIN, Target};
 use kubus_proto::jsonpath::{Path, Template};
@@ -18,7 +18,7 @@ pub static SELECTORS: Target = Target {
         if let Ok(selector) = Selector::parse(text) {
             assert_eq!(Selector::parse(&selector.to_string()), Ok(selector));
         }
-        // No field has a name that ends like that; a space before the sign tells it from `!=`.
+        // Skip paths that end in `!`. No field has such a name, and printed without a space it reads as `!=`.
         if let Ok(selector) = FieldSelector::parse(text)
             && !selector.paths().any(|path| path.ends_with('!'))
         {
@@ -82,12 +82,12 @@ pub static JSON_PATHS: Target = Target {
         "[9223372036854775807]",
     ],
     memory_multiple: 20_000,
-    // Ranges in ranges may print as much as is allowed.
+    // Nested `range` blocks can produce output up to the renderer's limit.
     memory_base_bytes: 1024 * 1024 * 1024,
     run: |input| {
         let Ok(text) = std::str::from_utf8(input) else { return };
         if let Ok(template) = Template::parse(text) {
-            // One that does not fit the object is refused.
+            // An error is fine if the template does not match the object.
             drop(template.render(&OBJECT));
         }
         if let Ok(path) = Path::parse_relaxed(text) {

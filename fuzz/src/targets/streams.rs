@@ -1,4 +1,4 @@
-//! What clients say when they change their protocol, and afterwards.
+//! Upgrade handshakes, WebSocket channel messages and SPDY frames.
 
 use crate::{Form, PLAIN, Target};
 use bytes::{Bytes, BytesMut};
@@ -26,7 +26,7 @@ pub static HANDSHAKES: Target = Target {
     ],
     memory_multiple: 200,
     run: |input| {
-        // A line for each header, the first one for the method.
+        // The first line is the method, and each further line is a header.
         let mut lines = input.split(|byte| *byte == b'\n');
         let mut request = Request::builder().method(lines.next().unwrap_or_default()).uri("/x");
         for line in lines {
@@ -59,7 +59,7 @@ pub static CHANNELS: Target = Target {
             let mut messages = vec![Message::binary(input.to_vec())];
             messages.extend(std::str::from_utf8(input).map(Message::text));
             for message in messages {
-                // Channels have one digit.
+                // The base64 variants encode the channel as one digit.
                 if let Decoded::Data { channel, data } = protocol.decode(message)
                     && channel < 10
                 {
@@ -72,7 +72,7 @@ pub static CHANNELS: Target = Target {
     ..PLAIN
 };
 
-/// All frames of some bytes that come in parts of `cut`.
+/// Decodes all frames from `bytes`, fed in chunks of size `cut`.
 fn frames(bytes: &[u8], cut: usize) -> Vec<Frame> {
     let (mut decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
     for part in bytes.chunks(cut) {
@@ -103,7 +103,7 @@ pub static SPDY: Target = Target {
             encoder.encode(frame, &mut written).expect("a frame that was read can be written");
         }
         let again = frames(&Bytes::from(written), usize::MAX);
-        assert!(again == read, "frames have changed on their way");
+        assert!(again == read, "a round trip changed the frames");
     },
     ..PLAIN
 };

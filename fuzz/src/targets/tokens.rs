@@ -1,4 +1,4 @@
-//! Bearer tokens. Whatever is changed in one, it is good for nothing afterwards.
+//! Bearer tokens. Any modification must invalidate a token.
 
 use crate::{Form, PLAIN, Target};
 use kubus_apiserver::authenticate::jws::SigningKey;
@@ -26,8 +26,8 @@ pub static TOKENS: Target = Target {
     memory_multiple: 200,
     run: |input| {
         let text = String::from_utf8_lossy(input);
-        assert!(KEY.verify(&text).is_err(), "nobody has signed {text:?}");
-        // The input as changes of a good token: three bytes each, for the place and what stands there.
+        assert!(KEY.verify(&text).is_err(), "accepted the unsigned token {text:?}");
+        // Treat the input as edits of a valid token: two bytes of position and one of value each.
         let mut changed = TOKEN.clone().into_bytes();
         for change in input.chunks_exact(3) {
             let place = usize::from(u16::from_be_bytes([change[0], change[1]])) % changed.len();

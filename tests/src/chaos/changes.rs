@@ -1,5 +1,5 @@
-//! What runs changes while hosts fail: a Deployment is rolled and scaled, a StatefulSet too is rolled and leaves lost hosts at
-//! once, Jobs come and go. Nothing is ever more than a few pods.
+//! Changes workloads during faults: rolls and scales a Deployment, rolls a StatefulSet, and creates and deletes Jobs.
+//! Each has only a few pods.
 
 use super::pods;
 use super::workload::send;
@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Between two changes.
+/// Interval between changes.
 const PAUSE: Duration = Duration::from_secs(5);
-/// How long one may take; while hosts fail some are lost, and the next one comes.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Most Jobs at a time.
+/// Timeout of one change. Failures are expected during faults and are not retried.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of Jobs.
 const JOBS: usize = 4;
 /// Pods of the StatefulSet.
 const MEMBERS: usize = 2;
@@ -27,7 +27,7 @@ const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const JOBS_PATH: &str = "/apis/batch/v1/namespaces/default/jobs";
 
-/// A client that changes what runs.
+/// A client that keeps changing workloads.
 pub struct Changes {
     bus: Bus,
     stop: Arc<AtomicBool>,
@@ -53,7 +53,7 @@ fn job(name: &str) -> Value {
             "command": ["sh", "-c", "sleep 2"]}]}}}})
 }
 
-/// A Deployment whose pods are made elsewhere as soon as their node counts as lost.
+/// A Deployment whose pods are replaced as soon as their node counts as lost.
 fn nimble() -> Value {
     let mut object = set(NIMBLE, NIMBLE_REPLICAS);
     object["kind"] = json!("Deployment");
@@ -61,7 +61,7 @@ fn nimble() -> Value {
     object
 }
 
-/// A Job is nothing to its pods once it is gone, unless they are to go too.
+/// Delete options that also remove a Job's pods, which are orphaned by default.
 fn with_pods() -> Value {
     json!({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"})
 }
@@ -82,49 +82,49 @@ async fn change(bus: &Bus, turn: usize) -> Result<(), BusError> {
         3 => send(bus, Method::Patch, &deployment, &replicas(pods::REPLICAS - 2 + turn / 6 % 4)).await,
         _ => {
             let name = format!("job-{}", turn % JOBS);
-            // The first time there is none.
+            // The Job does not exist in the first round.
             _ = send(bus, Method::Delete, &format!("{JOBS_PATH}/{name}"), &with_pods()).await;
             send(bus, Method::Post, JOBS_PATH, &job(&name)).await
         }
     }
 }
 
-async fn go_on(bus: Bus, is_over: Arc<AtomicBool>) -> usize {
-    let (mut turn, mut answered) = (0, 0);
+async fn run(bus: Bus, is_over: Arc<AtomicBool>) -> usize {
+    let (mut turn, mut succeeded) = (0, 0);
     while !is_over.load(Ordering::Relaxed) {
         turn += 1;
-        answered += usize::from(change(&bus, turn).await.is_ok());
+        succeeded += usize::from(change(&bus, turn).await.is_ok());
         tokio::time::sleep(PAUSE).await;
     }
-    answered
+    succeeded
 }
 
 impl Changes {
-    /// Makes the set and begins; the Deployment is there already.
+    /// Creates the StatefulSet and the fast-failover Deployment, and starts the changes. Call [`pods::begin`] first.
     pub async fn start(credentials: &Credentials) -> anyhow::Result<Self> {
         let bus = Bus::connect(credentials).await?;
         send(&bus, Method::Post, SETS, &set(SET, MEMBERS)).await?;
         send(&bus, Method::Post, DEPLOYMENTS, &nimble()).await?;
         let stop = Arc::new(AtomicBool::new(false));
-        let work = tokio::spawn(go_on(bus.with_deadline(PATIENCE), stop.clone()));
+        let work = tokio::spawn(run(bus.with_deadline(TIMEOUT), stop.clone()));
         Ok(Self { bus, stop, work })
     }
 
-    /// Ends the changes and takes back what is not to stay; gives how many were answered.
+    /// Stops, restores the replica count and deletes the Jobs. Returns the number of successful changes.
     pub async fn stop(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
-        let answered = self.work.await.unwrap_or_default();
-        // Where this fails pods are missing or too many, which is told by whoever judges them.
+        let succeeded = self.work.await.unwrap_or_default();
+        // If this fails, the final pod check reports the wrong replica count.
         let deployment = format!("{DEPLOYMENTS}/{}", pods::NAME);
         _ = send(&self.bus, Method::Patch, &deployment, &replicas(pods::REPLICAS)).await;
         for number in 0..JOBS {
             _ = send(&self.bus, Method::Delete, &format!("{JOBS_PATH}/job-{number}"), &with_pods()).await;
         }
-        answered
+        succeeded
     }
 }
 
-/// Waits until every pod of the set and of the Deployment that leaves lost hosts runs.
+/// Waits until all pods of the StatefulSet and the fast-failover Deployment are ready.
 pub fn settle(testbed: &Testbed) -> anyhow::Result<()> {
     [("statefulset", SET, MEMBERS), ("deployment", NIMBLE, NIMBLE_REPLICAS)].into_iter().try_for_each(
         |(kind, name, count)| {

@@ -1,4 +1,4 @@
-//! What happens to hosts: drawn from a seed, carried out on a testbed.
+//! The faults, their seeded schedule, and their injection into a testbed.
 
 use super::operator;
 use crate::testbed::{Delay, Link, Testbed};
@@ -11,38 +11,38 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-/// Something that goes wrong. Hosts are numbered from 0.
+/// A fault. Hosts are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Never drawn: to see how a cluster does that is left alone.
+    /// No fault, for a baseline run. Never scheduled at random.
     Nothing,
-    /// `kill -9` of an apiserver; it is started again at once.
+    /// SIGKILL to an API server, which is restarted at once.
     KillApiserver(usize),
-    /// An apiserver stands still and does not know it, while its host goes on.
+    /// SIGSTOP to an API server, while the rest of its host keeps running.
     HangApiserver(usize),
-    /// `kill -9` of a bus server.
+    /// SIGKILL to a NATS server.
     KillBus(usize),
-    /// Every process ends at once; the host comes back later.
+    /// A power failure, followed by a reboot.
     PowerCut(usize),
-    /// Its cable is pulled out.
+    /// The host is partitioned from all others.
     Cut(usize),
-    /// It hears one other host no more, which still hears it.
+    /// A one-way partition: the first host drops packets from the second.
     Deaf(usize, usize),
-    /// It and one other host hear each other no more, while both hear everybody else.
+    /// A partial partition: two hosts cannot reach each other, but both reach all others.
     Apart(usize, usize),
-    /// A part of all packets to it is lost.
+    /// The host loses this percentage of incoming packets.
     Loss(usize, u8),
-    /// Packets from and to it take so many milliseconds and overtake one another.
+    /// The host's packets are delayed by this many milliseconds and reordered.
     Delay(usize, u32),
-    /// Its disk takes so many writes a second.
+    /// The host's disk is limited to this many writes per second.
     SlowDisk(usize, u32),
-    /// The disk of its apiserver has no space for writes of clients.
+    /// The API server's disk is too full for client writes.
     FullDisk(usize),
-    /// Its clock is so many seconds ahead, or behind.
+    /// The host's clock is off by this many seconds.
     Clock(usize, i32),
-    /// It stands still and does not know it.
+    /// The host is paused.
     Freeze(usize),
-    /// All hosts lose power, and get it back one after another in this order.
+    /// All control planes lose power, then boot in this order.
     Blackout(Vec<usize>),
     /// It loses power, and a block of its store is zeroed at this percentage of the file. An operator repairs the member.
     Corruption(usize, u8),
@@ -50,14 +50,14 @@ pub enum Fault {
     Mistake(usize, usize),
 }
 
-/// A fault and the times around it.
+/// A fault and its timing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// What happens.
+    /// The fault.
     pub fault: Fault,
-    /// For how long.
+    /// How long it lasts.
     pub lasts: Duration,
-    /// How long nothing happens after it.
+    /// The pause after it is cleared.
     pub rest: Duration,
 }
 
@@ -65,29 +65,29 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let host = |number: &usize| format!("host {}", number + 1);
         match self {
-            Fault::Nothing => write!(f, "nothing"),
-            Fault::KillApiserver(on) => write!(f, "apiserver of {} killed", host(on)),
-            Fault::HangApiserver(on) => write!(f, "apiserver of {} hangs", host(on)),
-            Fault::KillBus(on) => write!(f, "bus server of {} killed", host(on)),
-            Fault::PowerCut(on) => write!(f, "{} without power", host(on)),
-            Fault::Cut(on) => write!(f, "{} cut off", host(on)),
-            Fault::Deaf(on, to) => write!(f, "{} does not hear {}", host(on), host(to)),
-            Fault::Apart(on, to) => write!(f, "{} and {} do not hear each other", host(on), host(to)),
-            Fault::Loss(on, percent) => write!(f, "{} loses {percent}% of its packets", host(on)),
-            Fault::Delay(on, mean_ms) => write!(f, "packets of {} take {mean_ms} ms", host(on)),
-            Fault::SlowDisk(on, count) => write!(f, "disk of {} takes {count} writes a second", host(on)),
+            Fault::Nothing => write!(f, "no fault"),
+            Fault::KillApiserver(on) => write!(f, "API server on {} killed", host(on)),
+            Fault::HangApiserver(on) => write!(f, "API server on {} paused", host(on)),
+            Fault::KillBus(on) => write!(f, "NATS server on {} killed", host(on)),
+            Fault::PowerCut(on) => write!(f, "{} powered off", host(on)),
+            Fault::Cut(on) => write!(f, "{} partitioned", host(on)),
+            Fault::Deaf(on, to) => write!(f, "{} drops packets from {}", host(on), host(to)),
+            Fault::Apart(on, to) => write!(f, "partition between {} and {}", host(on), host(to)),
+            Fault::Loss(on, percent) => write!(f, "{percent}% packet loss on {}", host(on)),
+            Fault::Delay(on, mean_ms) => write!(f, "{mean_ms} ms network latency on {}", host(on)),
+            Fault::SlowDisk(on, count) => write!(f, "disk of {} limited to {count} writes/s", host(on)),
             Fault::FullDisk(on) => write!(f, "disk of {} full", host(on)),
-            Fault::Clock(on, ahead_s) => write!(f, "clock of {} off by {ahead_s} s", host(on)),
+            Fault::Clock(on, ahead_s) => write!(f, "clock of {} skewed by {ahead_s} s", host(on)),
             Fault::Freeze(on) => write!(f, "{} frozen", host(on)),
             Fault::Corruption(on, _) => write!(f, "store of {} corrupted", host(on)),
-            Fault::Mistake(on, to) => write!(f, "{} without power, operator removes {}", host(on), host(to)),
-            Fault::Blackout(_) => write!(f, "all control planes without power"),
+            Fault::Mistake(on, to) => write!(f, "{} powered off, operator removes {}", host(on), host(to)),
+            Fault::Blackout(_) => write!(f, "all control planes powered off"),
         }
     }
 }
 
 impl Fault {
-    /// What kind of fault it is, whichever host has it.
+    /// The identifier of the fault's type. `--only` accepts it as well as [`Fault::name`], so it must not change.
     pub fn kind(&self) -> &'static str {
         match self {
             Fault::Nothing => "nothing",
@@ -110,7 +110,28 @@ impl Fault {
         }
     }
 
-    /// The host that has it.
+    /// The fault's type, as the report names it.
+    pub fn name(&self) -> &'static str {
+ match self {
+ Fault::Nothing => "no fault",
+ Fault::KillApiserver(_) => "API server killed",
+ Fault::HangApiserver(_) => "API server paused",
+ Fault::KillBus(_) => "NATS server killed",
+ Fault::PowerCut(_) => "power failure",
+ Fault::Cut(_) => "host partitioned",
+ Fault::Deaf(..) => "one-way partition",
+ Fault::Apart(..) => "partial partition",
+ Fault::Loss(..) => "packet loss",
+ Fault::Delay(..) => "network latency",
+ Fault::SlowDisk(..) => "slow disk",
+ Fault::FullDisk(_) => "full disk",
+ Fault::Clock(..) => "clock skew",
+ Fault::Blackout(_) => "power failure of all control planes",
+ Fault::Freeze(_) | Fault::Corruption(..) | Fault::Mistake(..) => self.kind(),
+ }
+ }
+
+    /// The affected host, if there is just one.
     pub fn host(&self) -> Option<usize> {
         match *self {
             Fault::KillApiserver(on) | Fault::KillBus(on) | Fault::PowerCut(on) | Fault::Cut(on) => Some(on),
@@ -124,7 +145,7 @@ impl Fault {
     }
 }
 
-/// Faults of `count` steps among `hosts` control planes; the same for the same seed.
+/// Generates `count` steps for `hosts` control planes. The same seed produces the same steps.
 pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
     let mut random = StdRng::seed_from_u64(seed);
     let step = |_| {
@@ -159,25 +180,25 @@ pub fn schedule(seed: u64, hosts: usize, count: usize) -> Vec<Step> {
 }
 
 impl Fault {
-    /// Whether it can happen on this testbed: a disk that all hosts share is not filled.
+    /// Whether this testbed supports the fault. A shared disk is never filled.
     pub fn is_possible(&self, testbed: &Testbed) -> bool {
         !matches!(*self, Fault::FullDisk(on) if !testbed.hosts[on].has_disk())
     }
 
-    /// Takes it back. A host that stays broken would end the run, so that what does not succeed, since everything here is
-    /// busy, is done once more from the beginning: a host without power may have started by halves.
+    /// Clears the fault. That can fail on a busy machine and leave a host half started, which would end the run, so on
+    /// failure this injects and clears it once more.
     pub(super) fn mend(&self, testbed: &Testbed) -> anyhow::Result<()> {
         self.change(testbed, false).or_else(|error| {
-            eprintln!("{self} could not be taken back, once more: {error:#}");
+            eprintln!("failed to clear the fault \"{self}\"; retrying: {error:#}");
             self.change(testbed, true)?;
             self.change(testbed, false)
         })
     }
 
-    /// Makes it so, or as it was.
+    /// Injects the fault if `begins` is true, and clears it otherwise.
     pub(super) fn change(&self, testbed: &Testbed, begins: bool) -> anyhow::Result<()> {
         let hosts = &testbed.hosts;
-        // What died often is started again after a pause; until then there is nobody to signal.
+        // A process in restart backoff does not exist and cannot be signalled.
         let signal = |on: usize, process: &str, signal: Signal| {
             let process = format!("{process}-{}", on + 1);
             match hosts[on].signal(&process, signal) {

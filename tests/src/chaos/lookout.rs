@@ -1,5 +1,6 @@
-//! Looks once a second at what runs on all hosts, whatever fails: no pod may run on two of them, no container of a pod and no
-//! pod's name twice. That holds on hosts that are cut off too: their pods run on, and nothing takes their names meanwhile.
+//! Checks all hosts once per second for duplicates: no pod name may run on two hosts or with two UIDs, and no container
+//! may run twice. This also holds during a partition, when a host's pods keep running and their names must not be
+//! reused.
 
 use crate::testbed::Host;
 use anyhow::{Context, ensure};
@@ -13,14 +14,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// An engine that says nothing for so long is frozen; it is asked again at the next look.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// Most things that are told; more of them tell nothing new.
-const MOST: usize = 50;
-/// The container that holds a pod's network runs nothing of the pod's.
+/// Timeout of a Docker request. A daemon that exceeds it is probably frozen, and is skipped in this round.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of violations reported.
+const VIOLATIONS_LIMIT: usize = 50;
+/// The name of a pod's sandbox container, which is ignored.
 const SANDBOX: &str = "POD";
 
-/// A container that runs.
+/// A running container.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Container {
     id: String,
@@ -32,64 +33,65 @@ struct Container {
     name: String,
 }
 
-/// Looks until it is told to stop.
+/// Checks for duplicates in a background thread.
 pub struct Lookout {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,
 }
 
 impl Lookout {
-    /// Begins; times are told from now on.
+    /// Starts the monitor. Reported times are relative to this call.
     pub fn start(hosts: &[Host]) -> Self {
         let (stop, hosts) = (Arc::new(AtomicBool::new(false)), hosts.to_vec());
         let is_over = stop.clone();
-        Self { stop, thread: std::thread::spawn(move || look(&hosts, &is_over)) }
+        Self { stop, thread: std::thread::spawn(move || monitor(&hosts, &is_over)) }
     }
 
-    /// Gives how often it looked, and everything that ran twice.
+    /// Returns the number of checks and the violations.
     pub fn stop(self) -> (usize, Vec<String>) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap_or_else(|_| (0, vec!["whoever looked for what runs twice panicked".to_owned()]))
+        self.thread.join().unwrap_or_else(|_| (0, vec!["cannot verify that nothing runs twice: the monitor thread panicked".to_owned()]))
     }
 }
 
-fn look(hosts: &[Host], is_over: &AtomicBool) -> (usize, Vec<String>) {
-    let (began, mut looks, mut before) = (Instant::now(), 0, BTreeSet::new());
-    // What lasts is told once, with the time at which it was seen first.
+fn monitor(hosts: &[Host], is_over: &AtomicBool) -> (usize, Vec<String>) {
+    let (began, mut checks, mut before) = (Instant::now(), 0, BTreeSet::new());
+    // Report each duplicate once, with the time when it was first seen.
     let mut found: BTreeMap<String, Duration> = BTreeMap::new();
     while !is_over.load(Ordering::Relaxed) {
         let at = Instant::now();
-        // A host without power runs nothing, and one that is frozen cannot tell.
-        let answers: Vec<Vec<Container>> = hosts.iter().filter_map(|host| running(host).ok()).collect();
-        looks += usize::from(!answers.is_empty());
-        let now: BTreeSet<Container> = answers.into_iter().flatten().collect();
-        for double in doubles(&before, &now) {
-            if found.len() < MOST {
-                found.entry(double).or_insert(at - began);
+        // Skip hosts that are powered off or frozen.
+        let responses: Vec<Vec<Container>> = hosts.iter().filter_map(|host| running(host).ok()).collect();
+        checks += usize::from(!responses.is_empty());
+        let now: BTreeSet<Container> = responses.into_iter().flatten().collect();
+        for duplicate in duplicates(&before, &now) {
+            if found.len() < VIOLATIONS_LIMIT {
+                found.entry(duplicate).or_insert(at - began);
             }
         }
         before = now;
         std::thread::sleep(INTERVAL.saturating_sub(at.elapsed()));
     }
-    let mut told: Vec<(Duration, String)> = found.into_iter().map(|(double, at)| (at, double)).collect();
-    told.sort();
-    let mut told: Vec<String> = told.iter().map(|(at, text)| format!("at {:.1} s {text}", at.as_secs_f32())).collect();
-    if looks == 0 {
-        told.push("no engine ever said what runs twice".to_owned());
+    let mut violations: Vec<(Duration, String)> = found.into_iter().map(|(duplicate, at)| (at, duplicate)).collect();
+    violations.sort();
+    let mut violations: Vec<String> = violations.iter().map(|(at, text)| format!("at {:.1} s {text}", at.as_secs_f32())).collect();
+    if checks == 0 {
+        violations.push("cannot verify that nothing runs twice: no Docker daemon responded".to_owned());
     }
-    (looks, told)
+    (checks, violations)
 }
 
-/// What an engine says, asked without its program: that would take more of the machine than all the rest of a look.
+/// Lists a host's containers over the Docker socket. Running the `docker` CLI would cost more than the rest of the
+/// check.
 fn running(host: &Host) -> anyhow::Result<Vec<Container>> {
-    let mut engine = UnixStream::connect(host.docker_host().trim_start_matches("unix://"))?;
-    engine.set_read_timeout(Some(PATIENCE))?;
-    engine.set_write_timeout(Some(PATIENCE))?;
-    // In this old version an answer is in one piece and ends with the connection.
-    engine.write_all(b"GET /containers/json HTTP/1.0\r\nHost: docker\r\n\r\n")?;
-    let mut answer = String::new();
-    engine.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("half an answer")?;
+    let mut socket = UnixStream::connect(host.docker_host().trim_start_matches("unix://"))?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
+    // With HTTP/1.0 the response is not chunked and ends at EOF.
+    socket.write_all(b"GET /containers/json HTTP/1.0\r\nHost: docker\r\n\r\n")?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").context("truncated response")?;
     ensure!(head.lines().next().is_some_and(|line| line.contains(" 200 ")), "{head}");
     let all: Vec<Value> = serde_json::from_str(body)?;
     Ok(all.iter().filter_map(|one| container(&host.name, one)).collect())
@@ -107,9 +109,9 @@ fn container(host: &str, value: &Value) -> Option<Container> {
     })
 }
 
-/// What runs twice. Hosts are asked one after another, and a name may go from one to the next meanwhile: only containers that
-/// two looks saw have surely run at the same time.
-fn doubles(before: &BTreeSet<Container>, now: &BTreeSet<Container>) -> Vec<String> {
+/// Finds duplicates. Hosts are queried in turn and a name may move in between, so only containers seen in two
+/// consecutive checks are known to have overlapped.
+fn duplicates(before: &BTreeSet<Container>, now: &BTreeSet<Container>) -> Vec<String> {
     let mut found = Vec::new();
     let lasting: Vec<&Container> = before.intersection(now).collect();
     for (place, one) in lasting.iter().enumerate() {
@@ -146,9 +148,9 @@ mod tests {
             (true, seen("2", "b", "set-0", "y", "main")),
         ] {
             let both = BTreeSet::from([first.clone(), other.clone()]);
-            assert_eq!(doubles(&both, &both).len(), usize::from(is_double), "{other:?}");
+            assert_eq!(duplicates(&both, &both).len(), usize::from(is_double), "{other:?}");
             // One may have ended before the other began.
-            assert!(doubles(&BTreeSet::from([first.clone()]), &both).is_empty(), "{other:?}");
+            assert!(duplicates(&BTreeSet::from([first.clone()]), &both).is_empty(), "{other:?}");
         }
         assert!(container("a", &json!({"Id": "1", "Labels": {"io.kubernetes.container.name": SANDBOX}})).is_none());
     }

@@ -1,4 +1,4 @@
-//! Pods on hosts that fail: what must be true of them when nothing is broken any more.
+//! Checks the pods and containers after all faults have been cleared.
 
 use super::changes;
 use crate::testbed::command::output;
@@ -7,31 +7,31 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-/// Pods of the Deployment that is watched.
+/// Replicas of the Deployment under test.
 pub(super) const REPLICAS: usize = 6;
 pub(super) const NAME: &str = "steady";
 
-/// Has pods wait for a lost node as long as it takes; others are made anew elsewhere after five minutes.
-const PATIENT: &str = r#"{"spec": {"template": {"spec": {"tolerations": [
+/// Tolerates a lost node indefinitely. By default, pods are evicted after five minutes.
+const TOLERATIONS: &str = r#"{"spec": {"template": {"spec": {"tolerations": [
     {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute"},
     {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute"}]}}}}"#;
 
-/// Makes a Deployment and waits until all its pods run.
+/// Creates the Deployment and waits until its pods are ready.
 pub fn begin(testbed: &Testbed) -> anyhow::Result<()> {
     testbed.kubus(&["create", "deployment", NAME, "--image=nginx:1.14.2", "--replicas=0"])?;
-    testbed.kubus(&["patch", "deployment", NAME, "-p", PATIENT])?;
+    testbed.kubus(&["patch", "deployment", NAME, "-p", TOLERATIONS])?;
     testbed.kubus(&["scale", "deployment", NAME, &format!("--replicas={REPLICAS}")])?;
     settle(testbed)
 }
 
-/// Waits until every node is Ready, and the Deployment has as many pods as it should, all of which run.
+/// Waits until all nodes and all replicas of the Deployment are ready.
 pub fn settle(testbed: &Testbed) -> anyhow::Result<()> {
     testbed.wait("all nodes", || Ok(testbed.ready_nodes()?.len() == testbed.hosts.len()))?;
     let wanted = format!("{REPLICAS}/{REPLICAS}");
     testbed.wait("the pods", || Ok(testbed.kubus(&["get", "deployment", NAME, "--no-headers"])?.contains(&wanted)))
 }
 
-/// What is wrong with pods once everything is healed: replicas that do not come back, containers that should not be.
+/// Returns the problems that remain after recovery: missing replicas and stray containers.
 pub fn judge(testbed: &Testbed, has_engines: bool) -> Vec<String> {
     let settled = [settle(testbed), changes::settle(testbed)].into_iter().filter_map(Result::err);
     let settled = settled.map(|error| format!("{error:#}"));
@@ -39,7 +39,7 @@ pub fn judge(testbed: &Testbed, has_engines: bool) -> Vec<String> {
     settled.chain(strays.unwrap_or_else(|error| vec![format!("{error:#}")])).collect()
 }
 
-/// A container as an engine knows it: uid of its pod, and its name in it.
+/// A container's pod UID and name.
 type Container = (String, String);
 
 fn running(host: &Host) -> anyhow::Result<Vec<Container>> {
@@ -54,11 +54,11 @@ fn list(host: &Host, arguments: &[&str]) -> anyhow::Result<String> {
     output(Command::new("docker").env("DOCKER_HOST", host.docker_host()).arg("ps").args(arguments))
 }
 
-/// What is wrong with the containers of all hosts: one that no pod of its node has, or the same one twice. Waits for the
-/// agents to clean up, and gives what is left.
+/// Waits for the node agents to clean up, then returns the containers that are duplicates or belong to no pod on their
+/// node.
 pub fn strays(testbed: &Testbed) -> anyhow::Result<Vec<String>> {
     let mut last = Vec::new();
-    let cleaned = testbed.wait("the containers of gone pods", || {
+    let cleaned = testbed.wait("the removal of orphaned containers", || {
         let pods: Value = serde_json::from_str(&testbed.kubus(&["get", "pods", "-A", "-o", "json"])?)?;
         let mut by_node: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for pod in pods["items"].as_array().into_iter().flatten() {
@@ -70,7 +70,7 @@ pub fn strays(testbed: &Testbed) -> anyhow::Result<Vec<String>> {
             let mut seen = BTreeSet::new();
             for container in running(host)? {
                 if !by_node.get(host.name.as_str()).is_some_and(|uids| uids.contains(container.0.as_str())) {
-                    last.push(format!("{} runs {container:?} of no pod", host.name));
+                    last.push(format!("{} runs the orphaned container {container:?}", host.name));
                 }
                 if !seen.insert(container.clone()) {
                     last.push(format!("{} runs {container:?} twice", host.name));
@@ -82,7 +82,7 @@ pub fn strays(testbed: &Testbed) -> anyhow::Result<Vec<String>> {
     if last.is_empty() { cleaned.map(|()| last) } else { Ok(last) }
 }
 
-/// Names of the hosts on which containers of a pod of that name run, whichever pod it is.
+/// The hosts that run containers of any pod with this name.
 pub fn hosts_of(testbed: &Testbed, pod: &str) -> anyhow::Result<Vec<String>> {
     let label = format!("label=io.kubernetes.pod.name={pod}");
     let mut found = Vec::new();
@@ -94,7 +94,7 @@ pub fn hosts_of(testbed: &Testbed, pod: &str) -> anyhow::Result<Vec<String>> {
     Ok(found)
 }
 
-/// Ids of all containers that run on a host.
+/// The IDs of a host's running containers.
 pub fn containers(host: &Host) -> anyhow::Result<BTreeSet<String>> {
     Ok(list(host, &["--quiet"])?.lines().map(str::to_owned).collect())
 }

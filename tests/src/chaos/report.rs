@@ -1,4 +1,4 @@
-//! A run as one page for people: what was done, what was promised, and what was seen.
+//! Renders the result of a chaos run as Markdown and HTML.
 
 use super::Outcome;
 use super::absences::Absence;
@@ -8,29 +8,29 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How the programs were built that are beside this one.
+/// The build profile, which the cluster's binaries share with this one.
 const BUILD: &str =
-    if cfg!(debug_assertions) { "built for tests, which are slow and check themselves" } else { "built for use" };
+    if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
 
 /// Size of a chart in pixels.
 const CHART: (f64, f64) = (900.0, 160.0);
-/// A process whose life is shorter shows no trend.
+/// The minimum process lifetime for estimating memory growth.
 const LONG_LIFE: Duration = Duration::from_secs(600);
 
-/// Memory of one process at one moment.
+/// One memory sample of a process.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// Since the beginning.
+    /// Time from the start of the run.
     pub at: Duration,
-    /// Host and process.
+    /// The component's name, such as `apiserver-1`.
     pub process: String,
-    /// Its id: another one is another life.
+    /// The PID, which changes on restart.
     pub id: i32,
     /// Resident memory in bytes.
     pub bytes: u64,
 }
 
-/// Memory of every process of the cluster now.
+/// Samples the memory of every process in the cluster.
 pub fn memory(testbed: &Testbed, at: Duration) -> Vec<Sample> {
     let mut samples = Vec::new();
     for host in &testbed.hosts {
@@ -49,52 +49,52 @@ pub fn memory(testbed: &Testbed, at: Duration) -> Vec<Sample> {
     samples
 }
 
-/// Median and greatest of some spans, in seconds.
+/// Returns the median and the maximum.
 fn spread(mut spans: Vec<f64>) -> (f64, f64) {
     spans.sort_by(f64::total_cmp);
     (spans.get(spans.len() / 2).copied().unwrap_or_default(), spans.last().copied().unwrap_or_default())
 }
 
-/// The page in Markdown.
+/// Renders the report as Markdown.
 pub fn markdown(outcome: &Outcome) -> String {
     let (known, unknown) = outcome.record.writes();
     let reads = outcome.record.calls.iter().filter(|call| matches!(call.what, What::Read(_))).count();
     let mut text = format!(
-        "# A cluster while its hosts fail\n\nSeed {}; {:.0} s; {known} writes answered, {unknown} whose end nobody knows, {reads} reads. \
-         Programs were {BUILD}.\n\n",
+        "# Chaos test report\n\nSeed {}; duration {:.0} s; {known} acknowledged writes, {unknown} writes with unknown outcome, {reads} reads. \
+         Build: {BUILD}.\n\n",
         outcome.seed,
         outcome.record.length.as_secs_f64()
     );
     if outcome.changes > 0 {
-        let what = "a Deployment and a StatefulSet were rolled, the first scaled too, and Jobs came and went";
-        let _ = writeln!(text, "Meanwhile {what}: {} such changes.\n", outcome.changes);
+        let what = "Deployment and StatefulSet rollouts, Deployment scaling, Job creation and deletion";
+        let _ = writeln!(text, "Workload changes during the run: {} ({what}).\n", outcome.changes);
     }
-    text.push_str("| promise | kept |\n|---|---|\n");
+    text.push_str("| Guarantee | Held |\n|---|---|\n");
     let mark = |kept: bool| if kept { "yes" } else { "**no**" };
     let none = |word: &str| !outcome.violations.iter().any(|violation| violation.contains(word));
     let _ = writeln!(
         text,
-        "| every register is linearizable, and no answered write is lost | {} |",
+        "| Reads and writes are linearizable, and no acknowledged write is lost | {} |",
         mark(none("linearizable"))
     );
-    let _ = writeln!(text, "| every watcher hears every write once, all in one order | {} |", mark(none("watcher")));
-    let _ = writeln!(text, "| writes go on after every fault | {} |", mark(none("no write was answered")));
+    let _ = writeln!(text, "| Every watcher receives every write exactly once, in the same order | {} |", mark(none("watcher")));
+    let _ = writeln!(text, "| Writes resume after every fault | {} |", mark(none("no write was acknowledged")));
     if let Some(looks) = outcome.looks {
-        let promise = "no pod on two hosts, no container and no pod's name twice";
-        let _ = writeln!(text, "| {promise}, looked at {looks} times | {} |", mark(none("runs twice")));
+        let guarantee = "No pod, pod name or container runs twice";
+        let _ = writeln!(text, "| {guarantee} ({looks} checks) | {} |", mark(none("runs twice")));
     }
     if let Some(wrong) = &outcome.pods {
-        let promise = "all replicas run again, no container twice and none without its pod";
-        let _ = writeln!(text, "| {promise} | {} |", mark(wrong.is_empty()));
+        let guarantee = "All replicas recover, with no duplicate or orphaned containers";
+        let _ = writeln!(text, "| {guarantee} | {} |", mark(wrong.is_empty()));
     }
     for violation in outcome.violations.iter().chain(outcome.pods.iter().flatten()) {
         let _ = writeln!(text, "\n```\n{violation}\n```");
     }
-    text.push_str("\n## How long writes stood still\n\nOf all clients together; and the longest time in which one client was told nothing.\n");
-    text.push_str("\n| fault | times | median | longest | one client, median | longest |\n|---|---|---|---|---|---|\n");
+    text.push_str("\n## Write unavailability\n\nCluster: the longest interval without an acknowledged write from any client. Client: the longest interval in which a single client got no response.\n");
+    text.push_str("\n| Fault | Count | Cluster, median | Cluster, max | Client, median | Client, max |\n|---|---|---|---|---|---|\n");
     let mut kinds: BTreeMap<String, Vec<(f64, f64)>> = BTreeMap::new();
     for seen in &outcome.faults {
-        let kind = format!("{}{}", seen.step.fault.kind(), if seen.hits_leader { ", the leader's" } else { "" });
+        let kind = format!("{}{}", seen.step.fault.name(), if seen.hits_leader { " (leader)" } else { "" });
         kinds.entry(kind).or_default().push((seen.standstill.as_secs_f64(), seen.silence.as_secs_f64()));
     }
     for (kind, spans) in kinds {
@@ -106,7 +106,7 @@ pub fn markdown(outcome: &Outcome) -> String {
         );
     }
     absences(outcome, &mut text);
-    text.push_str("\n## Every fault\n\n| at | fault | for | writes stood still |\n|---|---|---|---|\n");
+    text.push_str("\n## Faults\n\n| Start | Fault | Duration | Write unavailability |\n|---|---|---|---|\n");
     for seen in &outcome.faults {
         let (at, lasts) = (seen.at.as_secs_f64(), seen.step.lasts.as_secs_f64());
         let _ = writeln!(
@@ -116,8 +116,8 @@ pub fn markdown(outcome: &Outcome) -> String {
             seen.standstill.as_secs_f64()
         );
     }
-    text.push_str("\n## Memory\n\nThe last column is the trend of a process' longest life, where that lasted for ten minutes: its first half, in which caches fill, does not count. Memory grows in steps when a log is cut, so that in a short run the charts say more.\n");
-    text.push_str("\n| process | at first | at last | most | in a day |\n|---|---|---|---|---|\n");
+    text.push_str("\n## Memory\n\nResident memory. Growth is extrapolated from a process's longest uptime, if that was at least ten minutes. The first half is excluded, because caches fill then. Memory changes in steps at Raft log compaction, so for a short run the charts are more reliable.\n");
+    text.push_str("\n| Process | Start | End | Peak | Growth per day |\n|---|---|---|---|---|\n");
     for (process, samples) in by_process(outcome) {
         let megabytes = |bytes: Option<u64>| bytes.unwrap_or_default() as f64 / 1e6;
         let (first, last) = (samples.first().map(|s| s.bytes), samples.last().map(|s| s.bytes));
@@ -139,12 +139,12 @@ fn absences(outcome: &Outcome, text: &mut String) {
         return;
     }
     text.push_str(
-        "\n## Workers that were away for longer\n\n| at | worker | for | pods that were evicted |\n|---|---|---|---|\n",
+        "\n## Worker outages\n\n| Start | Worker | Duration | Evicted pods |\n|---|---|---|---|\n",
     );
     for Absence { at, host, is_dead, lasted, evicted } in &outcome.absences {
         let (at, lasted) = (at.as_secs_f64(), lasted.as_secs_f64());
-        let what = if *is_dead { "without power" } else { "cut off" };
-        let evicted = evicted.map_or_else(|| "nobody answered".to_owned(), |count| count.to_string());
+        let what = if *is_dead { "powered off" } else { "partitioned" };
+        let evicted = evicted.map_or_else(|| "unknown (API unavailable)".to_owned(), |count| count.to_string());
         let _ = writeln!(text, "| {at:.1} s | {host} {what} | {lasted:.1} s | {evicted} |");
     }
 }
@@ -157,7 +157,8 @@ fn by_process(outcome: &Outcome) -> BTreeMap<&str, Vec<&Sample>> {
     all
 }
 
-/// Bytes that a process would grow by in a day, by the straight line nearest to the second half of its longest life.
+/// Estimates memory growth in bytes per day, by a least-squares fit over the second half of the process's longest
+/// uptime.
 fn daily_growth(samples: &[&Sample]) -> Option<f64> {
     let lives = samples.chunk_by(|one, next| one.id == next.id);
     let life = lives.max_by_key(|life| life.last().map(|last| last.at - life[0].at))?;
@@ -174,7 +175,7 @@ fn daily_growth(samples: &[&Sample]) -> Option<f64> {
     Some(rise / run * 86_400.0)
 }
 
-/// The page with charts, complete in itself.
+/// Renders the report as a self-contained HTML page with charts.
 pub fn html(outcome: &Outcome) -> String {
     let length = outcome.record.length.as_secs_f64().max(1.0);
     let seconds = length.ceil() as usize;
@@ -186,21 +187,21 @@ pub fn html(outcome: &Outcome) -> String {
     }
     let points: Vec<(f64, f64)> = writes.iter().enumerate().map(|(at, count)| (at as f64, *count as f64)).collect();
     let mut page = String::from(
-        "<!doctype html><meta charset=utf-8><title>A cluster while its hosts fail</title>\
+        "<!doctype html><meta charset=utf-8><title>Chaos test report</title>\
          <style>body{font:15px system-ui;margin:2em;max-width:960px}svg{background:#f7f7f7}\
          rect{fill:#e2554422}polyline{fill:none;stroke:#2b6cb0;stroke-width:1.5}pre{white-space:pre-wrap}</style>",
     );
     page.push_str(&faults(outcome, length));
-    let _ = write!(page, "<h2>Writes answered each second; faults are shaded</h2>{}", chart(&points, length));
+    let _ = write!(page, "<h2>Acknowledged writes per second (faults are shaded)</h2>{}", chart(&points, length));
     for (process, samples) in by_process(outcome) {
         let points: Vec<(f64, f64)> = samples.iter().map(|s| (s.at.as_secs_f64(), s.bytes as f64 / 1e6)).collect();
-        let _ = write!(page, "<h3>Memory of {process}, MB</h3>{}", chart(&points, length));
+        let _ = write!(page, "<h3>Resident memory of {process} (MB)</h3>{}", chart(&points, length));
     }
     let _ = write!(page, "<pre>{}</pre>", markdown(outcome).replace('&', "&amp;").replace('<', "&lt;"));
     page
 }
 
-/// One line over the faults, which the page has once for all charts.
+/// A line chart over the fault bands, which the page defines once for all charts.
 fn chart(points: &[(f64, f64)], length: f64) -> String {
     let (width, height) = CHART;
     let most = points.iter().map(|point| point.1).fold(1.0, f64::max);

@@ -1,4 +1,4 @@
-//! Clients that write and read registers without end, watchers that hear of every write, and what they were told.
+//! The client load: reads, writes and watches of registers, and the history of their results.
 
 use crate::history::{Call, What};
 use anyhow::{Context, bail};
@@ -14,28 +14,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// Clients for each control plane.
+/// Clients per control plane.
 const CLIENTS: usize = 3;
 /// Registers, each a ConfigMap.
 const REGISTERS: usize = 12;
-/// How long a client waits for an answer before it does not know what became of its call.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Pause between two calls of a client, so that histories stay short enough to be judged.
+/// Request timeout. The outcome of a write that times out is unknown.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay between a client's calls, which keeps the history short enough to check.
 const PAUSE: Duration = Duration::from_millis(15);
-/// How long watchers may take to hear of the last writes.
-const LAST_WORDS: Duration = Duration::from_secs(30);
+/// How long watchers may take to receive the final writes.
+const FINAL_WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
 
-/// What everybody was told.
+/// The history of a run.
 #[derive(Debug, Default)]
 pub struct Record {
-    /// Every call whose outcome says something.
+    /// All writes and all successful reads.
     pub calls: Vec<Call>,
-    /// What each watcher heard, in its order: register, revision, value.
+    /// Each watcher's events in order: register, revision, value.
     pub heard: Vec<Vec<(usize, u64, u64)>>,
-    /// How long it all took.
+    /// The duration of the run.
     pub length: Duration,
-    /// Why the last writes failed or were not heard of.
+    /// Why the final writes failed or were not delivered.
     pub failure: Option<String>,
 }
 
@@ -51,7 +51,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Clients and watchers at work.
+/// The running clients and watchers.
 pub struct Workload {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
@@ -67,7 +67,7 @@ fn value(object: &Value) -> Option<u64> {
     object["data"]["value"].as_str()?.parse().ok()
 }
 
-/// Sends an object; for a patch, only those of its fields that are to change.
+/// Sends `object` as the request body. A PATCH is a JSON merge patch.
 pub(super) async fn send(bus: &Bus, method: Method, path: &str, object: &Value) -> Result<(), BusError> {
     let mut request = ApiRequest::new(method, path);
     if method == Method::Patch {
@@ -83,12 +83,12 @@ async fn write(bus: &Bus, register: usize, value: u64) -> Result<(), BusError> {
 }
 
 async fn read(bus: &Bus, register: usize) -> anyhow::Result<u64> {
-    let answer = bus.request_ok(ApiRequest::new(Method::Get, format!("{PATH}/{}", name(register)))).await?;
-    value(&codec::decode(&answer)?).context("a register has a value")
+    let response = bus.request_ok(ApiRequest::new(Method::Get, format!("{PATH}/{}", name(register)))).await?;
+    value(&codec::decode(&response)?).context("the register has no value")
 }
 
 impl Workload {
-    /// Begins with new registers; some clients and a watcher prefer each control plane.
+    /// Creates the registers, and starts clients and a watcher for each control plane.
     pub async fn start(credentials: &[Credentials]) -> anyhow::Result<Self> {
         let bus = Bus::connect(&credentials[0]).await?;
         for register in 0..REGISTERS {
@@ -96,7 +96,7 @@ impl Workload {
             send(&bus, Method::Post, PATH, &object).await?;
         }
         let list: Value = codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, PATH)).await?)?;
-        let from = list["metadata"]["resourceVersion"].as_str().context("a list has a version")?.to_owned();
+        let from = list["metadata"]["resourceVersion"].as_str().context("the list has no resourceVersion")?.to_owned();
         let shared = Arc::new(Shared {
             began: Instant::now(),
             stop: AtomicBool::new(false),
@@ -105,40 +105,40 @@ impl Workload {
             heard: credentials.iter().map(|_| Mutex::default()).collect(),
         });
         let (mut clients, mut watchers) = (JoinSet::new(), JoinSet::new());
-        for (place, credentials) in credentials.iter().enumerate() {
+        for (index, credentials) in credentials.iter().enumerate() {
             for client in 0..CLIENTS {
-                let bus = Bus::connect(credentials).await?.with_deadline(PATIENCE);
-                clients.spawn(ask(shared.clone(), bus, place * CLIENTS + client));
+                let bus = Bus::connect(credentials).await?.with_deadline(REQUEST_TIMEOUT);
+                clients.spawn(run_client(shared.clone(), bus, index * CLIENTS + client));
             }
-            watchers.spawn(listen(shared.clone(), Bus::connect(credentials).await?, place, from.clone()));
+            watchers.spawn(run_watcher(shared.clone(), Bus::connect(credentials).await?, index, from.clone()));
         }
         Ok(Self { shared, clients, watchers, bus })
     }
 
-    /// Time since the beginning.
+    /// Time since the start.
     pub fn elapsed(&self) -> Duration {
         self.shared.began.elapsed()
     }
 
-    /// How many writes were answered until now, and how many not.
+    /// The numbers of acknowledged and unacknowledged writes so far.
     pub fn writes(&self) -> (usize, usize) {
         count_writes(&lock(&self.shared.calls))
     }
 
-    /// Waits until a write that begins now is answered.
+    /// Waits until a write that began after this call is acknowledged.
     pub async fn wait_for_writes(&self, limit: Duration) -> anyhow::Result<()> {
         let (since, deadline) = (self.elapsed(), Instant::now() + limit);
         let is_write = |call: &Call| matches!(call.what, What::Write(_)) && call.began > since && call.ended.is_some();
         while !lock(&self.shared.calls).iter().rev().take(1_000).any(is_write) {
             if Instant::now() > deadline {
-                bail!("no write was answered within {limit:?} after everything was healed");
+                bail!("no write was acknowledged within {limit:?} after all faults were cleared");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }
 
-    /// Ends the clients, waits until every watcher has heard of the last writes, and gives what was told.
+    /// Stops the clients, waits until every watcher has the final writes, and returns the history.
     pub async fn stop(mut self) -> Record {
         let length = self.elapsed();
         self.shared.stop.store(true, Ordering::Relaxed);
@@ -164,15 +164,15 @@ impl Workload {
             });
             last.insert(register, value);
         }
-        let deadline = Instant::now() + LAST_WORDS;
-        for (place, heard) in self.shared.heard.iter().enumerate() {
+        let deadline = Instant::now() + FINAL_WATCH_TIMEOUT;
+        for (index, heard) in self.shared.heard.iter().enumerate() {
             let knows_all = || {
                 let heard = lock(heard);
                 last.iter().all(|(register, value)| heard.iter().any(|(r, _, v)| (r, v) == (register, value)))
             };
             while !knows_all() {
                 if Instant::now() > deadline {
-                    bail!("the watcher of host {} has not heard of the last writes", place + 1);
+                    bail!("the watcher of host {} did not receive the final writes", index + 1);
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -181,7 +181,7 @@ impl Workload {
     }
 }
 
-async fn ask(shared: Arc<Shared>, bus: Bus, client: usize) {
+async fn run_client(shared: Arc<Shared>, bus: Bus, client: usize) {
     let mut turn = client;
     while !shared.stop.load(Ordering::Relaxed) {
         turn += 1;
@@ -191,7 +191,7 @@ async fn ask(shared: Arc<Shared>, bus: Bus, client: usize) {
             let ended = write(&bus, register, value).await.ok().map(|()| shared.began.elapsed());
             Some(Call { client, register, began, ended, what: What::Write(value) })
         } else {
-            // Whoever was told nothing has nothing to say.
+            // A failed read does not constrain the history.
             let value = read(&bus, register).await.ok();
             value.map(|value| Call {
                 client,
@@ -206,7 +206,7 @@ async fn ask(shared: Arc<Shared>, bus: Bus, client: usize) {
     }
 }
 
-async fn listen(shared: Arc<Shared>, bus: Bus, place: usize, mut from: String) {
+async fn run_watcher(shared: Arc<Shared>, bus: Bus, index: usize, mut from: String) {
     loop {
         let mut events = watch(&bus, PATH, "", Some(&from));
         while let Some(Ok(event)) = events.next().await {
@@ -214,11 +214,11 @@ async fn listen(shared: Arc<Shared>, bus: Bus, place: usize, mut from: String) {
             let register =
                 event.object["metadata"]["name"].as_str().and_then(|n| n.strip_prefix("register-")?.parse().ok());
             if let (EventType::Modified, Some(register), Some(value)) = (event.r#type, register, value(&event.object)) {
-                lock(&shared.heard[place]).push((register, version.parse().unwrap_or_default(), value));
+                lock(&shared.heard[index]).push((register, version.parse().unwrap_or_default(), value));
             }
             from = version;
         }
-        // It ended without a reason to give up: on from where it was.
+        // The watch ended. Resume from the last resource version.
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -230,7 +230,7 @@ fn count_writes(calls: &[Call]) -> (usize, usize) {
 }
 
 impl Record {
-    /// The longest time between two answered writes from `start` to `end`.
+    /// The longest interval without an acknowledged write between `start` and `end`.
     pub fn standstill(&self, start: Duration, end: Duration) -> Duration {
         let is_write = |call: &&Call| matches!(call.what, What::Write(_));
         let mut times: Vec<Duration> = self.calls.iter().filter(is_write).filter_map(|call| call.ended).collect();
@@ -240,47 +240,47 @@ impl Record {
         times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
     }
 
-    /// The longest time from `start` to `end` in which one client was answered nothing.
+    /// The longest interval between `start` and `end` in which a single client got no response.
     pub fn silence(&self, start: Duration, end: Duration) -> Duration {
         let mut last: BTreeMap<usize, Duration> = BTreeMap::new();
-        let mut answers: Vec<(Duration, usize)> =
+        let mut responses: Vec<(Duration, usize)> =
             self.calls.iter().filter_map(|call| Some((call.ended?, call.client))).collect();
-        answers.retain(|(at, client)| (start..=end).contains(at) && *client != usize::MAX);
-        answers.sort_unstable();
-        // Whoever is still silent at the end was told nothing until then.
+        responses.retain(|(at, client)| (start..=end).contains(at) && *client != usize::MAX);
+        responses.sort_unstable();
+        // Include the interval from each client's last response to `end`.
         let clients: BTreeSet<usize> =
             self.calls.iter().map(|call| call.client).filter(|client| *client != usize::MAX).collect();
         let ends = clients.into_iter().map(|client| (end, client));
         let gap = |(at, client): (Duration, usize)| at - last.insert(client, at).unwrap_or(start);
-        answers.into_iter().chain(ends).map(gap).max().unwrap_or(end - start)
+        responses.into_iter().chain(ends).map(gap).max().unwrap_or(end - start)
     }
 
-    /// How many writes were answered, and how many nobody knows the end of.
+    /// The numbers of acknowledged writes and of writes with an unknown outcome.
     pub fn writes(&self) -> (usize, usize) {
         count_writes(&self.calls)
     }
 
-    /// What watchers heard otherwise than promised: every answered write once, all in the same order.
+    /// Checks that every watcher received each acknowledged write exactly once, in the same order.
     pub fn violations(&self) -> Vec<String> {
         let mut wrong: Vec<String> = self.failure.iter().cloned().collect();
-        for (place, heard) in self.heard.iter().enumerate() {
+        for (index, heard) in self.heard.iter().enumerate() {
             let mut times: BTreeMap<u64, u32> = BTreeMap::new();
             heard.iter().for_each(|(_, _, value)| *times.entry(*value).or_default() += 1);
             for call in self.calls.iter().filter(|call| call.ended.is_some()) {
                 if let What::Write(value) = call.what
                     && !times.contains_key(&value)
                 {
-                    wrong.push(format!("the watcher of host {} never heard of {call:?}", place + 1));
+                    wrong.push(format!("the watcher of host {} never received {call:?}", index + 1));
                 }
             }
             wrong.extend(times.iter().filter(|(_, times)| **times > 1).map(|(value, times)| {
-                format!("the watcher of host {} heard of value {value} {times} times", place + 1)
+                format!("the watcher of host {} received value {value} {times} times", index + 1)
             }));
             if heard.windows(2).any(|pair| pair[0].1 >= pair[1].1) {
-                wrong.push(format!("the watcher of host {} heard of changes out of order", place + 1));
+                wrong.push(format!("the watcher of host {} received events out of order", index + 1));
             }
             if self.heard.first() != Some(heard) {
-                wrong.push(format!("the watchers of host 1 and host {} heard different things", place + 1));
+                wrong.push(format!("the watchers of host 1 and host {} received different events", index + 1));
             }
         }
         wrong

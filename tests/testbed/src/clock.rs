@@ -1,10 +1,11 @@
-//! A host whose clock is wrong: its programs ask a library that adds what a file says. Time that only passes is not changed.
+//! Clock skew through libfaketime, which adds an offset from a file to the wall clock. The monotonic clock is
+//! unchanged.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The library, where Debian puts it.
+/// Debian's paths of libfaketime.
 const LIBRARIES: [&str; 2] =
     ["/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1", "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"];
 
@@ -12,7 +13,7 @@ fn library() -> Option<&'static str> {
     LIBRARIES.into_iter().find(|library| Path::new(library).exists())
 }
 
-/// Whether clocks can be set here.
+/// Whether libfaketime is installed.
 pub(crate) fn is_there() -> bool {
     library().is_some()
 }
@@ -21,15 +22,15 @@ fn file(folder: &Path) -> PathBuf {
     folder.join("clock")
 }
 
-/// Lets a program and all that it starts follow the clock of the host with that folder.
+/// Makes `command` and its children use the clock offset stored in `directory`.
 pub(crate) fn follow(command: &mut Command, folder: &Path) {
     let Some(library) = library() else { return };
     command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", file(folder));
-    // It looks at the file once a second.
+    // libfaketime re-reads the file once per second.
     command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
 }
 
-/// What the library shares between these processes and leaves behind when they are killed.
+/// The shared memory files that libfaketime leaves behind if these processes are killed.
 pub(crate) fn remains(processes: &[i32]) -> BTreeSet<PathBuf> {
     let mut found = BTreeSet::new();
     for process in processes {
@@ -43,10 +44,10 @@ pub(crate) fn remains(processes: &[i32]) -> BTreeSet<PathBuf> {
     found
 }
 
-/// Sets the clock so many seconds ahead, or back.
+/// Sets the clock offset in seconds. A negative value sets the clock back.
 pub(crate) fn set(folder: &Path, ahead_s: i32) -> anyhow::Result<()> {
-    anyhow::ensure!(is_there(), "a clock can only be set where libfaketime is; Debian has it in faketime");
-    // In one step: nobody reads a half of it.
+    anyhow::ensure!(is_there(), "clock skew needs libfaketime; install the Debian package faketime");
+    // Rename, so that no reader sees a partial file.
     let new = folder.join("clock.new");
     std::fs::write(&new, format!("{ahead_s:+}\n"))?;
     Ok(std::fs::rename(new, file(folder))?)

@@ -1,16 +1,16 @@
-//! Programs that the testbed calls: what they said stands in the error where they fail.
+//! Runs external commands and includes their output in errors.
 
 use anyhow::{Context, bail};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-/// Runs a line of words to its end and gives its output.
+/// Runs a whitespace-separated command line and returns its stdout.
 pub fn run(line: &str) -> anyhow::Result<String> {
     let mut words = line.split_whitespace();
-    output(Command::new(words.next().context("a program")?).args(words))
+    output(Command::new(words.next().context("empty command line")?).args(words))
 }
 
-/// Runs a program to its end and gives its output.
+/// Runs a command and returns its stdout.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot run {:?}", command.get_program()))?;
@@ -20,10 +20,10 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs a program with a text on its standard input.
+/// Runs a command with `text` on its stdin.
 pub fn feed(command: &mut Command, text: &str) -> anyhow::Result<()> {
     let mut child = command.stdin(Stdio::piped()).spawn().with_context(|| format!("cannot run {command:?}"))?;
-    child.stdin.take().context("a pipe")?.write_all(text.as_bytes())?;
+    child.stdin.take().context("stdin is not piped")?.write_all(text.as_bytes())?;
     let status = child.wait()?;
     if status.success() { Ok(()) } else { bail!("{command:?}: {status}\n{text}") }
 }

@@ -1,4 +1,4 @@
-//! A host's own Docker engine with a containerd of its own, so that every process of a container is the host's.
+//! A Docker daemon and a containerd for each host, so that all container processes belong to that host.
 
 use crate::command::output;
 use crate::host::Host;
@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long an engine may take to answer.
+/// How long a daemon may take to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often it is asked.
+/// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Starts the engine of a host; images come later.
+/// Starts the Docker daemon of `host` without waiting for it.
 pub fn start(host: &Host) -> anyhow::Result<()> {
     let file = |name: &str| host.folder.join(name).display().to_string();
     std::fs::create_dir_all(host.folder.join("docker"))?;
@@ -28,17 +28,18 @@ pub fn start(host: &Host) -> anyhow::Result<()> {
         .stdout(log.try_clone()?)
         .stderr(log);
     command.args(["--containerd", &start_containerd(host)?]);
-    // A power cut leaves the file, and its number may be somebody else's now.
+    // A power failure leaves the PID file behind, and the PID may have been reused.
     _ = std::fs::remove_file(file("docker.pid"));
     command.spawn().context("cannot run dockerd")?;
     Ok(())
 }
 
-/// An engine would take the machine's containerd, whose children outlive the host. Gives the socket.
+/// Starts a containerd and returns its socket. Otherwise Docker would use the machine's, whose children outlive the
+/// host.
 fn start_containerd(host: &Host) -> anyhow::Result<String> {
     let file = |name: &str| host.folder.join(name).display().to_string();
     let (socket, configuration) = (file("containerd.sock"), file("containerd.toml"));
-    // Kubernetes' own interface is not wanted, and would take a port.
+    // The CRI plugin is not needed and would open a port.
     let text = format!(
         "version = 2\nroot = {:?}\nstate = {:?}\ndisabled_plugins = [\"io.containerd.grpc.v1.cri\"]\n[grpc]\naddress = {socket:?}\n",
         file("containerd"),
@@ -52,7 +53,7 @@ fn start_containerd(host: &Host) -> anyhow::Result<String> {
     command.spawn().context("cannot run containerd")?;
     let deadline = Instant::now() + START_TIMEOUT;
     while !Path::new(&socket).exists() {
-        anyhow::ensure!(Instant::now() < deadline, "the containerd of {} does not begin", host.name);
+        anyhow::ensure!(Instant::now() < deadline, "containerd did not start on {}", host.name);
         std::thread::sleep(POLL);
     }
     Ok(socket)
@@ -69,7 +70,7 @@ pub fn start_in_sandbox() -> anyhow::Result<()> {
     wait_for(&|| Command::new("docker"), &directory)
 }
 
-/// Waits until the engine answers.
+/// Waits until the Docker daemon of `host` responds.
 pub fn wait(host: &Host) -> anyhow::Result<()> {
     wait_for(&|| docker(host), &host.folder)
 }

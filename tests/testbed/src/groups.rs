@@ -1,4 +1,4 @@
-//! A host's control group: everything that runs on it can be frozen, and killed, at once.
+//! A host's cgroup, which freezes or kills all its processes at once.
 //! <https://docs.kernel.org/admin-guide/cgroup-v1/freezer-subsystem.html>
 
 use anyhow::Context;
@@ -8,23 +8,23 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Hierarchies that a host's group is in; the last is version 2's only one.
+/// Candidate hierarchies: the cgroup v1 freezer, then the cgroup v2 root.
 const ROOTS: [&str; 2] = ["/sys/fs/cgroup/freezer", "/sys/fs/cgroup"];
-/// How long processes may take to freeze and to end.
+/// How long killing all processes may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The group of one host.
+/// The cgroup of one host.
 #[derive(Clone, Debug)]
 pub struct Group {
     folder: PathBuf,
 }
 
 impl Group {
-    /// The group of that name; made where there is none.
+    /// Opens the cgroup `name`, creating it if necessary.
     pub fn named(name: &str) -> anyhow::Result<Self> {
-        let root = ROOTS.iter().find(|root| Path::new(root).exists()).context("this system has no control groups")?;
+        let root = ROOTS.iter().find(|root| Path::new(root).exists()).context("no cgroup file system is mounted")?;
         let folder = Path::new(root).join(name);
-        fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
+        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self { folder })
     }
 
@@ -36,17 +36,17 @@ impl Group {
         })
     }
 
-    /// Where it is.
+    /// The cgroup's directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The file that a process writes its id into to become a part of the group.
+    /// The `cgroup.procs` file. A process joins by writing its PID there.
     pub fn entry(&self) -> PathBuf {
         self.folder.join("cgroup.procs")
     }
 
-    /// Everything in the group stands still, or goes on.
+    /// Freezes or thaws all processes.
     pub fn freeze(&self, frozen: bool) -> anyhow::Result<()> {
         let second = self.folder.join("cgroup.freeze");
         let (file, text) = match second.exists() {
@@ -56,21 +56,21 @@ impl Group {
         fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))
     }
 
-    /// Ids of all processes in the group and the groups within.
+    /// The PIDs in this cgroup and its descendants.
     pub fn processes(&self) -> Vec<i32> {
         let mut found = Vec::new();
         collect(&self.folder, &mut found);
         found
     }
 
-    /// Kills everything, as a power cut does: nothing can start anything any more.
+    /// Kills all processes, like a power failure. They are frozen first, so that none can fork.
     pub fn kill(&self) -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             self.freeze(true)?;
             let processes = self.processes();
             for id in &processes {
-                // It may have ended by itself.
+                // The process may already have exited.
                 _ = kill(Pid::from_raw(*id), Signal::SIGKILL);
             }
             self.freeze(false)?;
@@ -82,8 +82,8 @@ impl Group {
         }
     }
 
-    /// Kills everything and removes the group; in version 1 also those of its name that the host's engine made in the other
-    /// hierarchies.
+    /// Kills all processes and removes the cgroup. Under cgroup v1, also removes those of the same name that Docker
+    /// created in other hierarchies.
     pub fn remove(&self) -> anyhow::Result<()> {
         self.kill()?;
         let name = self.folder.file_name().unwrap_or_default();
@@ -104,7 +104,7 @@ fn collect(folder: &Path, found: &mut Vec<i32>) {
     folders(folder).for_each(|inner| collect(&inner, found));
 }
 
-/// Groups within go first. Those of containers may still be in use for a moment; the next testbed removes them.
+/// Removes a cgroup tree, children first. A container's cgroup may still be busy; the next testbed removes it.
 fn remove(folder: &Path) {
     folders(folder).for_each(|inner| remove(&inner));
     _ = fs::remove_dir(folder);

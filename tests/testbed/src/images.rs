@@ -1,4 +1,4 @@
-//! Images the documents use, made on the spot from Debian's static busybox: tests need no registry.
+//! Stand-ins for the images that tutorials use, built from Debian's static busybox so that tests need no registry.
 
 use crate::command::output;
 use std::io::Write;
@@ -12,26 +12,25 @@ const APPLETS: [&str; 17] = [
     "sh", "sleep", "echo", "cat", "httpd", "nc", "env", "hostname", "id", "ls", "true", "false", "kill", "touch",
     "test", "stty", "tar",
 ];
-/// Serves a page until it is told to stop: process 1 of a container gets no default action for SIGTERM, so a shell
-/// traps it.
+/// An HTTP server that exits on SIGTERM. PID 1 has no default signal actions, so a shell traps the signal.
 const SERVER: &str = "trap 'exit 0' TERM; httpd -f -p 80 -h /www & wait";
 
-/// Images that act like nginx: one a version, each with a page that names it.
+/// Tags of the nginx stand-in. Each serves a page that names its version.
 const NGINX: [&str; 4] = ["latest", "1.7.9", "1.14.2", "1.16.1"];
 
-/// The documents' servers, each under the names it has there.
+/// The names under which tutorials use the kubia server.
 const KUBIA: [&str; 4] = ["kubia:latest", "luksa/kubia:latest", "ksfzhaohui/kubia:latest", "ximage/kubia:latest"];
-/// Those that answer five requests and are not well from then on.
+/// Variants that return errors after five requests.
 const KUBIA_UNHEALTHY: [&str; 2] = ["luksa/kubia-unhealthy:latest", "ksfzhaohui/kubia-unhealthy:latest"];
-/// Serves one program a connection, until it is told to stop.
+/// Runs `/kubia` for each connection and exits on SIGTERM.
 const KUBIA_SERVER: &str = "trap 'exit 0' TERM; echo 'Kubia server starting...'; nc -ll -p 8080 -e /kubia & wait";
-/// The same as process 1 without a handler: it ignores SIGTERM, as the documents' Node.js does.
+/// The same without a handler, so that it ignores SIGTERM like the original Node.js server.
 const DEAF_SERVER: &str = "echo 'Kubia server starting...'; exec nc -ll -p 8080 -e /kubia";
-/// The documents' work that is done once; there it takes two minutes.
+/// The tutorials' batch job, shortened from two minutes to two seconds.
 const BATCH: [&str; 2] = ["luksa/batch-job:latest", "ksfzhaohui/batch-job:latest"];
 const BATCH_WORK: &str =
     "echo \"$(busybox date) Batch job starting\"; sleep 2; echo \"$(busybox date) Finished succesfully\"";
-/// Answers one request as the documents' `app.js`; the first `LIMIT` of them well.
+/// Responds to one request like the original `app.js`. Requests after the first `LIMIT` fail.
 const KUBIA_ANSWER: &str = r#"#!/bin/sh
 while read -r line && [ -n "${line%?}" ]; do :; done
 count=$(($(cat /tmp/requests 2>/dev/null) + 1))
@@ -43,7 +42,7 @@ if [ $count -gt LIMIT ]; then status='500 Internal Server Error' body="I'm not w
 printf 'HTTP/1.1 %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "$status" "${#body}" "$body"
 "#;
 
-/// Their names.
+/// The tags of all stand-in images.
 pub fn tags() -> Vec<String> {
     let nginx = NGINX.iter().map(|version| format!("nginx:{version}"));
     let others = ["busybox:latest"].into_iter().chain(KUBIA).chain(KUBIA_UNHEALTHY).chain(BATCH);
@@ -136,7 +135,7 @@ fn root_file_system((name, content): (&str, &str)) -> Vec<u8> {
         header.set_entry_type(tar::EntryType::Directory);
         header.set_size(0);
         header.set_mode(0o1777);
-        archive.append_data(&mut header, folder, std::io::empty()).expect("a folder in the image");
+        archive.append_data(&mut header, folder, std::io::empty()).expect("a directory in the image");
     }
     archive.into_inner().expect("the image is whole")
 }

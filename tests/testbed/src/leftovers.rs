@@ -1,4 +1,4 @@
-//! Removes testbeds: this one, and what others left that were killed before they could.
+//! Allocates testbed numbers and removes testbeds, including those of killed processes.
 
 use crate::command::run;
 use crate::groups::Group;
@@ -7,21 +7,20 @@ use nix::fcntl::{Flock, FlockArg};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Numbers of testbeds that this machine can have at a time.
+/// The testbed numbers, which limit how many can exist at once.
 const NUMBERS: std::ops::Range<u8> = 0..16;
 
-/// The folder of a testbed.
+/// The directory of a testbed.
 pub fn folder(number: u8) -> PathBuf {
     std::env::temp_dir().join(format!("kubus-testbed-{number}"))
 }
 
-/// The name of a testbed's bridge, which its hosts' names begin with.
+/// The name of a testbed's bridge, which is also the prefix of its host names.
 pub fn bridge(number: u8) -> String {
     format!("kbt{number}")
 }
 
-/// Takes a number that no living testbed has and removes what a dead one left under it. Whoever holds the file's lock
-/// lives.
+/// Claims a free testbed number and removes any remains under it. The lock marks the number as in use.
 pub fn claim() -> anyhow::Result<(u8, Flock<File>)> {
     for number in NUMBERS {
         let file = File::create(lock_file(number))?;
@@ -34,14 +33,14 @@ pub fn claim() -> anyhow::Result<(u8, Flock<File>)> {
             return Ok((number, lock));
         }
     }
-    anyhow::bail!("{} testbeds are up already", NUMBERS.len())
+    anyhow::bail!("all {} testbed numbers are in use", NUMBERS.len())
 }
 
-/// Removes what programs left that were killed before they could take their testbeds down; gives how many testbeds.
+/// Removes testbeds whose owners were killed. Returns how many.
 pub fn remove_dead() -> anyhow::Result<usize> {
     let mut count = 0;
     for number in NUMBERS.filter(|number| folder(*number).exists() && !is_kept(*number)) {
-        // Held until it is gone: nobody may begin another one under the number meanwhile.
+        // Hold the lock during removal, so that no other process claims the number.
         let lock = Flock::lock(File::create(lock_file(number))?, FlockArg::LockExclusiveNonblock);
         if lock.is_ok() {
             remove(number)?;
@@ -56,17 +55,17 @@ fn lock_file(number: u8) -> PathBuf {
     PathBuf::from(format!("/tmp/kubus-testbed-{number}.lock"))
 }
 
-/// Whether a testbed was made to outlive the program that made it.
+/// Whether a testbed is meant to outlive the process that created it.
 pub fn is_kept(number: u8) -> bool {
     folder(number).join("kept").exists()
 }
 
-/// Numbers of testbeds that were made to be kept.
+/// The numbers of all kept testbeds.
 pub fn kept() -> Vec<u8> {
     NUMBERS.filter(|number| is_kept(*number)).collect()
 }
 
-/// Removes everything that a testbed of that number may have left: processes, containers, namespaces, mounts, files.
+/// Removes a testbed's processes, containers, namespaces, mounts and files.
 pub fn remove(number: u8) -> anyhow::Result<()> {
     let prefix = format!("{}-", bridge(number));
     let namespaces = run("ip netns list")?;
@@ -78,11 +77,11 @@ pub fn remove(number: u8) -> anyhow::Result<()> {
         Group::named(&wire::name(name))?.remove()?;
         run(&format!("ip netns del {name}"))?;
     }
-    // A namespace ends some time after its name is gone, and holds the other end of its cable until then.
+    // The kernel destroys namespaces asynchronously, so their veth peers may still exist.
     for link in std::fs::read_dir("/sys/class/net")?.flatten() {
         let name = link.file_name().to_string_lossy().into_owned();
         if name == bridge(number) || name.starts_with(&prefix) {
-            // It may go by itself at this moment.
+            // The link may vanish concurrently.
             _ = run(&format!("ip link del {name}"));
         }
     }
@@ -95,7 +94,7 @@ pub fn remove(number: u8) -> anyhow::Result<()> {
     }
 }
 
-/// Takes off whatever is mounted below a folder, the innermost first.
+/// Unmounts everything below `directory`, innermost first.
 pub(crate) fn unmount(folder: &Path) -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
     let below = format!("{}/", folder.display());

@@ -1,8 +1,7 @@
-//! Several real hosts on one machine: each has a network of its own, a Docker engine, and its part of a Kubus cluster. Hosts
-//! can be cut off, frozen, and switched off like real ones.
+//! A multi-host Kubus cluster on one machine, whose hosts can be partitioned, frozen and powered off.
 //!
-//! A host is a network namespace with a cable to a bridge. Everything that runs on it is in one control group, containers
-//! included, so that the whole host can be killed or frozen at once.
+//! Each host is a network namespace connected to a bridge by a veth pair, optionally with its own Docker daemon. All
+//! its processes, including containers, share one cgroup, so the whole host can be killed or frozen at once.
 
 mod clock;
 pub mod command;

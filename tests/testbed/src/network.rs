@@ -1,4 +1,4 @@
-//! The hosts' network: a bridge, a cable to each host, and what is wrong with a cable, as packet filter rules of the host.
+//! The testbed network: a bridge, a veth pair for each host, and nftables rules that inject faults.
 
 use crate::command::{feed, output, run};
 use crate::wire::Delay;
@@ -8,24 +8,24 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// The bridge within a router.
+/// The bridge inside a router's namespace.
 const FAR_BRIDGE: &str = "far";
 
-/// What is wrong with a host's cable.
+/// The faults on a host's network link.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
-    /// Nothing comes in and nothing goes out.
+    /// Drops all packets in both directions.
     pub is_cut: bool,
-    /// Hosts whose packets do not arrive here; what is sent to them does.
+    /// Drops packets from these hosts. Packets to them are not affected.
     pub deaf_to: BTreeSet<Ipv4Addr>,
-    /// How many of a hundred packets that come in are lost.
+    /// The percentage of incoming packets to drop.
     pub loss_percent: u8,
-    /// How long packets take, where they take any time.
+    /// Added latency.
     pub delay: Option<Delay>,
 }
 
 impl Link {
-    /// The rules that make it so.
+    /// The nftables script for these faults.
     fn rules(&self) -> String {
         let mut rules = String::from("table inet kubus_testbed\ndelete table inet kubus_testbed\n");
         let mut incoming = String::new();
@@ -47,19 +47,19 @@ impl Link {
         rules
     }
 
-    /// Puts the rules into a host.
+    /// Loads the rules in a host's network namespace.
     pub(crate) fn apply(&self, namespace: &str) -> anyhow::Result<()> {
         let net = format!("--net=/run/netns/{namespace}");
         feed(Command::new("nsenter").args([&net, "nft", "-f", "-"]), &self.rules())
     }
 }
 
-/// Makes the bridge that all cables lead to; this machine is on it too.
+/// Creates the bridge that connects the hosts and the real machine.
 pub(crate) fn make_bridge(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("ip link add {name} type bridge"))?;
     run(&format!("ip addr add {address}/24 dev {name}"))?;
     run(&format!("ip link set {name} up"))?;
-    // Frames between hosts are not this machine's business: its own packet filter may drop what it forwards.
+    // Keep bridged traffic out of the machine's own firewall, which may drop forwarded packets.
     if std::fs::read_to_string(BRIDGE_FILTER).is_ok_and(|value| value.trim() == "1") {
         std::fs::write(filter_was_on(), "")?;
         std::fs::write(BRIDGE_FILTER, "0")?;
@@ -67,15 +67,15 @@ pub(crate) fn make_bridge(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether this machine's packet filter sees what its bridges carry.
+/// The sysctl that passes bridged traffic through iptables.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-/// A file that is there while testbeds have the filter switched off.
+/// A marker file that exists while testbeds have that sysctl disabled.
 fn filter_was_on() -> PathBuf {
     std::env::temp_dir().join("kubus-testbed-bridge-filter")
 }
 
-/// Gives the machine its filter back, once no testbed is left that it would disturb.
+/// Restores the sysctl after the last testbed is removed.
 pub(crate) fn restore_filter() -> anyhow::Result<()> {
     let is_testbed = |link: std::fs::DirEntry| link.file_name().to_string_lossy().starts_with("kbt");
     if filter_was_on().exists() && !std::fs::read_dir("/sys/class/net")?.flatten().any(is_testbed) {
@@ -85,7 +85,7 @@ pub(crate) fn restore_filter() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes a host's namespace with a cable to the bridge.
+/// Creates a host's namespace and connects it to the bridge.
 pub(crate) fn make_host(name: &str, bridge: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
     connect(name, bridge, address)?;
     run(&format!("ip -n {name} route add default via {gateway}")).map(drop)
@@ -98,7 +98,7 @@ fn connect(name: &str, bridge: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     switch_on(name, address)
 }
 
-/// Puts a host's end of its cable into service.
+/// Configures the host's end of its veth pair.
 fn switch_on(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     let within = format!("ip -n {name}");
     run(&format!("{within} link set lo up"))?;
@@ -106,8 +106,8 @@ fn switch_on(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("{within} link set eth0 up")).map(drop)
 }
 
-/// Makes a router to another network, with a bridge of its own for the cables of the hosts there. As those of data centres it
-/// knows hosts only: what comes from any other address, such as a pod's, it drops.
+/// Creates a router to a second subnet, with its own bridge. Like a data center router, it drops packets whose source
+/// is not a host, such as those from pod addresses.
 pub(crate) fn make_router(name: &str, bridge: &str, near: Ipv4Addr, far: Ipv4Addr) -> anyhow::Result<()> {
     connect(name, bridge, near)?;
     let within = format!("ip -n {name}");
@@ -119,13 +119,13 @@ pub(crate) fn make_router(name: &str, bridge: &str, near: Ipv4Addr, far: Ipv4Add
     lead_to("ip", far, near)
 }
 
-/// Lets a host find the network of `far` by way of the router at `near`; `within` is `ip` as it is called for that host.
+/// Adds a route to the subnet of `far` via `near`. `within` is the `ip` command for the target namespace.
 pub(crate) fn lead_to(within: &str, far: Ipv4Addr, near: Ipv4Addr) -> anyhow::Result<()> {
     let [a, b, c, _] = far.octets();
     run(&format!("{within} route add {a}.{b}.{c}.0/24 via {near}")).map(drop)
 }
 
-/// Makes a host's namespace with a cable to a router.
+/// Creates a host's namespace and connects it to a router.
 pub(crate) fn make_far_host(name: &str, router: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("ip netns add {name}"))?;
     run(&format!("ip -n {router} link add {name} type veth peer name eth0 netns {name}"))?;

@@ -1,4 +1,4 @@
-//! A disk that is slow: the system lets a host's processes write only so often, whatever else the disk has to do.
+//! Simulates a slow disk by limiting a host's write IOPS with cgroups.
 //! <https://docs.kernel.org/admin-guide/cgroup-v1/blkio-controller.html>
 
 use crate::groups::Group;
@@ -7,31 +7,31 @@ use nix::sys::stat::{major, minor, stat};
 use std::fs;
 use std::path::Path;
 
-/// Version 1's hierarchy for disks.
-const FIRST: &str = "/sys/fs/cgroup/blkio";
+/// The cgroup v1 block I/O hierarchy.
+const BLKIO_V1: &str = "/sys/fs/cgroup/blkio";
 
-/// Lets the processes of a host write `per_second` times to the disk that holds its folder; `None` for as often as they like.
+/// Limits `host` to `per_second` writes on the disk that holds `directory`. `None` removes the limit.
 pub(crate) fn set(host: &str, folder: &Path, per_second: Option<u32>) -> anyhow::Result<()> {
     let group = Group::named(host)?;
     let disk = disk_of(folder)?;
-    if !Path::new(FIRST).exists() {
-        // Version 2 limits only what its parent lets it.
+    if !Path::new(BLKIO_V1).exists() {
+        // Under cgroup v2, the parent must enable the controller.
         _ = fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+io");
         let most = per_second.map_or("max".to_owned(), |count| count.to_string());
         let file = group.folder().join("io.max");
-        return fs::write(&file, format!("{disk} wiops={most}")).context("this system cannot slow a disk");
+        return fs::write(&file, format!("{disk} wiops={most}")).context("cannot set a cgroup I/O limit");
     }
-    let folder = Path::new(FIRST).join(host);
+    let folder = Path::new(BLKIO_V1).join(host);
     fs::create_dir_all(&folder)?;
     for process in group.processes() {
-        // It may have ended meanwhile.
+        // The process may have exited.
         _ = fs::write(folder.join("cgroup.procs"), process.to_string());
     }
     let line = format!("{disk} {}", per_second.unwrap_or_default());
-    fs::write(folder.join("blkio.throttle.write_iops_device"), line).context("this system cannot slow a disk")
+    fs::write(folder.join("blkio.throttle.write_iops_device"), line).context("cannot set a cgroup I/O limit")
 }
 
-/// Numbers of the disk that a folder is on.
+/// The `major:minor` numbers of the whole disk that holds `directory`.
 fn disk_of(folder: &Path) -> anyhow::Result<String> {
     let device = stat(folder)?.st_dev;
     let device = format!("{}:{}", major(device), minor(device));

@@ -1,4 +1,4 @@
-//! A whole testbed: hosts come up side by side and form a cluster; everything goes with it.
+//! Creates the hosts, forms a cluster on them, and removes everything on drop.
 
 use crate::{Host, Link, clock, engine, images, leftovers, network};
 use anyhow::{Context, bail};
@@ -10,25 +10,25 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long the cluster may take to have all its nodes.
+/// How long [`Testbed::wait`] waits.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
-/// How often it is looked at.
+/// Interval between its checks.
 const POLL: Duration = Duration::from_millis(50);
 
-/// How many hosts a testbed has.
+/// The hosts and features of a testbed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {
-    /// Hosts with an apiserver and a bus server; they run pods too.
+    /// Hosts with an API server and a NATS server. They also run pods.
     pub control_planes: u8,
     /// Hosts that only run pods.
     pub workers: u8,
-    /// Hosts that only run pods and are in another subnet, beyond a router. Their cables take no delay.
+    /// Workers in a second subnet behind a router. Their links do not support added latency.
     pub far_workers: u8,
-    /// Whether pods are real containers, with an engine on each host.
+    /// Whether each host runs a Docker daemon. Otherwise containers are simulated.
     pub has_engines: bool,
-    /// Whether pods and services have addresses of IPv6 too.
+    /// Whether pods and Services also get IPv6 addresses.
     pub is_dual_stack: bool,
-    /// Whether control planes have disks of their own, which can be filled; where the system has none to give they do without.
+    /// Whether API servers get dedicated disks that can be filled. Skipped if the system cannot mount them.
     pub has_disks: bool,
 }
 
@@ -37,18 +37,18 @@ pub struct Testbed {
     number: u8,
     /// All hosts, the control planes first.
     pub hosts: Vec<Host>,
-    /// Held while the program that made it lives.
+    /// Marks the testbed as in use while its owner runs.
     _lock: Flock<File>,
     is_kept: bool,
 }
 
 impl Testbed {
-    /// Makes hosts and a cluster on them with the programs in a folder.
+    /// Creates the hosts and a cluster, using the binaries in the directory `programs`.
     pub fn up(size: Size, programs: &Path) -> anyhow::Result<Self> {
         Self::up_with(size, programs, &[])
     }
 
-    /// The same with more `flags` for `kubus up` on the first host.
+    /// Like [`Testbed::up`], with extra `flags` for `kubus up` on the first host.
     pub fn up_with(size: Size, programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
         let (number, lock) = leftovers::claim()?;
         let (folder, bridge) = (leftovers::folder(number), leftovers::bridge(number));
@@ -66,7 +66,7 @@ impl Testbed {
             has_engine: size.has_engines,
         };
         let hosts = (1..=near + size.far_workers).map(host).collect();
-        // From here on it is removed whatever happens.
+        // From here on, `Drop` cleans up after any failure.
         let testbed = Self { number, hosts, _lock: lock, is_kept: false };
         network::make_bridge(&bridge, address(254))?;
         let router = format!("{bridge}-r");
@@ -83,7 +83,7 @@ impl Testbed {
                 && host.number <= size.control_planes
                 && let Err(error) = host.make_disk()
             {
-                eprintln!("{} has no disk of its own: {error:#}", host.name);
+                eprintln!("{} has no dedicated disk: {error:#}", host.name);
             }
             if host.number > near {
                 network::make_far_host(&host.name, &router, host.address, far_address(254))?;
@@ -126,52 +126,52 @@ impl Testbed {
         self.wait("all nodes", || Ok(self.ready_nodes()?.len() == self.hosts.len()))
     }
 
-    /// Lets a host join with a token that `through` makes. A control plane has a vote when this returns.
+    /// Joins `host` with a token created on `through`. A control plane is a Raft voter when this returns.
     pub fn join(&self, host: &Host, through: &Host, is_control_plane: bool) -> anyhow::Result<()> {
         let more: &[&str] = if is_control_plane { &["--control-plane"] } else { &[] };
-        // In a file that nobody else reads, as whoever does not want it in the list of processes gives it.
+        // Pass the token in a private file, as a user would to keep it out of the process list.
         let file = host.folder.join("token");
         let token = through.kubus(&[&["token", "create"], more].concat())?;
         let mut options = std::fs::OpenOptions::new();
         options.write(true).create(true).truncate(true).mode(0o600).open(&file)?.write_all(token.as_bytes())?;
         host.deploy(&["join", &format!("@{}", file.display()), "--node-name", &host.name])?;
         if is_control_plane {
-            // One at a time: each must have the log before the next one comes.
+            // One at a time: each member must have the Raft log before the next joins.
             let is_ready = || Ok(through.kubus(&["get", "nodes", "--no-headers", &host.name])?.contains(" Ready"));
             self.wait(&host.name, is_ready)?;
         }
         Ok(())
     }
 
-    /// Names of the nodes that are Ready, as the first host says.
+    /// The names of the Ready nodes.
     pub fn ready_nodes(&self) -> anyhow::Result<Vec<String>> {
         let text = self.kubus(&["get", "nodes", "--no-headers"])?;
         let ready = text.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready"));
         Ok(ready.filter_map(|line| Some(line.split_whitespace().next()?.to_owned())).collect())
     }
 
-    /// Runs `kubus` beside the hosts, as whoever looks after them does; it asks whichever control plane answers.
+    /// Runs `kubus` outside the hosts, like an administrator. It uses any live control plane.
     pub fn kubus(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        self.hosts.first().context("a host")?.kubus_beside(arguments)
+        self.hosts.first().context("the testbed has no hosts")?.kubus_beside(arguments)
     }
 
-    /// Waits until something is so; what went wrong last stands in the error.
-    pub fn wait(&self, what: &str, mut is_so: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    /// Polls until the condition holds. On timeout, the error includes the last failure and the logs.
+    pub fn wait(&self, what: &str, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let last = match is_so() {
+            let last = match condition() {
                 Ok(true) => return Ok(()),
                 Ok(false) => "not yet".to_owned(),
                 Err(error) => format!("{error:#}"),
             };
             if Instant::now() > deadline {
-                bail!("waited in vain for {what}: {last}\n{}", self.logs());
+                bail!("timed out waiting for {what}: {last}\n{}", self.logs());
             }
             std::thread::sleep(POLL);
         }
     }
 
-    /// Takes back everything that was done to cables, and thaws every host.
+    /// Clears network faults and I/O limits, and thaws all hosts.
     pub fn heal(&self) -> anyhow::Result<()> {
         for host in &self.hosts {
             host.freeze(false)?;
@@ -181,7 +181,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// The end of every log.
+    /// The last lines of every log.
     pub fn logs(&self) -> String {
         let mut all = String::new();
         for host in &self.hosts {
@@ -197,7 +197,7 @@ impl Testbed {
         all
     }
 
-    /// Lets it stand when this program ends; [`Testbed::remove_kept`] takes it down.
+    /// Keeps the testbed running after this process exits. [`Testbed::remove_kept`] removes it.
     pub fn keep(mut self) -> anyhow::Result<Vec<Host>> {
         let folder = leftovers::folder(self.number);
         std::fs::write(folder.join("testbed.json"), serde_json::to_vec_pretty(&self.hosts)?)?;
@@ -215,14 +215,14 @@ impl Testbed {
         leftovers::kept().into_iter().map(read).collect()
     }
 
-    /// Takes down every testbed that was kept; gives their number.
+    /// Removes all kept testbeds. Returns how many.
     pub fn remove_kept() -> anyhow::Result<usize> {
         let kept = leftovers::kept();
         kept.iter().try_for_each(|number| leftovers::remove(*number))?;
         Ok(kept.len())
     }
 
-    /// Removes the testbeds of programs that were killed; gives their number.
+    /// Removes testbeds whose owners were killed. Returns how many.
     pub fn remove_dead() -> anyhow::Result<usize> {
         leftovers::remove_dead()
     }
@@ -234,7 +234,7 @@ impl Drop for Testbed {
             return;
         }
         if let Err(error) = leftovers::remove(self.number) {
-            eprintln!("the testbed could not be removed: {error:#}");
+            eprintln!("failed to remove the testbed: {error:#}");
         }
     }
 }

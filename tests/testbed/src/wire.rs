@@ -1,5 +1,5 @@
-//! A cable that takes its time: packets pass through a program that holds them back and lets some overtake others, since
-//! not every kernel can do that. What goes to such a host passes a bridge, a tap, the program, and another tap.
+//! Adds latency and reordering to a host's link in user space, because not every kernel has netem. Packets pass through
+//! a bridge, a tap device, VDE's `wirefilter` and a second tap device.
 
 use crate::command::{output, run};
 use crate::groups::Group;
@@ -9,32 +9,32 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long packets take each way, in milliseconds.
+/// One-way packet latency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delay {
-    /// On average.
+    /// The mean in milliseconds.
     pub mean_ms: u32,
-    /// How much more or less; with it packets overtake one another.
+    /// The jitter in milliseconds, which also reorders packets.
     pub spread_ms: u32,
 }
 
-/// How long the programs may take to begin.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Between the words of a shell that starts the program; it ends when nobody can write to its input any more.
-const HOLD: &str = "echo $$ >\"$1\" && sleep infinity | wirefilter -N -v \"$2\" -d \"$3\"";
+/// How long the tap devices may take to appear.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shell script that starts `wirefilter`. It exits at EOF on stdin, so `sleep` keeps that open.
+const WIREFILTER: &str = "echo $$ >\"$1\" && sleep infinity | wirefilter -N -v \"$2\" -d \"$3\"";
 
-/// Names the group of the programs, and what else belongs to the longer cable of a host.
+/// The name of the cgroup, bridge and socket that delay a host's link.
 pub(crate) fn name(host: &str) -> String {
     format!("{host}w")
 }
 
-/// Holds back what comes from and goes to a host of testbed `number`, or lets it pass at once.
+/// Sets the latency of a host's link. `None` removes it.
 pub(crate) fn set(number: u8, host: &str, delay: Option<Delay>) -> anyhow::Result<()> {
     let (bridge, wire) = (leftovers::bridge(number), name(host));
     if Path::new("/sys/class/net").join(&wire).exists() {
         run(&format!("ip link set {host} master {bridge}"))?;
         Group::named(&wire)?.remove()?;
-        // The taps go with their programs.
+        // The tap devices disappear with their processes.
         run(&format!("ip link del {wire}"))?;
     }
     let Some(delay) = delay else { return Ok(()) };
@@ -53,11 +53,11 @@ pub(crate) fn set(number: u8, host: &str, delay: Option<Delay>) -> anyhow::Resul
     let ways = format!("{}:tap://{far}", socket.display());
     let times = format!("{}+{}", delay.mean_ms, delay.spread_ms);
     let mut program = Command::new("setsid");
-    program.args(["-f", "sh", "-c", HOLD, "sh"]).arg(&group).args([&ways, &times]);
+    program.args(["-f", "sh", "-c", WIREFILTER, "sh"]).arg(&group).args([&ways, &times]);
     program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + START_TIMEOUT;
     while ![&near, &far].iter().all(|tap| Path::new("/sys/class/net").join(tap).exists()) {
-        anyhow::ensure!(Instant::now() < deadline, "wirefilter does not start; Debian has it in vde-wirefilter");
+        anyhow::ensure!(Instant::now() < deadline, "wirefilter did not start; install the Debian package vde-wirefilter");
         std::thread::sleep(Duration::from_millis(10));
     }
     run(&format!("ip link add {wire} type bridge"))?;
