@@ -1,8 +1,8 @@
 //! API server benchmarks: creates, gets, lists, watch fan-out and memory.
 
-use crate::etcd::{Peer, VALUE_BYTES};
-use crate::figures::{Figure, print_value};
+use crate::etcd::{Baseline, VALUE_BYTES};
 use crate::load;
+use crate::measurement::{Measurement, print_value};
 use anyhow::bail;
 use futures::StreamExt;
 use kubus_client::Bus;
@@ -51,23 +51,23 @@ pub fn cluster(control_planes: u8, nodes: u16) -> Cluster {
 }
 
 /// Runs the API benchmarks and compares them with `peer`.
-pub async fn measure(span: Duration, peer: &Peer, control_planes: u8, only: Option<Only>) -> anyhow::Result<()> {
+pub async fn measure(span: Duration, peer: &Baseline, control_planes: u8, only: Option<Only>) -> anyhow::Result<()> {
     println!("\nKubus: {control_planes} API server(s) on this machine, writes synced to disk");
     let cluster = cluster(control_planes, 0);
     let bus = cluster.bus().await;
     for (server, status) in statuses(&bus).await? {
         print_value(&format!("apiserver-{server}: resident memory, idle"), megabytes(status.memory_bytes));
     }
-    create(&bus, "one", 1, span).await?.print_beside("Kubus: creates of 700 B, 1 client", &peer.put_1, "etcd");
+    create(&bus, "one", 1, span).await?.print_compared("Kubus: creates of 700 B, 1 client", &peer.put_1, "etcd");
     let one = format!("{CONFIG_MAPS}/one-0");
     gets(&bus, 1, span, &one, "").await?.print("Kubus: gets, 1 client");
-    create(&bus, "many", 64, span).await?.print_beside("Kubus: creates of 700 B, 64 clients", &peer.put_64, "etcd");
+    create(&bus, "many", 64, span).await?.print_compared("Kubus: creates of 700 B, 64 clients", &peer.put_64, "etcd");
     if only == Some(Only::Creates) {
         return Ok(());
     }
-    gets(&bus, 64, span, &one, "").await?.print_beside("Kubus: gets, 64 clients", &peer.get_64, "etcd");
+    gets(&bus, 64, span, &one, "").await?.print_compared("Kubus: gets, 64 clients", &peer.get_64, "etcd");
     let local = gets(&bus, 64, span, &one, "resourceVersion=0").await?;
-    local.print_beside("Kubus: gets at resourceVersion=0, 64 clients", &peer.get_64, "etcd");
+    local.print_compared("Kubus: gets at resourceVersion=0, 64 clients", &peer.get_64, "etcd");
     lists(&bus, span).await?;
     fan_outs(&cluster, &bus).await?;
     memory(&bus).await
@@ -110,13 +110,13 @@ pub async fn create_one(bus: Bus, namespace: &str, name: String) -> anyhow::Resu
 }
 
 /// Measures creates for `span`.
-pub async fn create(bus: &Bus, prefix: &'static str, clients: usize, span: Duration) -> anyhow::Result<Figure> {
+pub async fn create(bus: &Bus, prefix: &'static str, clients: usize, span: Duration) -> anyhow::Result<Measurement> {
     let bus = bus.clone();
     load::run(clients, span, move |_, i| create_one(bus.clone(), "default", format!("{prefix}-{i}"))).await
 }
 
 /// Measures GET requests to `path` for `span`.
-pub async fn gets(bus: &Bus, clients: usize, span: Duration, path: &str, query: &str) -> anyhow::Result<Figure> {
+pub async fn gets(bus: &Bus, clients: usize, span: Duration, path: &str, query: &str) -> anyhow::Result<Measurement> {
     let (bus, path, query) = (bus.clone(), path.to_owned(), query.to_owned());
     let get = move |_, _| {
         let request = ApiRequest { query: query.clone(), ..ApiRequest::new(Method::Get, path.clone()) };
@@ -162,7 +162,9 @@ async fn lists(bus: &Bus, span: Duration) -> anyhow::Result<()> {
     for i in 0..LIST_OBJECTS {
         create_one(bus.clone(), "lists", format!("c{i}")).await?;
     }
-    gets(bus, 8, span, "/api/v1/namespaces/lists/configmaps", "").await?.print("Kubus: lists of 500 objects, 8 clients");
+    gets(bus, 8, span, "/api/v1/namespaces/lists/configmaps", "")
+        .await?
+        .print("Kubus: lists of 500 objects, 8 clients");
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! The baseline for the API benchmarks: a three-member etcd cluster on loopback, used over gRPC.
 
-use crate::figures::Figure;
 use crate::load;
+use crate::measurement::Measurement;
 use anyhow::Context;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,13 +13,13 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 pub const VALUE_BYTES: usize = 700;
 
 /// The etcd results of this run.
-pub struct Peer {
+pub struct Baseline {
     /// Puts of one client.
-    pub put_1: Figure,
+    pub put_1: Measurement,
     /// Puts of 64 clients.
-    pub put_64: Figure,
+    pub put_64: Measurement,
     /// Linearizable gets of 64 clients.
-    pub get_64: Figure,
+    pub get_64: Measurement,
 }
 
 /// The fields of `etcdserverpb.PutRequest` that are used.
@@ -101,7 +101,7 @@ const PUT: &str = "/etcdserverpb.KV/Put";
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 /// Measures puts and gets of a fresh three-member etcd.
-pub async fn measure(span: Duration) -> anyhow::Result<Peer> {
+pub async fn measure(span: Duration) -> anyhow::Result<Baseline> {
     println!("etcd: 3 members on this machine, writes synced to disk");
     let members = start()?;
     // Spread the clients over the members, as colocated API servers would be.
@@ -135,5 +135,5 @@ pub async fn measure(span: Duration) -> anyhow::Result<Peer> {
     };
     let get_64 = load::run(64, span, get).await?;
     get_64.print("etcd: gets, 64 clients");
-    Ok(Peer { put_1, put_64, get_64 })
+    Ok(Baseline { put_1, put_64, get_64 })
 }

@@ -1,8 +1,8 @@
 //! Gateway benchmarks: HTTPS compared with direct NATS requests, and memory per watch.
 
 use crate::api::{self, CONFIG_MAPS, LIST_OBJECTS, config_map, create_one, megabytes};
-use crate::figures::print_value;
 use crate::load;
+use crate::measurement::print_value;
 use anyhow::ensure;
 use futures::StreamExt;
 use kubus_tests::Cluster;
@@ -46,16 +46,20 @@ pub async fn measure(span: Duration, control_planes: u8) -> anyhow::Result<()> {
             send(clients[client].clone(), "POST", CONFIG_MAPS.to_owned(), body)
         }
     };
-    load::run(CLIENTS, span, create).await?.print_beside("HTTPS: creates of 700 B, 64 clients", &creates, "NATS");
+    load::run(CLIENTS, span, create).await?.print_compared("HTTPS: creates of 700 B, 64 clients", &creates, "NATS");
     let get = |path: String| {
         let clients = clients.clone();
         move |client: usize, _: u64| send(clients[client].clone(), "GET", path.clone(), String::new())
     };
     let local = format!("{one}?resourceVersion=0");
-    load::run(CLIENTS, span, get(one)).await?.print_beside("HTTPS: gets, 64 clients", &gets, "NATS");
-    load::run(CLIENTS, span, get(local)).await?.print_beside("HTTPS: gets at resourceVersion=0, 64 clients", &gets, "NATS");
+    load::run(CLIENTS, span, get(one)).await?.print_compared("HTTPS: gets, 64 clients", &gets, "NATS");
+    load::run(CLIENTS, span, get(local)).await?.print_compared(
+        "HTTPS: gets at resourceVersion=0, 64 clients",
+        &gets,
+        "NATS",
+    );
     let listing = load::run(LIST_CLIENTS, span, get(LISTED.to_owned())).await?;
-    listing.print_beside("HTTPS: lists of 500 objects, 8 clients", &lists, "NATS");
+    listing.print_compared("HTTPS: lists of 500 objects, 8 clients", &lists, "NATS");
     watches(&cluster).await
 }
 

@@ -1,13 +1,13 @@
 //! A closed-loop load generator: each client sends its next request when the previous one completes.
 
-use crate::figures::Figure;
+use crate::measurement::Measurement;
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Runs `operation(client, sequence_number)` from `clients` concurrent tasks for `span`. Fails if any operation fails.
-pub async fn run<F, O>(clients: usize, span: Duration, operation: F) -> anyhow::Result<Figure>
+pub async fn run<F, O>(clients: usize, span: Duration, operation: F) -> anyhow::Result<Measurement>
 where
     F: Fn(usize, u64) -> O + Clone + Send + 'static,
     O: Future<Output = anyhow::Result<()>> + Send,
@@ -31,5 +31,5 @@ where
     while let Some(latencies) = tasks.join_next().await {
         all.extend(latencies??);
     }
-    Ok(Figure::new(all, started.elapsed()))
+    Ok(Measurement::new(all, started.elapsed()))
 }

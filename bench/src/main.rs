@@ -2,9 +2,9 @@
 
 mod api;
 mod etcd;
-mod figures;
 mod gateway;
 mod load;
+mod measurement;
 mod memory;
 mod network;
 mod nodes;

@@ -2,8 +2,8 @@
 //! any per-write leak shows.
 
 use crate::api::{CONFIG_MAPS, cluster, create_one, expect_ok, megabytes};
-use crate::figures::print_value;
 use crate::load;
+use crate::measurement::print_value;
 use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};

@@ -1,7 +1,7 @@
 //! The control plane's CPU usage and write rate with many idle nodes.
 
 use crate::api;
-use crate::figures::print_value;
+use crate::measurement::print_value;
 use anyhow::Context;
 use kubus_tests::Cluster;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Cluster and pod start latency, compared with starting the same containers in plain Docker.
 
-use crate::figures::{Figure, print_value};
+use crate::measurement::{Measurement, print_value};
 use anyhow::{Context, ensure};
 use kubus_tests::{Cluster, images};
 use std::process::Command;
@@ -25,7 +25,7 @@ pub async fn measure() -> anyhow::Result<()> {
     for i in 0..ROUNDS {
         latencies.push(run_pod(&cluster, &format!("p{i}"))?);
     }
-    let pods = Figure::new(latencies, whole.elapsed());
+    let pods = Measurement::new(latencies, whole.elapsed());
     let ratio = pods.percentile(0.5).as_secs_f64() / bare.percentile(0.5).as_secs_f64();
     print_value(
         "docker run of sandbox and container",
@@ -45,7 +45,7 @@ fn docker(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Starts a sandbox and a container that joins it, like a pod.
-fn bare_docker() -> anyhow::Result<Figure> {
+fn bare_docker() -> anyhow::Result<Measurement> {
     let mut latencies = Vec::new();
     let whole = Instant::now();
     for i in 0..ROUNDS {
@@ -57,7 +57,7 @@ fn bare_docker() -> anyhow::Result<Figure> {
         latencies.push(started.elapsed());
         docker(&["rm", "-f", &app, &sandbox])?;
     }
-    Ok(Figure::new(latencies, whole.elapsed()))
+    Ok(Measurement::new(latencies, whole.elapsed()))
 }
 
 /// Applies a pod and waits until it is ready. `kubus wait` uses a watch, so polling adds no latency.

@@ -78,7 +78,7 @@ fn attempt(target: &'static Target, seed: u64, time: Duration, last: &File) -> R
     let mut kept = Vec::new();
     for (name, input) in corpus::of(target).map_err(failed)? {
         note(&input)?;
-        let input_path = || corpus::folder(target).join(&name).display().to_string();
+        let input_path = || corpus::directory(target).join(&name).display().to_string();
         trial::run(target, &input).map_err(|fault| CampaignError::Kept {
             target: target.name,
             fault,
@@ -132,7 +132,7 @@ fn shrink(target: &Target, mut input: Vec<u8>, fault: &Fault) -> Vec<u8> {
 fn keep(target: &Target, input: &[u8]) -> io::Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     input.hash(&mut hasher);
-    let path = corpus::folder(target).join(format!("found-{:016x}", hasher.finish()));
+    let path = corpus::directory(target).join(format!("found-{:016x}", hasher.finish()));
     std::fs::write(&path, input)?;
     Ok(path)
 }

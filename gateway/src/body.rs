@@ -128,7 +128,8 @@ pub fn decode(method: Method, content_type: &str, body: Bytes) -> Result<(Bytes,
             Document { value, duplicates: Vec::new() }
         }
         Format::Yaml => {
-            let text = std::str::from_utf8(&body).map_err(|error| bad(format!("the request body is not UTF-8: {error}")))?;
+            let text =
+                std::str::from_utf8(&body).map_err(|error| bad(format!("the request body is not UTF-8: {error}")))?;
             document::yaml(text).map_err(|error| bad(format!("error converting YAML to JSON: yaml: {error}")))?
         }
     };

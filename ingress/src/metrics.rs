@@ -44,7 +44,11 @@ impl Metrics {
         let duration = Family::new_with_constructor(metrics::durations as fn() -> Histogram);
         let own = registry.sub_registry_with_prefix("kubus_ingress");
         own.register("requests", "Number of requests, by Ingress, Service and status code", requests.clone());
-        own.register("request_duration_seconds", "Request latency in seconds, including the response body", duration.clone());
+        own.register(
+            "request_duration_seconds",
+            "Request latency in seconds, including the response body",
+            duration.clone(),
+        );
         own.register("connections", "Number of open client connections", connections.clone());
         own.register("retries", "Number of retries after a backend failed", retries.clone());
         if let Some(lost) = lost {

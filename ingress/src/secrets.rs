@@ -76,7 +76,12 @@ async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
         };
         let problem = problem.unwrap_or_default();
         if !problem.is_empty() && problem != last_error {
-            tracing::warn!(namespace = key.0, secret = key.1, problem, "failed to load the TLS certificate of an Ingress");
+            tracing::warn!(
+                namespace = key.0,
+                secret = key.1,
+                problem,
+                "failed to load the TLS certificate of an Ingress"
+            );
         }
         last_error = problem;
         let received = async {

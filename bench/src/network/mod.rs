@@ -1,15 +1,15 @@
 //! Network benchmarks: pod traffic compared with a veth pair, DNS, and scaling to thousands of Services.
 
-mod cable;
-mod names;
+mod dns;
 mod scale;
-mod wire;
+mod tcp;
+mod veth;
 
-use crate::figures::{Figure, print_value};
-use cable::Cable;
+use crate::measurement::{Measurement, print_value};
 use kubus_tests::{Cluster, images};
 use std::time::Duration;
-use wire::Wire;
+use tcp::TcpPath;
+use veth::VethPair;
 
 /// The ports of the discard server and the echo server.
 const STREAM: u16 = 7_001;
@@ -40,8 +40,8 @@ spec: {selector: {app: far}, ports: [{name: stream, port: 7001}, {name: echo, po
 /// Runs all network benchmarks. Each measurement takes `span`.
 pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
     images::ensure();
-    let cable = Cable::new()?;
-    let [near, far] = cable.ends();
+    let veth = VethPair::new()?;
+    let [near, far] = veth.ends();
     let cluster = Cluster::up(&[]);
     let file = cluster.manifest("far.yaml", MANIFEST);
     cluster.run(&format!("kubus apply -f {file}"));
@@ -51,14 +51,14 @@ pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
     let behind = address("kubus get pod far -o jsonpath={.status.podIP}")?;
     let service = address("kubus get service far -o jsonpath={.spec.clusterIP}")?;
     for network in [&far, &cluster.network_of("far")] {
-        wire::swallow(network, STREAM)?;
-        wire::answer(network, ECHO, 1)?;
+        tcp::discard(network, STREAM)?;
+        tcp::echo(network, ECHO, 1)?;
     }
-    let bare = Wire { network: near, to: Cable::FAR };
+    let bare = TcpPath { network: near, to: VethPair::FAR };
     let paths = [
         ("veth pair", bare),
-        ("pod to pod", Wire { network: pod.clone(), to: behind }),
-        ("pod to Service", Wire { network: pod.clone(), to: service }),
+        ("pod to pod", TcpPath { network: pod.clone(), to: behind }),
+        ("pod to Service", TcpPath { network: pod.clone(), to: service }),
     ];
     paths[2].1.until(ECHO, 1, Duration::from_secs(10))?;
     println!("\nTCP between two pods on one node");
@@ -66,21 +66,21 @@ pub async fn measure(span: Duration, services: usize) -> anyhow::Result<()> {
 
     println!("\nDNS");
     let name = "kubernetes.default.svc.cluster.local";
-    names::ask(&pod, name, 1, span)?.print("Service name lookups, 1 client");
-    names::ask(&pod, name, CLIENTS, span)?.print(&format!("Service name lookups, {CLIENTS} clients"));
+    dns::measure(&pod, name, 1, span)?.print("Service name lookups, 1 client");
+    dns::measure(&pod, name, CLIENTS, span)?.print(&format!("Service name lookups, {CLIENTS} clients"));
     scale::measure(&cluster, &pod, span, services).await
 }
 
 /// Measures all paths in alternating rounds and compares each with the first.
-fn compare(paths: &[(&str, Wire)], span: Duration) -> anyhow::Result<()> {
+fn compare(paths: &[(&str, TcpPath)], span: Duration) -> anyhow::Result<()> {
     let mut rates = vec![Vec::new(); paths.len()];
     let mut trips = vec![Vec::new(); paths.len()];
     let mut connections = vec![Vec::new(); paths.len()];
     for _ in 0..ROUNDS {
-        for (i, (_, wire)) in paths.iter().enumerate() {
-            rates[i].push(wire.throughput(STREAM, span)?);
-            trips[i].extend(wire.round_trips(ECHO, span)?.latencies().iter().copied());
-            connections[i].extend(wire.connections(ECHO, span)?.latencies().iter().copied());
+        for (i, (_, tcp)) in paths.iter().enumerate() {
+            rates[i].push(tcp.throughput(STREAM, span)?);
+            trips[i].extend(tcp.round_trips(ECHO, span)?.latencies().iter().copied());
+            connections[i].extend(tcp.connections(ECHO, span)?.latencies().iter().copied());
         }
     }
     let median = |rates: &Vec<f64>| {
@@ -96,9 +96,9 @@ fn compare(paths: &[(&str, Wire)], span: Duration) -> anyhow::Result<()> {
     }
     for (what, latencies) in [("1-byte round trips", trips), ("new connections", connections)] {
         let whole = span * ROUNDS;
-        let figures: Vec<Figure> = latencies.into_iter().map(|all| Figure::new(all, whole)).collect();
-        for ((name, _), figure) in paths.iter().zip(&figures) {
-            figure.print_beside(&format!("{name}: {what}"), &figures[0], "veth pair");
+        let all: Vec<Measurement> = latencies.into_iter().map(|all| Measurement::new(all, whole)).collect();
+        for ((name, _), measurement) in paths.iter().zip(&all) {
+            measurement.print_compared(&format!("{name}: {what}"), &all[0], "veth pair");
         }
     }
     Ok(())

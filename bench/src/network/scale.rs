@@ -1,8 +1,8 @@
 //! The cost of thousands of Services on a node: rule programming latency, connection latency and memory.
 
-use super::wire::{self, Wire};
+use super::tcp::{self, TcpPath};
 use crate::api::{expect_ok, megabytes};
-use crate::figures::{Figure, print_value};
+use crate::measurement::{Measurement, print_value};
 use anyhow::Context;
 use futures::{StreamExt, TryStreamExt, stream};
 use kubus_client::Bus;
@@ -31,14 +31,14 @@ const LIMIT: Duration = Duration::from_secs(300);
 pub async fn measure(cluster: &Cluster, pod: &Path, span: Duration, count: usize) -> anyhow::Result<()> {
     let bus = cluster.bus().await;
     for (port, word) in BACKENDS {
-        wire::answer(&cluster.network_of("far"), port, word)?;
+        tcp::echo(&cluster.network_of("far"), port, word)?;
     }
     let behind = cluster.run("kubus get pod far -o jsonpath={.status.podIP}");
-    let probe = Probe { bus: bus.clone(), behind: behind.trim().to_owned(), wire: None };
+    let probe = Probe { bus: bus.clone(), behind: behind.trim().to_owned(), tcp: None };
     probe.put(Method::Post, "/api/v1/namespaces/default/services", &service("probe")).await?;
     probe.point_to(Method::Post, 0).await?;
     let to: Ipv4Addr = cluster.run("kubus get service probe -o jsonpath={.spec.clusterIP}").trim().parse()?;
-    let probe = Probe { wire: Some(Wire { network: pod.to_owned(), to }), ..probe };
+    let probe = Probe { tcp: Some(TcpPath { network: pod.to_owned(), to }), ..probe };
     create(&bus, 0..FEW).await?;
     probe.measure(cluster, FEW, span).await?;
 
@@ -65,7 +65,7 @@ pub async fn measure(cluster: &Cluster, pod: &Path, span: Duration, count: usize
 struct Probe {
     bus: Bus,
     behind: String,
-    wire: Option<Wire>,
+    tcp: Option<TcpPath>,
 }
 
 impl Probe {
@@ -82,10 +82,10 @@ impl Probe {
 
     /// Switches the backend port. Returns the time from the API response until new connections reach that port.
     async fn change(&self, word: usize) -> anyhow::Result<Duration> {
-        let wire = self.wire.clone().context("the probe Service has no address")?;
+        let tcp = self.tcp.clone().context("the probe Service has no address")?;
         self.point_to(Method::Put, word).await?;
         let begun = Instant::now();
-        let changed = tokio::task::spawn_blocking(move || wire.until(80, BACKENDS[word].1, LIMIT)).await??;
+        let changed = tokio::task::spawn_blocking(move || tcp.until(80, BACKENDS[word].1, LIMIT)).await??;
         Ok(changed.saturating_duration_since(begun))
     }
 
@@ -95,9 +95,9 @@ impl Probe {
         for change in 0..CHANGES {
             changes.push(self.change(usize::from(change % 2)).await?);
         }
-        Figure::new(changes, begun.elapsed()).print("endpoint updates, commit to nftables");
-        let wire = self.wire.clone().context("the probe Service has no address")?;
-        tokio::task::spawn_blocking(move || wire.connections(80, span)).await??.print("new connections to a Service");
+        Measurement::new(changes, begun.elapsed()).print("endpoint updates, commit to nftables");
+        let tcp = self.tcp.clone().context("the probe Service has no address")?;
+        tokio::task::spawn_blocking(move || tcp.connections(80, span)).await??.print("new connections to a Service");
         print_value("node agent: resident memory", megabytes(cluster.memory_bytes("nodeagent-kubus")));
         Ok(())
     }

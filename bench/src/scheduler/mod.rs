@@ -4,7 +4,7 @@ mod cycle;
 mod store;
 mod workload;
 
-use crate::figures::print_value;
+use crate::measurement::print_value;
 use workload::Workload;
 
 /// A subset of the scheduler benchmarks.

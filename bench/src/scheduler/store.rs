@@ -2,7 +2,7 @@
 
 use super::workload::{Workload, node};
 use crate::api::{CONFIG_MAPS, expect_ok};
-use crate::figures::print_value;
+use crate::measurement::print_value;
 use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt};
 use kubus_client::Bus;
@@ -25,7 +25,9 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// Measures the workloads that need only nodes, with one API server.
 pub async fn measure(nodes: usize, pods: usize) -> anyhow::Result<()> {
-    println!("\nEnd to end, pod creation to committed binding: 1 API server, {nodes} nodes without agents, {pods} pods");
+    println!(
+        "\nEnd to end, pod creation to committed binding: 1 API server, {nodes} nodes without agents, {pods} pods"
+    );
     for workload in [Workload::Plain, Workload::NodeAffinity, Workload::PodAffinity, Workload::Spread, Workload::Mixed]
     {
         let cluster = Cluster::up(&["--nodes", "0", "--runtime", "sim", "--node-grace-ms", NODE_GRACE_MS]);

@@ -1,6 +1,6 @@
 //! HTTP request bodies, which must survive a round trip.
 
-use super::survives_the_bus;
+use super::assert_msgpack_round_trip;
 use crate::{Form, PLAIN, Target};
 use kubus_gateway::{body, document, protobuf};
 use kubus_proto::codec;
@@ -51,7 +51,7 @@ pub static YAML: Target = Target {
     run: |input| {
         let Some(read) = std::str::from_utf8(input).ok().and_then(|text| document::yaml(text).ok()) else { return };
         written_again(&read.value);
-        survives_the_bus(&read.value);
+        assert_msgpack_round_trip(&read.value);
     },
     ..PLAIN
 };
@@ -90,7 +90,7 @@ pub static PROTOBUF: Target = Target {
             _ => input.to_vec(),
         };
         if let Ok(object) = protobuf::decode(&whole) {
-            survives_the_bus(&object);
+            assert_msgpack_round_trip(&object);
         }
     },
     ..PLAIN

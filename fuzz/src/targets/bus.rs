@@ -1,6 +1,6 @@
 //! NATS messages, which any holder of component credentials can send.
 
-use super::survives_the_bus;
+use super::assert_msgpack_round_trip;
 use crate::{Form, PLAIN, Target};
 use bytes::Bytes;
 use kubus_client::transcode;
@@ -115,7 +115,7 @@ pub static VALUES: Target = Target {
     memory_multiple: 400,
     run: |input| {
         if let Ok(value) = codec::decode::<Value>(input) {
-            survives_the_bus(&value);
+            assert_msgpack_round_trip(&value);
         }
         let Ok(json) = transcode::msgpack_to_json(input) else { return };
         if let Ok(packed) = transcode::json_to_msgpack(&json) {

@@ -47,7 +47,7 @@ pub static TARGETS: &[&Target] = &[
 ];
 
 /// Asserts that a value survives a MessagePack round trip.
-fn survives_the_bus(value: &Value) {
+fn assert_msgpack_round_trip(value: &Value) {
     let packed = codec::encode(value).expect("a value that was read can be sent");
     assert_eq!(&codec::decode::<Value>(&packed).expect("what was sent can be read"), value);
 }

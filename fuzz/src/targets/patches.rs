@@ -1,6 +1,6 @@
 //! JSON, merge and strategic merge patches, applied with the Pod schema. Inputs are `{"object": …, "patch": …}`.
 
-use super::{part, survives_the_bus};
+use super::{assert_msgpack_round_trip, part};
 use crate::{Form, PLAIN, Target};
 use kubus_apiserver::patch::{PatchKind, apply_patch};
 use kubus_proto::kinds::pod;
@@ -12,7 +12,7 @@ fn patched(kind: PatchKind, input: &[u8]) -> Option<(Value, Value)> {
     let (object, patch) = (part(&mut read, "object"), part(&mut read, "patch"));
     let result = apply_patch(kind, &pod::ROW, &object, &patch).ok()?;
     // Clients that list the patched object must be able to decode it.
-    survives_the_bus(&result);
+    assert_msgpack_round_trip(&result);
     let text = result.to_string();
     assert_eq!(serde_json::from_str::<Value>(&text).ok(), Some(result.clone()), "clients can read the object");
     Some((result, patch))

@@ -33,7 +33,9 @@ pub fn ports(query: &str) -> Result<Vec<u16>, ApiError> {
     }
     match all.len() {
         0 => Err(bad("query parameter \"port\" is required".to_owned())),
-        count if count > PORTS_LIMIT => Err(bad(format!("too many ports: {count} requested, the limit is {PORTS_LIMIT}"))),
+        count if count > PORTS_LIMIT => {
+            Err(bad(format!("too many ports: {count} requested, the limit is {PORTS_LIMIT}")))
+        }
         _ => Ok(all),
     }
 }

@@ -5,8 +5,8 @@ use clap::Parser;
 use kubus_tests::chaos::faults::{Fault, Step, schedule};
 use kubus_tests::chaos::{
     self, Outcome,
-    absences::{self, Absences},
     changes::Changes,
+    outages::{self, Outages},
     pods, report,
 };
 use kubus_tests::cluster::program;
@@ -72,16 +72,19 @@ async fn main() -> anyhow::Result<()> {
     } else if let Some(only) = &only {
         // A run without faults would pass trivially.
         steps.retain(|step| is_selected(&step.fault) && step.fault.is_possible(&testbed));
-        anyhow::ensure!(!steps.is_empty(), "unknown or unsupported fault type {only:?}; use a name from a report, such as \"host partitioned\"");
+        anyhow::ensure!(
+            !steps.is_empty(),
+            "unknown or unsupported fault type {only:?}; use a name from a report, such as \"host partitioned\""
+        );
     }
     let admin = chaos::credentials(&testbed, control_planes.into())?;
     let changes = Changes::start(admin.first().context("at least one control plane is required")?).await?;
-    let absences = (!is_calm).then(|| Absences::start(&testbed, control_planes.into(), seed));
+    let absences = (!is_calm).then(|| Outages::start(&testbed, control_planes.into(), seed));
     let mut outcome = chaos::run(&testbed, control_planes.into(), seed, &steps, limit).await?;
-    match absences.map(Absences::stop).transpose() {
+    match absences.map(Outages::stop).transpose() {
         Ok(absences) => {
             outcome.absences = absences.unwrap_or_default();
-            outcome.violations.extend(absences::judge(&outcome.absences));
+            outcome.violations.extend(outages::check(&outcome.absences));
         }
         Err(error) => outcome.violations.push(format!("the testbed failed during a worker outage: {error:#}")),
     }
@@ -91,7 +94,7 @@ async fn main() -> anyhow::Result<()> {
     outcome.changes = changes.stop().await;
     // Save now, because the pod check can take minutes.
     save(&outcome, &report)?;
-    outcome.pods = Some(pods::judge(&testbed, !sim));
+    outcome.pods = Some(pods::check(&testbed, !sim));
     save(&outcome, &report)?;
     eprintln!("{} faults; the report is in {}", outcome.faults.len(), report.join("chaos.html").display());
     let is_kept = outcome.violations.is_empty() && outcome.pods.as_ref().is_none_or(Vec::is_empty);

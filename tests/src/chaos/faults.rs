@@ -112,24 +112,24 @@ impl Fault {
 
     /// The fault's type, as the report names it.
     pub fn name(&self) -> &'static str {
- match self {
- Fault::Nothing => "no fault",
- Fault::KillApiserver(_) => "API server killed",
- Fault::HangApiserver(_) => "API server paused",
- Fault::KillBus(_) => "NATS server killed",
- Fault::PowerCut(_) => "power failure",
- Fault::Cut(_) => "host partitioned",
- Fault::Deaf(..) => "one-way partition",
- Fault::Apart(..) => "partial partition",
- Fault::Loss(..) => "packet loss",
- Fault::Delay(..) => "network latency",
- Fault::SlowDisk(..) => "slow disk",
- Fault::FullDisk(_) => "full disk",
- Fault::Clock(..) => "clock skew",
- Fault::Blackout(_) => "power failure of all control planes",
- Fault::Freeze(_) | Fault::Corruption(..) | Fault::Mistake(..) => self.kind(),
- }
- }
+        match self {
+            Fault::Nothing => "no fault",
+            Fault::KillApiserver(_) => "API server killed",
+            Fault::HangApiserver(_) => "API server paused",
+            Fault::KillBus(_) => "NATS server killed",
+            Fault::PowerCut(_) => "power failure",
+            Fault::Cut(_) => "host partitioned",
+            Fault::Deaf(..) => "one-way partition",
+            Fault::Apart(..) => "partial partition",
+            Fault::Loss(..) => "packet loss",
+            Fault::Delay(..) => "network latency",
+            Fault::SlowDisk(..) => "slow disk",
+            Fault::FullDisk(_) => "full disk",
+            Fault::Clock(..) => "clock skew",
+            Fault::Blackout(_) => "power failure of all control planes",
+            Fault::Freeze(_) | Fault::Corruption(..) | Fault::Mistake(..) => self.kind(),
+        }
+    }
 
     /// The affected host, if there is just one.
     pub fn host(&self) -> Option<usize> {
@@ -187,7 +187,7 @@ impl Fault {
 
     /// Clears the fault. That can fail on a busy machine and leave a host half started, which would end the run, so on
     /// failure this injects and clears it once more.
-    pub(super) fn mend(&self, testbed: &Testbed) -> anyhow::Result<()> {
+    pub(super) fn clear(&self, testbed: &Testbed) -> anyhow::Result<()> {
         self.change(testbed, false).or_else(|error| {
             eprintln!("failed to clear the fault \"{self}\"; retrying: {error:#}");
             self.change(testbed, true)?;

@@ -7,6 +7,9 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
+#[doc(hidden)]
+pub use super::compat::pods::*;
+
 /// Replicas of the Deployment under test.
 pub(super) const REPLICAS: usize = 6;
 pub(super) const NAME: &str = "steady";
@@ -32,7 +35,7 @@ pub fn settle(testbed: &Testbed) -> anyhow::Result<()> {
 }
 
 /// Returns the problems that remain after recovery: missing replicas and stray containers.
-pub fn judge(testbed: &Testbed, has_engines: bool) -> Vec<String> {
+pub fn check(testbed: &Testbed, has_engines: bool) -> Vec<String> {
     let settled = [settle(testbed), changes::settle(testbed)].into_iter().filter_map(Result::err);
     let settled = settled.map(|error| format!("{error:#}"));
     let strays = if has_engines { strays(testbed) } else { Ok(Vec::new()) };

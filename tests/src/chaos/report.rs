@@ -1,7 +1,7 @@
 //! Renders the result of a chaos run as Markdown and HTML.
 
 use super::Outcome;
-use super::absences::Absence;
+use super::outages::Outage;
 use crate::history::What;
 use crate::testbed::Testbed;
 use std::collections::BTreeMap;
@@ -9,8 +9,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 /// The build profile, which the cluster's binaries share with this one.
-const BUILD: &str =
-    if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
+const BUILD: &str = if cfg!(debug_assertions) { "debug (slow, with assertions)" } else { "release" };
 
 /// Size of a chart in pixels.
 const CHART: (f64, f64) = (900.0, 160.0);
@@ -77,7 +76,11 @@ pub fn markdown(outcome: &Outcome) -> String {
         "| Reads and writes are linearizable, and no acknowledged write is lost | {} |",
         mark(none("linearizable"))
     );
-    let _ = writeln!(text, "| Every watcher receives every write exactly once, in the same order | {} |", mark(none("watcher")));
+    let _ = writeln!(
+        text,
+        "| Every watcher receives every write exactly once, in the same order | {} |",
+        mark(none("watcher"))
+    );
     let _ = writeln!(text, "| Writes resume after every fault | {} |", mark(none("no write was acknowledged")));
     if let Some(looks) = outcome.looks {
         let guarantee = "No pod, pod name or container runs twice";
@@ -105,7 +108,7 @@ pub fn markdown(outcome: &Outcome) -> String {
             "| {kind} | {times} | {median:.2} s | {longest:.2} s | {one_median:.2} s | {one_longest:.2} s |"
         );
     }
-    absences(outcome, &mut text);
+    outages(outcome, &mut text);
     text.push_str("\n## Faults\n\n| Start | Fault | Duration | Write unavailability |\n|---|---|---|---|\n");
     for seen in &outcome.faults {
         let (at, lasts) = (seen.at.as_secs_f64(), seen.step.lasts.as_secs_f64());
@@ -134,14 +137,12 @@ pub fn markdown(outcome: &Outcome) -> String {
     text
 }
 
-fn absences(outcome: &Outcome, text: &mut String) {
+fn outages(outcome: &Outcome, text: &mut String) {
     if outcome.absences.is_empty() {
         return;
     }
-    text.push_str(
-        "\n## Worker outages\n\n| Start | Worker | Duration | Evicted pods |\n|---|---|---|---|\n",
-    );
-    for Absence { at, host, is_dead, lasted, evicted } in &outcome.absences {
+    text.push_str("\n## Worker outages\n\n| Start | Worker | Duration | Evicted pods |\n|---|---|---|---|\n");
+    for Outage { at, host, is_dead, lasted, evicted } in &outcome.absences {
         let (at, lasted) = (at.as_secs_f64(), lasted.as_secs_f64());
         let what = if *is_dead { "powered off" } else { "partitioned" };
         let evicted = evicted.map_or_else(|| "unknown (API unavailable)".to_owned(), |count| count.to_string());

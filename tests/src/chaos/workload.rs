@@ -231,7 +231,7 @@ fn count_writes(calls: &[Call]) -> (usize, usize) {
 
 impl Record {
     /// The longest interval without an acknowledged write between `start` and `end`.
-    pub fn standstill(&self, start: Duration, end: Duration) -> Duration {
+    pub fn write_unavailability(&self, start: Duration, end: Duration) -> Duration {
         let is_write = |call: &&Call| matches!(call.what, What::Write(_));
         let mut times: Vec<Duration> = self.calls.iter().filter(is_write).filter_map(|call| call.ended).collect();
         times.retain(|at| (start..=end).contains(at));
@@ -241,7 +241,7 @@ impl Record {
     }
 
     /// The longest interval between `start` and `end` in which a single client got no response.
-    pub fn silence(&self, start: Duration, end: Duration) -> Duration {
+    pub fn client_unavailability(&self, start: Duration, end: Duration) -> Duration {
         let mut last: BTreeMap<usize, Duration> = BTreeMap::new();
         let mut responses: Vec<(Duration, usize)> =
             self.calls.iter().filter_map(|call| Some((call.ended?, call.client))).collect();

@@ -14,18 +14,18 @@ fn library() -> Option<&'static str> {
 }
 
 /// Whether libfaketime is installed.
-pub(crate) fn is_there() -> bool {
+pub(crate) fn is_available() -> bool {
     library().is_some()
 }
 
-fn file(folder: &Path) -> PathBuf {
-    folder.join("clock")
+fn file(directory: &Path) -> PathBuf {
+    directory.join("clock")
 }
 
 /// Makes `command` and its children use the clock offset stored in `directory`.
-pub(crate) fn follow(command: &mut Command, folder: &Path) {
+pub(crate) fn follow(command: &mut Command, directory: &Path) {
     let Some(library) = library() else { return };
-    command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", file(folder));
+    command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", file(directory));
     // libfaketime re-reads the file once per second.
     command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
 }
@@ -45,10 +45,10 @@ pub(crate) fn remains(processes: &[i32]) -> BTreeSet<PathBuf> {
 }
 
 /// Sets the clock offset in seconds. A negative value sets the clock back.
-pub(crate) fn set(folder: &Path, ahead_s: i32) -> anyhow::Result<()> {
-    anyhow::ensure!(is_there(), "clock skew needs libfaketime; install the Debian package faketime");
+pub(crate) fn set(directory: &Path, ahead_s: i32) -> anyhow::Result<()> {
+    anyhow::ensure!(is_available(), "clock skew needs libfaketime; install the Debian package faketime");
     // Rename, so that no reader sees a partial file.
-    let new = folder.join("clock.new");
+    let new = directory.join("clock.new");
     std::fs::write(&new, format!("{ahead_s:+}\n"))?;
-    Ok(std::fs::rename(new, file(folder))?)
+    Ok(std::fs::rename(new, file(directory))?)
 }

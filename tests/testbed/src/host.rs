@@ -1,8 +1,8 @@
 //! One testbed host: runs commands on it and injects network, disk, clock and power faults.
 
+use crate::cgroup::Cgroup;
 use crate::command::output;
-use crate::groups::Group;
-use crate::{Link, clock, disk, engine, leftovers, slowness, wire};
+use crate::{Link, cleanup, clock, disk, docker, io_throttle, latency};
 use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -31,8 +31,8 @@ pub struct Host {
 }
 
 impl Host {
-    fn group(&self) -> anyhow::Result<Group> {
-        Group::named(&self.name)
+    fn group(&self) -> anyhow::Result<Cgroup> {
+        Cgroup::named(&self.name)
     }
 
     /// Its `KUBUS_HOME` directory.
@@ -147,7 +147,7 @@ impl Host {
     /// Replaces the host's network faults with `link`.
     pub fn set_link(&self, link: &Link) -> anyhow::Result<()> {
         link.apply(&self.name)?;
-        wire::set(self.testbed, &self.name, link.delay)
+        latency::set(self.testbed, &self.name, link.delay)
     }
 
     /// The data directory of the first API server created on this host.
@@ -160,7 +160,7 @@ impl Host {
     }
 
     /// Creates a dedicated disk for the API server. Must be called before it starts.
-    pub(crate) fn make_disk(&self) -> anyhow::Result<()> {
+    pub(crate) fn create_disk(&self) -> anyhow::Result<()> {
         let made = disk::make(&self.disk(), &self.data());
         if made.is_err() {
             // `has_disk` checks for this file.
@@ -183,7 +183,7 @@ impl Host {
     /// Limits the host's write IOPS. `None` removes the limit.
     pub fn slow_disk(&self, writes_per_second: Option<u32>) -> anyhow::Result<()> {
         let folder = if self.has_disk() { self.data() } else { self.folder.clone() };
-        slowness::set(&self.name, &folder, writes_per_second)
+        io_throttle::set(&self.name, &folder, writes_per_second)
     }
 
     /// Sets the host's clock offset in seconds. A negative value sets the clock back.
@@ -208,7 +208,7 @@ impl Host {
     /// Powers the host off and erases its disk.
     pub fn lose_disk(&self) -> anyhow::Result<()> {
         self.power_off()?;
-        leftovers::unmount(&self.folder)?;
+        cleanup::unmount(&self.folder)?;
         std::fs::remove_dir_all(&self.folder).context("cannot remove the host's files")?;
         std::fs::create_dir_all(&self.folder).context("cannot create the host's directory")
     }
@@ -216,8 +216,8 @@ impl Host {
     /// Powers the host on: starts Docker and the command that systemd would run.
     pub fn power_on(&self) -> anyhow::Result<()> {
         if self.has_engine {
-            engine::start(self)?;
-            engine::wait(self)?;
+            docker::start(self)?;
+            docker::wait(self)?;
         }
         let log = std::fs::File::options().append(true).create(true).open(self.folder.join("kubus.log"))?;
         let mut command = self.script();

@@ -31,7 +31,7 @@ const BATCH: [&str; 2] = ["luksa/batch-job:latest", "ksfzhaohui/batch-job:latest
 const BATCH_WORK: &str =
     "echo \"$(busybox date) Batch job starting\"; sleep 2; echo \"$(busybox date) Finished succesfully\"";
 /// Responds to one request like the original `app.js`. Requests after the first `LIMIT` fail.
-const KUBIA_ANSWER: &str = r#"#!/bin/sh
+const KUBIA_HANDLER: &str = r#"#!/bin/sh
 while read -r line && [ -n "${line%?}" ]; do :; done
 count=$(($(cat /tmp/requests 2>/dev/null) + 1))
 echo $count > /tmp/requests
@@ -70,8 +70,8 @@ pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
     }
     make(&["busybox:latest"], ("www/index.html", ""), "exec sh");
     make(&BATCH, ("www/index.html", ""), BATCH_WORK);
-    make(&KUBIA, ("kubia", &KUBIA_ANSWER.replace("LIMIT", "999999999")), KUBIA_SERVER);
-    make(&KUBIA_UNHEALTHY, ("kubia", &KUBIA_ANSWER.replace("LIMIT", "5")), DEAF_SERVER);
+    make(&KUBIA, ("kubia", &KUBIA_HANDLER.replace("LIMIT", "999999999")), KUBIA_SERVER);
+    make(&KUBIA_UNHEALTHY, ("kubia", &KUBIA_HANDLER.replace("LIMIT", "5")), DEAF_SERVER);
 }
 
 /// Imports an image into the sandbox's daemon that holds `binary` as `/bin/<name>`, with its shared libraries.
@@ -130,12 +130,12 @@ fn root_file_system((name, content): (&str, &str)) -> Vec<u8> {
         header.set_mode(0o777);
         archive.append_link(&mut header, format!("bin/{applet}"), "busybox").expect("a link in the image");
     }
-    for folder in ["tmp/", "proc/", "sys/", "dev/", "var/"] {
+    for directory in ["tmp/", "proc/", "sys/", "dev/", "var/"] {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Directory);
         header.set_size(0);
         header.set_mode(0o1777);
-        archive.append_data(&mut header, folder, std::io::empty()).expect("a directory in the image");
+        archive.append_data(&mut header, directory, std::io::empty()).expect("a directory in the image");
     }
     archive.into_inner().expect("the image is whole")
 }

@@ -1,7 +1,7 @@
 //! The testbed network: a bridge, a veth pair for each host, and nftables rules that inject faults.
 
 use crate::command::{feed, output, run};
-use crate::wire::Delay;
+use crate::latency::Delay;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv4Addr;
@@ -55,7 +55,7 @@ impl Link {
 }
 
 /// Creates the bridge that connects the hosts and the real machine.
-pub(crate) fn make_bridge(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn create_bridge(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("ip link add {name} type bridge"))?;
     run(&format!("ip addr add {address}/24 dev {name}"))?;
     run(&format!("ip link set {name} up"))?;
@@ -86,7 +86,7 @@ pub(crate) fn restore_filter() -> anyhow::Result<()> {
 }
 
 /// Creates a host's namespace and connects it to the bridge.
-pub(crate) fn make_host(name: &str, bridge: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn create_host(name: &str, bridge: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
     connect(name, bridge, address)?;
     run(&format!("ip -n {name} route add default via {gateway}")).map(drop)
 }
@@ -95,11 +95,11 @@ fn connect(name: &str, bridge: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("ip netns add {name}"))?;
     run(&format!("ip link add {name} type veth peer name eth0 netns {name}"))?;
     run(&format!("ip link set {name} master {bridge} up"))?;
-    switch_on(name, address)
+    configure(name, address)
 }
 
 /// Configures the host's end of its veth pair.
-fn switch_on(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
+fn configure(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
     let within = format!("ip -n {name}");
     run(&format!("{within} link set lo up"))?;
     run(&format!("{within} addr add {address}/24 dev eth0"))?;
@@ -108,7 +108,7 @@ fn switch_on(name: &str, address: Ipv4Addr) -> anyhow::Result<()> {
 
 /// Creates a router to a second subnet, with its own bridge. Like a data center router, it drops packets whose source
 /// is not a host, such as those from pod addresses.
-pub(crate) fn make_router(name: &str, bridge: &str, near: Ipv4Addr, far: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn create_router(name: &str, bridge: &str, near: Ipv4Addr, far: Ipv4Addr) -> anyhow::Result<()> {
     connect(name, bridge, near)?;
     let within = format!("ip -n {name}");
     run(&format!("{within} link add {FAR_BRIDGE} type bridge"))?;
@@ -116,21 +116,21 @@ pub(crate) fn make_router(name: &str, bridge: &str, near: Ipv4Addr, far: Ipv4Add
     run(&format!("{within} link set {FAR_BRIDGE} up"))?;
     let settings = "cd /proc/sys/net/ipv4 && echo 1 >ip_forward && echo 1 >conf/all/rp_filter";
     output(Command::new("ip").args(["netns", "exec", name, "sh", "-c", settings]))?;
-    lead_to("ip", far, near)
+    add_route("ip", far, near)
 }
 
 /// Adds a route to the subnet of `far` via `near`. `within` is the `ip` command for the target namespace.
-pub(crate) fn lead_to(within: &str, far: Ipv4Addr, near: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn add_route(within: &str, far: Ipv4Addr, near: Ipv4Addr) -> anyhow::Result<()> {
     let [a, b, c, _] = far.octets();
     run(&format!("{within} route add {a}.{b}.{c}.0/24 via {near}")).map(drop)
 }
 
 /// Creates a host's namespace and connects it to a router.
-pub(crate) fn make_far_host(name: &str, router: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn create_far_host(name: &str, router: &str, address: Ipv4Addr, gateway: Ipv4Addr) -> anyhow::Result<()> {
     run(&format!("ip netns add {name}"))?;
     run(&format!("ip -n {router} link add {name} type veth peer name eth0 netns {name}"))?;
     run(&format!("ip -n {router} link set {name} master {FAR_BRIDGE} up"))?;
-    switch_on(name, address)?;
+    configure(name, address)?;
     run(&format!("ip -n {name} route add default via {gateway}")).map(drop)
 }
 

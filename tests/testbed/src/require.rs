@@ -1,7 +1,7 @@
 //! Prerequisites of tests. A test that lacks one fails; only the test runner skips tests, and it counts them.
 
 use crate::command::run;
-use crate::engine;
+use crate::docker;
 use std::sync::Once;
 
 /// Set by `tests/sandbox.sh`.
@@ -32,7 +32,7 @@ pub fn docker() {
     sandbox();
     STARTED.call_once(|| {
         if run("docker version").is_err() {
-            engine::start_in_sandbox().unwrap_or_else(|error| panic!("{error:#}"));
+            docker::start_in_sandbox().unwrap_or_else(|error| panic!("{error:#}"));
         }
     });
 }

@@ -1,6 +1,6 @@
 //! Creates the hosts, forms a cluster on them, and removes everything on drop.
 
-use crate::{Host, Link, clock, engine, images, leftovers, network};
+use crate::{Host, Link, cleanup, clock, docker, images, network};
 use anyhow::{Context, bail};
 use nix::fcntl::Flock;
 use std::fs::File;
@@ -50,8 +50,8 @@ impl Testbed {
 
     /// Like [`Testbed::up`], with extra `flags` for `kubus up` on the first host.
     pub fn up_with(size: Size, programs: &Path, flags: &[&str]) -> anyhow::Result<Self> {
-        let (number, lock) = leftovers::claim()?;
-        let (folder, bridge) = (leftovers::folder(number), leftovers::bridge(number));
+        let (number, lock) = cleanup::claim()?;
+        let (folder, bridge) = (cleanup::directory(number), cleanup::bridge(number));
         std::fs::create_dir_all(&folder)?;
         let (address, far_address) =
             (|host: u8| Ipv4Addr::new(10, 77, number, host), |host: u8| Ipv4Addr::new(10, 78, number, host));
@@ -68,46 +68,46 @@ impl Testbed {
         let hosts = (1..=near + size.far_workers).map(host).collect();
         // From here on, `Drop` cleans up after any failure.
         let testbed = Self { number, hosts, _lock: lock, is_kept: false };
-        network::make_bridge(&bridge, address(254))?;
+        network::create_bridge(&bridge, address(254))?;
         let router = format!("{bridge}-r");
         if size.far_workers > 0 {
-            network::make_router(&router, &bridge, address(253), far_address(254))?;
+            network::create_router(&router, &bridge, address(253), far_address(254))?;
         }
         for host in &testbed.hosts {
             std::fs::create_dir_all(&host.folder)?;
             host.install(programs)?;
-            if clock::is_there() {
+            if clock::is_available() {
                 host.set_clock(0)?;
             }
             if size.has_disks
                 && host.number <= size.control_planes
-                && let Err(error) = host.make_disk()
+                && let Err(error) = host.create_disk()
             {
                 eprintln!("{} has no dedicated disk: {error:#}", host.name);
             }
             if host.number > near {
-                network::make_far_host(&host.name, &router, host.address, far_address(254))?;
+                network::create_far_host(&host.name, &router, host.address, far_address(254))?;
                 continue;
             }
-            network::make_host(&host.name, &bridge, host.address, address(254))?;
+            network::create_host(&host.name, &bridge, host.address, address(254))?;
             if size.far_workers > 0 {
-                network::lead_to(&format!("ip -n {}", host.name), far_address(254), address(253))?;
+                network::add_route(&format!("ip -n {}", host.name), far_address(254), address(253))?;
             }
         }
         if size.has_engines {
-            testbed.start_engines()?;
+            testbed.start_daemons()?;
         }
         testbed.form_cluster(size, flags)?;
         Ok(testbed)
     }
 
-    fn start_engines(&self) -> anyhow::Result<()> {
+    fn start_daemons(&self) -> anyhow::Result<()> {
         for host in &self.hosts {
-            engine::start(host)?;
+            docker::start(host)?;
         }
         for host in &self.hosts {
-            engine::wait(host)?;
-            images::import_all(&|| engine::docker(host));
+            docker::wait(host)?;
+            images::import_all(&|| docker::command(host));
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Testbed {
 
     /// Keeps the testbed running after this process exits. [`Testbed::remove_kept`] removes it.
     pub fn keep(mut self) -> anyhow::Result<Vec<Host>> {
-        let folder = leftovers::folder(self.number);
+        let folder = cleanup::directory(self.number);
         std::fs::write(folder.join("testbed.json"), serde_json::to_vec_pretty(&self.hosts)?)?;
         std::fs::write(folder.join("kept"), "")?;
         self.is_kept = true;
@@ -209,22 +209,22 @@ impl Testbed {
     /// The hosts of every testbed that was kept.
     pub fn kept() -> anyhow::Result<Vec<Vec<Host>>> {
         let read = |number: u8| -> anyhow::Result<Vec<Host>> {
-            let file: PathBuf = leftovers::folder(number).join("testbed.json");
+            let file: PathBuf = cleanup::directory(number).join("testbed.json");
             Ok(serde_json::from_slice(&std::fs::read(file)?)?)
         };
-        leftovers::kept().into_iter().map(read).collect()
+        cleanup::kept().into_iter().map(read).collect()
     }
 
     /// Removes all kept testbeds. Returns how many.
     pub fn remove_kept() -> anyhow::Result<usize> {
-        let kept = leftovers::kept();
-        kept.iter().try_for_each(|number| leftovers::remove(*number))?;
+        let kept = cleanup::kept();
+        kept.iter().try_for_each(|number| cleanup::remove(*number))?;
         Ok(kept.len())
     }
 
     /// Removes testbeds whose owners were killed. Returns how many.
     pub fn remove_dead() -> anyhow::Result<usize> {
-        leftovers::remove_dead()
+        cleanup::remove_dead()
     }
 }
 
@@ -233,7 +233,7 @@ impl Drop for Testbed {
         if self.is_kept {
             return;
         }
-        if let Err(error) = leftovers::remove(self.number) {
+        if let Err(error) = cleanup::remove(self.number) {
             eprintln!("failed to remove the testbed: {error:#}");
         }
     }

@@ -11,47 +11,47 @@ use std::time::{Duration, Instant};
 /// Candidate hierarchies: the cgroup v1 freezer, then the cgroup v2 root.
 const ROOTS: [&str; 2] = ["/sys/fs/cgroup/freezer", "/sys/fs/cgroup"];
 /// How long killing all processes may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cgroup of one host.
 #[derive(Clone, Debug)]
-pub struct Group {
-    folder: PathBuf,
+pub struct Cgroup {
+    directory: PathBuf,
 }
 
-impl Group {
+impl Cgroup {
     /// Opens the cgroup `name`, creating it if necessary.
     pub fn named(name: &str) -> anyhow::Result<Self> {
         let root = ROOTS.iter().find(|root| Path::new(root).exists()).context("no cgroup file system is mounted")?;
-        let folder = Path::new(root).join(name);
-        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        Ok(Self { folder })
+        let directory = Path::new(root).join(name);
+        fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+        Ok(Self { directory })
     }
 
     /// Whether a group of that name has processes or child groups, in any PID namespace. An unused one is removed.
     pub fn is_in_use(name: &str) -> bool {
         Self::named(name).is_ok_and(|group| {
-            remove(&group.folder);
-            group.folder.exists()
+            remove(&group.directory);
+            group.directory.exists()
         })
     }
 
     /// The cgroup's directory.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The `cgroup.procs` file. A process joins by writing its PID there.
     pub fn entry(&self) -> PathBuf {
-        self.folder.join("cgroup.procs")
+        self.directory.join("cgroup.procs")
     }
 
     /// Freezes or thaws all processes.
     pub fn freeze(&self, frozen: bool) -> anyhow::Result<()> {
-        let second = self.folder.join("cgroup.freeze");
+        let second = self.directory.join("cgroup.freeze");
         let (file, text) = match second.exists() {
             true => (second, if frozen { "1" } else { "0" }),
-            false => (self.folder.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" }),
+            false => (self.directory.join("freezer.state"), if frozen { "FROZEN" } else { "THAWED" }),
         };
         fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))
     }
@@ -59,13 +59,13 @@ impl Group {
     /// The PIDs in this cgroup and its descendants.
     pub fn processes(&self) -> Vec<i32> {
         let mut found = Vec::new();
-        collect(&self.folder, &mut found);
+        collect(&self.directory, &mut found);
         found
     }
 
     /// Kills all processes, like a power failure. They are frozen first, so that none can fork.
     pub fn kill(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
             self.freeze(true)?;
             let processes = self.processes();
@@ -86,26 +86,26 @@ impl Group {
     /// created in other hierarchies.
     pub fn remove(&self) -> anyhow::Result<()> {
         self.kill()?;
-        let name = self.folder.file_name().unwrap_or_default();
+        let name = self.directory.file_name().unwrap_or_default();
         let top = Path::new("/sys/fs/cgroup");
-        folders(top).chain([top.to_owned()]).for_each(|root| remove(&root.join(name)));
+        subdirectories(top).chain([top.to_owned()]).for_each(|root| remove(&root.join(name)));
         Ok(())
     }
 }
 
-fn folders(folder: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn subdirectories(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
-fn collect(folder: &Path, found: &mut Vec<i32>) {
-    let text = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+fn collect(directory: &Path, found: &mut Vec<i32>) {
+    let text = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     found.extend(text.lines().filter_map(|id| id.parse::<i32>().ok()));
-    folders(folder).for_each(|inner| collect(&inner, found));
+    subdirectories(directory).for_each(|inner| collect(&inner, found));
 }
 
 /// Removes a cgroup tree, children first. A container's cgroup may still be busy; the next testbed removes it.
-fn remove(folder: &Path) {
-    folders(folder).for_each(|inner| remove(&inner));
-    _ = fs::remove_dir(folder);
+fn remove(directory: &Path) {
+    subdirectories(directory).for_each(|inner| remove(&inner));
+    _ = fs::remove_dir(directory);
 }

@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(200);
 
 /// One outage of a worker.
 #[derive(Clone, Debug)]
-pub struct Absence {
+pub struct Outage {
     /// When it began, from the start of the run.
     pub at: Duration,
     /// The worker's name.
@@ -34,12 +34,12 @@ pub struct Absence {
 }
 
 /// Injects worker outages until stopped.
-pub struct Absences {
+pub struct Outages {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<anyhow::Result<Vec<Absence>>>,
+    thread: JoinHandle<anyhow::Result<Vec<Outage>>>,
 }
 
-impl Absences {
+impl Outages {
     /// Starts injecting outages on the hosts after the control planes. `seed` determines their timing.
     pub fn start(testbed: &Testbed, control_planes: usize, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
@@ -49,7 +49,7 @@ impl Absences {
     }
 
     /// Restores all workers and returns the outages.
-    pub fn stop(self) -> anyhow::Result<Vec<Absence>> {
+    pub fn stop(self) -> anyhow::Result<Vec<Outage>> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| anyhow::anyhow!("the worker outage thread panicked"))?
     }
@@ -57,13 +57,13 @@ impl Absences {
 
 /// Reports a violation if no outage led to an eviction. A single one may not, if there is no leader or the worker has
 /// no pods.
-pub fn judge(absences: &[Absence]) -> Option<String> {
+pub fn check(absences: &[Outage]) -> Option<String> {
     let evicted: Vec<usize> = absences.iter().filter_map(|absence| absence.evicted).collect();
     let is_broken = evicted.len() >= MIN_OUTAGES && evicted.iter().all(|count| *count == 0);
     is_broken.then(|| format!("no pod was evicted in {} worker outages", evicted.len()))
 }
 
-fn run(first: &Host, workers: &[Host], seed: u64, is_over: &AtomicBool) -> anyhow::Result<Vec<Absence>> {
+fn run(first: &Host, workers: &[Host], seed: u64, is_over: &AtomicBool) -> anyhow::Result<Vec<Outage>> {
     let (began, mut random, mut all) = (Instant::now(), StdRng::seed_from_u64(seed), Vec::new());
     let mut span = |range: std::ops::Range<u64>| Duration::from_secs(random.random_range(range));
     let pause = |length: Duration| {
@@ -90,7 +90,7 @@ fn run(first: &Host, workers: &[Host], seed: u64, is_over: &AtomicBool) -> anyho
         } else {
             host.set_link(&Link::default())?;
         }
-        all.push(Absence { at, host: host.name.clone(), is_dead, lasted, evicted });
+        all.push(Outage { at, host: host.name.clone(), is_dead, lasted, evicted });
         pause(span(RECOVERY_S));
     }
     Ok(all)
@@ -117,15 +117,15 @@ mod tests {
             (&[Some(0), Some(0), Some(2)], false),
         ];
         for (evicted, is_broken) in table {
-            let absence = |evicted: &Option<usize>| Absence {
+            let absence = |evicted: &Option<usize>| Outage {
                 at: Duration::ZERO,
                 host: "worker".into(),
                 is_dead: true,
                 lasted: Duration::from_secs(20),
                 evicted: *evicted,
             };
-            let absences: Vec<Absence> = evicted.iter().map(absence).collect();
-            assert_eq!(judge(&absences).is_some(), is_broken, "{evicted:?}");
+            let absences: Vec<Outage> = evicted.iter().map(absence).collect();
+            assert_eq!(check(&absences).is_some(), is_broken, "{evicted:?}");
         }
     }
 }

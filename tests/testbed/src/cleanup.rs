@@ -1,8 +1,8 @@
 //! Allocates testbed numbers and removes testbeds, including those of killed processes.
 
+use crate::cgroup::Cgroup;
 use crate::command::run;
-use crate::groups::Group;
-use crate::{clock, network, wire};
+use crate::{clock, latency, network};
 use nix::fcntl::{Flock, FlockArg};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const NUMBERS: std::ops::Range<u8> = 0..16;
 
 /// The directory of a testbed.
-pub fn folder(number: u8) -> PathBuf {
+pub fn directory(number: u8) -> PathBuf {
     std::env::temp_dir().join(format!("kubus-testbed-{number}"))
 }
 
@@ -26,7 +26,7 @@ pub fn claim() -> anyhow::Result<(u8, Flock<File>)> {
         let file = File::create(lock_file(number))?;
         if let Ok(lock) = Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             // A sandbox does not see the directory of a kept testbed, but it does see its cgroups.
-            if is_kept(number) || (!folder(number).exists() && Group::is_in_use(&format!("{}-1", bridge(number)))) {
+            if is_kept(number) || (!directory(number).exists() && Cgroup::is_in_use(&format!("{}-1", bridge(number)))) {
                 continue;
             }
             remove(number)?;
@@ -39,7 +39,7 @@ pub fn claim() -> anyhow::Result<(u8, Flock<File>)> {
 /// Removes testbeds whose owners were killed. Returns how many.
 pub fn remove_dead() -> anyhow::Result<usize> {
     let mut count = 0;
-    for number in NUMBERS.filter(|number| folder(*number).exists() && !is_kept(*number)) {
+    for number in NUMBERS.filter(|number| directory(*number).exists() && !is_kept(*number)) {
         // Hold the lock during removal, so that no other process claims the number.
         let lock = Flock::lock(File::create(lock_file(number))?, FlockArg::LockExclusiveNonblock);
         if lock.is_ok() {
@@ -57,7 +57,7 @@ fn lock_file(number: u8) -> PathBuf {
 
 /// Whether a testbed is meant to outlive the process that created it.
 pub fn is_kept(number: u8) -> bool {
-    folder(number).join("kept").exists()
+    directory(number).join("kept").exists()
 }
 
 /// The numbers of all kept testbeds.
@@ -70,11 +70,11 @@ pub fn remove(number: u8) -> anyhow::Result<()> {
     let prefix = format!("{}-", bridge(number));
     let namespaces = run("ip netns list")?;
     for name in namespaces.lines().filter_map(|line| line.split(' ').next()).filter(|name| name.starts_with(&prefix)) {
-        let group = Group::named(name)?;
+        let group = Cgroup::named(name)?;
         let remains = clock::remains(&group.processes());
         group.remove()?;
         remains.iter().for_each(|file| _ = std::fs::remove_file(file));
-        Group::named(&wire::name(name))?.remove()?;
+        Cgroup::named(&latency::name(name))?.remove()?;
         run(&format!("ip netns del {name}"))?;
     }
     // The kernel destroys namespaces asynchronously, so their veth peers may still exist.
@@ -86,18 +86,18 @@ pub fn remove(number: u8) -> anyhow::Result<()> {
         }
     }
     network::restore_filter()?;
-    let folder = folder(number);
-    unmount(&folder)?;
-    match std::fs::remove_dir_all(&folder) {
+    let directory = directory(number);
+    unmount(&directory)?;
+    match std::fs::remove_dir_all(&directory) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
     }
 }
 
 /// Unmounts everything below `directory`, innermost first.
-pub(crate) fn unmount(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn unmount(directory: &Path) -> anyhow::Result<()> {
     let mounts = std::fs::read_to_string("/proc/self/mounts")?;
-    let below = format!("{}/", folder.display());
+    let below = format!("{}/", directory.display());
     let mut places: Vec<&str> =
         mounts.lines().filter_map(|line| line.split(' ').nth(1)).filter(|place| place.starts_with(&below)).collect();
     places.sort_unstable();

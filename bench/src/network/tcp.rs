@@ -1,6 +1,6 @@
 //! TCP servers and clients that measure throughput, round-trip latency and connection setup.
 
-use crate::figures::Figure;
+use crate::measurement::Measurement;
 use anyhow::Context;
 use kubus_tests::traffic::within;
 use socket2::SockRef;
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client's network namespace and its destination.
 #[derive(Clone, Debug)]
-pub struct Wire {
+pub struct TcpPath {
     /// The path of the client's namespace.
     pub network: PathBuf,
     /// The destination address.
@@ -24,7 +24,7 @@ pub struct Wire {
 }
 
 /// Starts a discard server in the namespace `network`. It runs until the process exits.
-pub fn swallow(network: &Path, port: u16) -> anyhow::Result<()> {
+pub fn discard(network: &Path, port: u16) -> anyhow::Result<()> {
     serve(network, port, |mut stream| {
         let mut buffer = vec![0; BLOCK];
         while stream.read(&mut buffer).is_ok_and(|length| length > 0) {}
@@ -32,7 +32,7 @@ pub fn swallow(network: &Path, port: u16) -> anyhow::Result<()> {
 }
 
 /// Starts a server that replies to each byte with `word`.
-pub fn answer(network: &Path, port: u16, word: u8) -> anyhow::Result<()> {
+pub fn echo(network: &Path, port: u16, word: u8) -> anyhow::Result<()> {
     serve(network, port, move |mut stream| {
         let _ = stream.set_nodelay(true);
         while stream.read_exact(&mut [0]).is_ok() && stream.write_all(&[word]).is_ok() {}
@@ -53,7 +53,7 @@ fn serve(network: &Path, port: u16, with: impl Fn(TcpStream) + Clone + Send + 's
     is_ready.recv().context("the server could not enter its network namespace")?.map_err(anyhow::Error::msg)
 }
 
-impl Wire {
+impl TcpPath {
     fn run<T: Send + 'static>(
         &self,
         port: u16,
@@ -78,7 +78,7 @@ impl Wire {
     }
 
     /// Measures one-byte round trips on one connection.
-    pub fn round_trips(&self, port: u16, span: Duration) -> anyhow::Result<Figure> {
+    pub fn round_trips(&self, port: u16, span: Duration) -> anyhow::Result<Measurement> {
         self.run(port, move |to| {
             let mut stream = connect(to)?;
             repeat(span, || round_trip(&mut stream).map(drop))
@@ -86,7 +86,7 @@ impl Wire {
     }
 
     /// Measures sequential new connections with one round trip each.
-    pub fn connections(&self, port: u16, span: Duration) -> anyhow::Result<Figure> {
+    pub fn connections(&self, port: u16, span: Duration) -> anyhow::Result<Measurement> {
         self.run(port, move |to| repeat(span, || connect(to).and_then(|mut stream| round_trip(&mut stream)).map(drop)))
     }
 
@@ -122,12 +122,12 @@ fn round_trip(stream: &mut TcpStream) -> std::io::Result<u8> {
 }
 
 /// Times `work` repeatedly for `span`.
-pub fn repeat(span: Duration, mut work: impl FnMut() -> std::io::Result<()>) -> std::io::Result<Figure> {
+pub fn repeat(span: Duration, mut work: impl FnMut() -> std::io::Result<()>) -> std::io::Result<Measurement> {
     let (begun, mut latencies) = (Instant::now(), Vec::new());
     while begun.elapsed() < span {
         let sent = Instant::now();
         work()?;
         latencies.push(sent.elapsed());
     }
-    Ok(Figure::new(latencies, begun.elapsed()))
+    Ok(Measurement::new(latencies, begun.elapsed()))
 }

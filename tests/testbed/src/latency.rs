@@ -1,9 +1,9 @@
 //! Adds latency and reordering to a host's link in user space, because not every kernel has netem. Packets pass through
 //! a bridge, a tap device, VDE's `wirefilter` and a second tap device.
 
+use crate::cgroup::Cgroup;
+use crate::cleanup;
 use crate::command::{output, run};
-use crate::groups::Group;
-use crate::leftovers;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -30,17 +30,17 @@ pub(crate) fn name(host: &str) -> String {
 
 /// Sets the latency of a host's link. `None` removes it.
 pub(crate) fn set(number: u8, host: &str, delay: Option<Delay>) -> anyhow::Result<()> {
-    let (bridge, wire) = (leftovers::bridge(number), name(host));
-    if Path::new("/sys/class/net").join(&wire).exists() {
+    let (bridge, link) = (cleanup::bridge(number), name(host));
+    if Path::new("/sys/class/net").join(&link).exists() {
         run(&format!("ip link set {host} master {bridge}"))?;
-        Group::named(&wire)?.remove()?;
+        Cgroup::named(&link)?.remove()?;
         // The tap devices disappear with their processes.
-        run(&format!("ip link del {wire}"))?;
+        run(&format!("ip link del {link}"))?;
     }
     let Some(delay) = delay else { return Ok(()) };
-    let socket = leftovers::folder(number).join(&wire);
+    let socket = cleanup::directory(number).join(&link);
     let (near, far) = (format!("{host}a"), format!("{host}b"));
-    let group = Group::named(&wire)?.entry();
+    let group = Cgroup::named(&link)?.entry();
     let entry = "echo $$ >\"$1\" && shift && exec \"$@\"";
     output(
         Command::new("sh")
@@ -57,12 +57,15 @@ pub(crate) fn set(number: u8, host: &str, delay: Option<Delay>) -> anyhow::Resul
     program.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
     let deadline = Instant::now() + START_TIMEOUT;
     while ![&near, &far].iter().all(|tap| Path::new("/sys/class/net").join(tap).exists()) {
-        anyhow::ensure!(Instant::now() < deadline, "wirefilter did not start; install the Debian package vde-wirefilter");
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "wirefilter did not start; install the Debian package vde-wirefilter"
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
-    run(&format!("ip link add {wire} type bridge"))?;
-    run(&format!("ip link set {near} master {wire} up"))?;
+    run(&format!("ip link add {link} type bridge"))?;
+    run(&format!("ip link set {near} master {link} up"))?;
     run(&format!("ip link set {far} master {bridge} up"))?;
-    run(&format!("ip link set {wire} up"))?;
-    run(&format!("ip link set {host} master {wire}")).map(drop)
+    run(&format!("ip link set {link} up"))?;
+    run(&format!("ip link set {host} master {link}")).map(drop)
 }

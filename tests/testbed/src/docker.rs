@@ -72,7 +72,7 @@ pub fn start_in_sandbox() -> anyhow::Result<()> {
 
 /// Waits until the Docker daemon of `host` responds.
 pub fn wait(host: &Host) -> anyhow::Result<()> {
-    wait_for(&|| docker(host), &host.folder)
+    wait_for(&|| command(host), &host.folder)
 }
 
 fn wait_for(docker: &dyn Fn() -> Command, directory: &Path) -> anyhow::Result<()> {
@@ -89,7 +89,7 @@ fn wait_for(docker: &dyn Fn() -> Command, directory: &Path) -> anyhow::Result<()
 }
 
 /// The `docker` command for the daemon of `host`.
-pub fn docker(host: &Host) -> Command {
+pub fn command(host: &Host) -> Command {
     let mut command = Command::new("docker");
     command.env("DOCKER_HOST", host.docker_host());
     command

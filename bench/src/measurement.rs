@@ -4,12 +4,12 @@ use std::time::Duration;
 
 /// The latencies of one type of operation, and the total wall time.
 #[derive(Clone, Debug, Default)]
-pub struct Figure {
+pub struct Measurement {
     latencies: Vec<Duration>,
     span: Duration,
 }
 
-impl Figure {
+impl Measurement {
     /// Creates a measurement from latencies in any order.
     pub fn new(mut latencies: Vec<Duration>, span: Duration) -> Self {
         latencies.sort();
@@ -38,7 +38,7 @@ impl Figure {
     }
 
     /// Prints throughput and latency, with their ratios to a baseline from the same run.
-    pub fn print_beside(&self, name: &str, baseline: &Figure, baseline_name: &str) {
+    pub fn print_compared(&self, name: &str, baseline: &Measurement, baseline_name: &str) {
         let slower = self.percentile(0.5).as_secs_f64() / baseline.percentile(0.5).as_secs_f64().max(f64::EPSILON);
         let rate = self.rate() / baseline.rate().max(f64::EPSILON);
         println!("{}   vs {baseline_name}: throughput {rate:.2}x, p50 latency {slower:.2}x", self.line(name));

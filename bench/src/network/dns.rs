@@ -1,7 +1,7 @@
 //! DNS lookups from a pod's network namespace.
 
-use super::wire::repeat;
-use crate::figures::Figure;
+use super::tcp::repeat;
+use crate::measurement::Measurement;
 use anyhow::Context;
 use kubus_tests::lookup::Asker;
 use kubus_tests::traffic::within;
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Resolves `name` repeatedly from `clients` threads in the namespace `network`.
-pub fn ask(network: &Path, name: &'static str, clients: usize, span: Duration) -> anyhow::Result<Figure> {
+pub fn measure(network: &Path, name: &'static str, clients: usize, span: Duration) -> anyhow::Result<Measurement> {
     let begun = Instant::now();
     let ask = move || {
         let asker = Asker::new(name)?;
@@ -18,8 +18,8 @@ pub fn ask(network: &Path, name: &'static str, clients: usize, span: Duration) -
     let all: Vec<_> = (0..clients).map(|_| within(network, ask)).collect::<std::io::Result<_>>()?;
     let mut latencies = Vec::new();
     for client in all {
-        let figure = client.join().ok().context("a client panicked")??.context("a DNS query failed")?;
-        latencies.extend(figure.latencies().iter().copied());
+        let measurement = client.join().ok().context("a client panicked")??.context("a DNS query failed")?;
+        latencies.extend(measurement.latencies().iter().copied());
     }
-    Ok(Figure::new(latencies, begun.elapsed()))
+    Ok(Measurement::new(latencies, begun.elapsed()))
 }

@@ -34,12 +34,12 @@ struct Container {
 }
 
 /// Checks for duplicates in a background thread.
-pub struct Lookout {
+pub struct DuplicateMonitor {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<(usize, Vec<String>)>,
 }
 
-impl Lookout {
+impl DuplicateMonitor {
     /// Starts the monitor. Reported times are relative to this call.
     pub fn start(hosts: &[Host]) -> Self {
         let (stop, hosts) = (Arc::new(AtomicBool::new(false)), hosts.to_vec());
@@ -50,7 +50,9 @@ impl Lookout {
     /// Returns the number of checks and the violations.
     pub fn stop(self) -> (usize, Vec<String>) {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap_or_else(|_| (0, vec!["cannot verify that nothing runs twice: the monitor thread panicked".to_owned()]))
+        self.thread.join().unwrap_or_else(|_| {
+            (0, vec!["cannot verify that nothing runs twice: the monitor thread panicked".to_owned()])
+        })
     }
 }
 
@@ -74,7 +76,8 @@ fn monitor(hosts: &[Host], is_over: &AtomicBool) -> (usize, Vec<String>) {
     }
     let mut violations: Vec<(Duration, String)> = found.into_iter().map(|(duplicate, at)| (at, duplicate)).collect();
     violations.sort();
-    let mut violations: Vec<String> = violations.iter().map(|(at, text)| format!("at {:.1} s {text}", at.as_secs_f32())).collect();
+    let mut violations: Vec<String> =
+        violations.iter().map(|(at, text)| format!("at {:.1} s {text}", at.as_secs_f32())).collect();
     if checks == 0 {
         violations.push("cannot verify that nothing runs twice: no Docker daemon responded".to_owned());
     }

@@ -1,30 +1,34 @@
 //! Chaos tests: injects seeded faults into a multi-host cluster under load, and checks what clients observed.
 
-pub mod absences;
 pub mod changes;
+mod compat;
+mod duplicates;
 pub mod faults;
-mod lookout;
 mod operator;
+pub mod outages;
 pub mod pods;
 pub mod report;
 pub mod workload;
 
 use crate::history;
 use crate::testbed::Testbed;
-use absences::Absence;
+use duplicates::DuplicateMonitor;
 use faults::Step;
 use kubus_client::Credentials;
-use lookout::Lookout;
+use outages::Outage;
 use report::Sample;
 use std::time::{Duration, Instant};
 use workload::{Record, Workload};
 
+#[doc(hidden)]
+pub use compat::root::*;
+
 /// How long writes may take to resume after a fault is cleared.
-const HEALED: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The measured effect of one fault.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct FaultResult {
     /// The fault and its duration.
     pub step: Step,
     /// When it began, from the start of the run.
@@ -43,7 +47,7 @@ pub struct Outcome {
     /// The seed that reproduces the faults.
     pub seed: u64,
     /// The injected faults.
-    pub faults: Vec<Seen>,
+    pub faults: Vec<FaultResult>,
     /// What clients and watchers observed.
     pub record: Record,
     /// Memory samples of all processes.
@@ -53,7 +57,7 @@ pub struct Outcome {
     /// How often the hosts were checked for duplicate containers. `None` with simulated containers.
     pub looks: Option<usize>,
     /// The long worker outages during the run.
-    pub absences: Vec<Absence>,
+    pub absences: Vec<Outage>,
     /// The number of workload changes during the run.
     pub changes: usize,
     /// Problems with pods after recovery. `None` if they were not checked.
@@ -82,7 +86,7 @@ pub async fn run(
     limit: Duration,
 ) -> anyhow::Result<Outcome> {
     let workload = Workload::start(&credentials(testbed, control_planes)?).await?;
-    let lookout = testbed.hosts.iter().any(|host| host.has_engine).then(|| Lookout::start(&testbed.hosts));
+    let monitor = testbed.hosts.iter().any(|host| host.has_engine).then(|| DuplicateMonitor::start(&testbed.hosts));
     let (mut done, mut memory, mut violations) = (Vec::new(), Vec::new(), Vec::new());
     for step in steps.iter().filter(|step| step.fault.is_possible(testbed)) {
         let at = workload.elapsed();
@@ -95,29 +99,29 @@ pub async fn run(
         let failed = |error: anyhow::Error| format!("the testbed failed at {:.1} s: {error:#}", at.as_secs_f32());
         violations.extend(step.fault.change(testbed, true).map_err(failed).err());
         rest(step.lasts, testbed, &workload, &mut memory).await;
-        let mended = step.fault.mend(testbed);
+        let cleared = step.fault.clear(testbed);
         done.push((step.clone(), at, hits_leader));
-        if let Err(error) = mended {
+        if let Err(error) = cleared {
             violations.push(failed(error));
             break;
         }
         rest(step.rest, testbed, &workload, &mut memory).await;
-        if let Err(error) = workload.wait_for_writes(HEALED).await {
+        if let Err(error) = workload.wait_for_writes(RECOVERY_TIMEOUT).await {
             // Stop here; the history so far helps to explain the failure.
             violations.push(format!("{error:#}"));
             break;
         }
     }
-    let (looks, doubles) = lookout.map(Lookout::stop).unzip();
+    let (looks, doubles) = monitor.map(DuplicateMonitor::stop).unzip();
     violations.extend(doubles.into_iter().flatten());
     let record = workload.stop().await;
     let ends = done.iter().skip(1).map(|(_, at, _)| *at).chain([record.length]);
-    let seen = |((step, at, hits_leader), end): (&(Step, Duration, bool), Duration)| Seen {
+    let seen = |((step, at, hits_leader), end): (&(Step, Duration, bool), Duration)| FaultResult {
         step: step.clone(),
         at: *at,
         hits_leader: *hits_leader,
-        standstill: record.standstill(*at, end),
-        silence: record.silence(*at, end),
+        standstill: record.write_unavailability(*at, end),
+        silence: record.client_unavailability(*at, end),
     };
     let faults = done.iter().zip(ends).map(seen).collect();
     violations.extend(record.violations());
