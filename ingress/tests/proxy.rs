@@ -74,7 +74,7 @@ async fn broken_pod(asked: Arc<AtomicUsize>) -> SocketAddr {
 }
 
 /// An address with no listener.
-async fn nobody() -> SocketAddr {
+async fn unreachable_backend() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }
 
@@ -96,7 +96,7 @@ impl Front {
         let records = Recorder { metrics: Arc::new(Metrics::new(None)), log: None };
         let table = Arc::new(ArcSwap::from_pointee(table));
         let proxy = Proxy::new(table, records, 8_443, CancellationToken::new());
-        let address = nobody().await;
+        let address = unreachable_backend().await;
         let (open, is_open) = watch::channel(true);
         let places = Arc::new(ConnectionLimit::new(100));
         tokio::spawn(Listener { address, tls: None, proxy, places, connections: TaskTracker::new() }.run(is_open));
@@ -143,10 +143,10 @@ async fn requests_reach_pods_as_they_were_sent() {
 }
 
 #[tokio::test]
-async fn another_pod_is_asked_where_one_does_not_answer() {
+async fn a_failed_request_is_retried_on_another_pod() {
     let asked = Arc::new(AtomicUsize::new(0));
     let (good, broken) = (pod().await, broken_pod(asked.clone()).await);
-    let gone = [nobody().await, nobody().await, good];
+    let gone = [unreachable_backend().await, unreachable_backend().await, good];
     let usual = Settings::default();
     let front = Front::new(vec![
         ("/gone", gone.to_vec(), usual.clone()),
