@@ -6,110 +6,112 @@ use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// `--help` of the whole program: commands in kubectl's groups.
+/// The template of `kubus --help`, which lists the commands in groups as kubectl does.
 const HELP: &str = "\
 {about}
 
-Cluster on this machine:
-  up             Start a cluster of real processes, or change the one that runs
-  down           Stop it
-  status         Show its processes, members, store, backups and certificates
-  node           List, add, stop, start and delete nodes
-  doctor         Check this host for what a cluster needs, and print remedies
-  restart        Restart its processes, one after another, with the programs that are there now
-  backup         Create and verify backups of its objects
-  recover        Recover it after the loss of its quorum or its store
-  rotate         Replace its admin credentials or certificate authorities
-  supervise      Keep it running; `kubus up` starts this in the background
+Cluster lifecycle:
+  up             Start a cluster on this machine, or reconfigure the running one
+  down           Stop the cluster, or delete it with --purge
+  status         Show processes, Raft members, store size, backups and certificate expiry
+  node           List, add, stop, start and delete the nodes on this machine
+  doctor         Run the preflight checks on this host and suggest fixes
+  restart        Restart the components one at a time, using the installed binaries
+  backup         Create and verify backups of the cluster's objects
+  recover        Recover a cluster that lost its quorum or its store
+  rotate         Replace the admin credentials or the certificate authorities
+  supervise      Run the process supervisor; `kubus up` starts it in the background
 
-Cluster over several hosts:
-  token          Create, list and revoke tokens that let other hosts join
-  join           Make this host a part of a cluster
-  leave          Take it out again
+Multi-host clusters:
+  token          Create, list and revoke join tokens
+  join           Join this host to an existing cluster
+  leave          Remove this host from its cluster
   member         List, remove and repair the API servers of the Raft cluster
 
 Basic commands:
-  create         Create a resource from a file or by flags
-  get            Display one or many resources
-  edit           Edit a resource in your editor
-  delete         Delete resources by file, name, selector or all of a kind
-  apply          Bring resources to what files say
+  create         Create resources from manifests or from flags
+  get            List resources, or print them in a chosen format
+  edit           Edit resources in your editor
+  delete         Delete resources by name, manifest or selector
+  apply          Create or update resources to match manifests
   diff           Show what apply would change
-  patch          Change fields of a resource
-  replace        Replace a resource by what a file says
-  kustomize      Print the objects of a kustomization
-  run            Run an image in a pod
-  expose         Make a service of a workload
-  autoscale      Let a workload be scaled by its load
-  label          Update the labels of a resource
-  annotate       Update the annotations of a resource
-  set            Set fields of resources: env, image, resources, selector, serviceaccount, subject
-  scale          Set a new number of replicas
-  rollout        Status, history, undo, restart, pause and resume of rollouts
+  patch          Update fields of a resource with a patch
+  replace        Replace existing resources with the contents of manifests
+  kustomize      Build a kustomization and print the resulting manifests
+  run            Create a pod that runs one container image
+  expose         Create a Service for a workload
+  autoscale      Create a HorizontalPodAutoscaler for a workload
+  label          Add, change or remove labels
+  annotate       Add, change or remove annotations
+  set            Change common fields: env, image, resources, selector, serviceaccount, subject
+  scale          Set the replica count of a workload
+  rollout        Manage rollouts: status, history, undo, restart, pause, resume
 
-Finding out:
-  describe       Show details of a resource and its events
-  explain        Get documentation for a resource and its fields
-  events         List events
-  logs           Print the logs of a container
-  exec           Execute a command in a container
-  attach         Attach to a running container
+Troubleshooting and debugging:
+  describe       Show the details and events of resources
+  explain        Show the API documentation of a resource type or field
+  events         List recent events
+  logs           Print a container's logs
+  exec           Run a command in a container
+  attach         Attach to the main process of a running container
   port-forward   Forward local ports to a pod
-  proxy          Serve the API on a local port
-  debug          Look into a pod or node with a container made for that
-  cp             Copy files to and from containers
-  wait           Wait for a condition on resources
-  why            Say why a resource is as it is, and what to do next
+  proxy          Run a local HTTP proxy to the API server
+  debug          Debug a pod or node with an extra container
+  cp             Copy files between this machine and a container
+  wait           Wait until resources meet a condition
+  why            Diagnose a resource and suggest the next step
 
-Access:
-  auth           Ask who you are and what you may do, and reconcile roles
+Access control:
+  auth           Inspect authentication and authorization, and reconcile RBAC objects
   certificate    Approve or deny certificate signing requests
 
-Cluster:
-  cordon         Mark a node as unschedulable
-  uncordon       Mark a node as schedulable
-  drain          Empty a node
-  taint          Update the taints of nodes
-  top            Display CPU and memory usage of nodes or pods
-  cluster-info   Display where the cluster is and who leads it
-  api-resources  Print the kinds there are
-  api-versions   Print the API versions there are
-  version        Print the versions of client and server
-  config         Show and change the configuration this client uses
-  options        Print the flags that every command takes
-  plugin         List the programs that add commands
-  completion     Output shell completion code (bash, zsh, fish)
+Node management:
+  cordon         Mark nodes unschedulable
+  uncordon       Mark nodes schedulable again
+  drain          Cordon nodes and evict their pods
+  taint          Add, change or remove taints on nodes
+  top            Show the CPU and memory usage of nodes or pods
+
+Other commands:
+  cluster-info   Show the control plane's addresses and its current leader
+  api-resources  List the resource types that the API server serves
+  api-versions   List the API group versions that the API server serves
+  version        Print the client and server versions
+  config         View and modify the kubeconfig
+  options        List the global flags
+  plugin         Inspect the plugins that add commands
+  completion     Generate a shell completion script
 
 Usage: {usage}
 
 {options}
 
-Use \"kubus <command> --help\" for more about a command.
+Use \"kubus <command> --help\" for the flags and examples of a command.
 ";
 
-/// Kubus: a Kubernetes whose parts talk over a NATS bus. The commands are kubectl's.
+/// Kubus: a Kubernetes whose components communicate over NATS. Its resource commands are compatible with kubectl
 #[derive(Parser, Debug)]
 #[command(name = "kubus", version = kubus_proto::VERSION, help_template = HELP, max_term_width = 110)]
 pub struct Cli {
-    /// Flags of every command.
+    /// The global flags.
     #[command(flatten)]
     pub global: GlobalArgs,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// Flags of every command.
+/// Flags that every command accepts.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
-    /// Namespace to work in
+    /// Namespace to use for this command
     #[arg(short = 'n', long, global = true, value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// Folder of the cluster [default: ~/.kubus]
+    /// Home directory of the cluster [default: ~/.kubus]
     #[arg(long, global = true, env = "KUBUS_HOME", hide_env_values = true, value_name = "DIR")]
     pub home: Option<PathBuf>,
-    /// Bus servers, instead of those in the credentials
+    /// NATS server URLs, overriding those in the credentials file
     #[arg(
         short = 's',
         long,
@@ -120,34 +122,34 @@ pub struct GlobalArgs {
         value_name = "URL"
     )]
     pub server: Vec<String>,
-    /// Credentials file [default: <home>/credentials/admin.json]
+    /// NATS credentials file [default: <home>/credentials/admin.json]
     #[arg(long, global = true, env = "KUBUS_CREDENTIALS", hide_env_values = true, value_name = "FILE")]
     pub credentials: Option<PathBuf>,
-    /// Context of the home's kubeconfig, instead of its current one
+    /// Kubeconfig context to use instead of the current one
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// User to act as, e.g. jane or system:serviceaccount:default:robot
+    /// User to impersonate, e.g. jane or system:serviceaccount:default:robot
     #[arg(long = "as", global = true, value_name = "USER")]
     pub as_user: Option<String>,
-    /// Group to act as a member of; may be repeated
+    /// Group to impersonate; may be repeated
     #[arg(long, global = true, value_name = "GROUP")]
     pub as_group: Vec<String>,
-    /// UID to act with
+    /// UID to impersonate
     #[arg(long, global = true, value_name = "UID")]
     pub as_uid: Option<String>,
-    /// Anything else to act with; may be repeated
+    /// Extra user attribute to impersonate; may be repeated
     #[arg(long, global = true, value_name = "KEY=VALUE")]
     pub as_user_extra: Vec<String>,
-    /// Bearer token of the user to ask as
+    /// Bearer token to authenticate with
     #[arg(long, global = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// How long to wait for one answer, e.g. 10s [default: 4.5s]
+    /// Timeout for a single request, e.g. 10s [default: 4.5s]
     #[arg(long, global = true, value_parser = crate::watching::parse_duration, value_name = "DURATION")]
     pub request_timeout: Option<Duration>,
-    /// Fail where the server warned of something
+    /// Exit with an error if the API server returns a warning
     #[arg(long, global = true)]
     pub warnings_as_errors: bool,
-    /// How much to tell of the work: from 6 on, every request
+    /// Log verbosity; 6 and higher prints every request
     #[arg(
         short = 'v',
         long = "v",
@@ -159,13 +161,13 @@ pub struct GlobalArgs {
     pub verbosity: u8,
 }
 
-/// One row a command.
+/// The top-level commands.
 #[derive(Subcommand, Debug)]
 #[allow(missing_docs, clippy::large_enum_variant)]
 pub enum Command {
     Annotate(commands::annotate::AnnotateArgs),
     ApiResources(commands::api_resources::ApiResourcesArgs),
-    /// Print the API versions there are
+    /// List the API group versions that the API server serves
     ApiVersions,
     Apply(commands::apply::ApplyArgs),
     Attach(commands::attach::AttachArgs),
@@ -176,6 +178,7 @@ pub enum Command {
     ClusterInfo(commands::cluster_info::ClusterInfoArgs),
     Completion(commands::completion::CompletionArgs),
     Config(commands::config::ConfigArgs),
+    /// Mark nodes unschedulable; their pods keep running
     Cordon(commands::cordon::CordonArgs),
     Cp(commands::cp::CpArgs),
     Create(commands::create::CreateArgs),
@@ -183,7 +186,7 @@ pub enum Command {
     Delete(commands::delete::DeleteArgs),
     Describe(commands::describe::DescribeArgs),
     Diff(commands::diff::DiffArgs),
-    /// Check this host for what a cluster needs, and print remedies; changes nothing
+    /// Run the preflight checks on this host and suggest fixes; changes nothing
     Doctor,
     Down(cluster::DownArgs),
     Drain(commands::drain::DrainArgs),
@@ -200,7 +203,7 @@ pub enum Command {
     Logs(commands::logs::LogsArgs),
     Member(cluster::MemberArgs),
     Node(cluster::NodeArgs),
-    /// Print the flags that every command takes
+    /// List the global flags
     Options,
     Plugin(commands::plugin::PluginArgs),
     PortForward(commands::port_forward::PortForwardArgs),
@@ -208,20 +211,22 @@ pub enum Command {
     Patch(commands::patch::PatchArgs),
     Recover(cluster::RecoverArgs),
     Replace(commands::replace::ReplaceArgs),
-    /// Restart every process of this machine, one after another, with the programs that are there now
+    /// Restart this host's components one at a time, using the currently installed binaries
     Restart,
     Rollout(commands::rollout::RolloutArgs),
     Rotate(cluster::RotateArgs),
     Run(commands::run::RunArgs),
     Scale(commands::scale::ScaleArgs),
     Set(commands::set::SetArgs),
-    /// Show processes, members, store size, last backup and certificate expiry; exits with 1 if anything is unhealthy
+    /// Show processes, Raft members, store size, last backup and certificate expiry; exits with 1 if anything is
+    /// unhealthy
     Status,
     /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
     Supervise,
     Taint(commands::taint::TaintArgs),
     Token(cluster::TokenArgs),
     Top(commands::top::TopArgs),
+    /// Mark nodes schedulable again
     Uncordon(commands::cordon::CordonArgs),
     Up(cluster::UpArgs),
     Version(commands::version::VersionArgs),
@@ -231,7 +236,7 @@ pub enum Command {
 
 /// The whole command line. Every flag may be given a value (`--overwrite=true`, `-A=false`), as in kubectl.
 pub fn command() -> clap::Command {
-    with_values(<Cli as clap::CommandFactory>::command())
+    crate::help::with_examples(with_values(<Cli as clap::CommandFactory>::command()))
 }
 
 fn with_values(command: clap::Command) -> clap::Command {

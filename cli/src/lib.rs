@@ -12,6 +12,7 @@ pub(crate) mod fake;
 mod global;
 pub mod go_template;
 pub mod grammar;
+mod help;
 pub mod known_kinds;
 pub mod kubeconfig;
 pub mod kustomize;

@@ -16,16 +16,16 @@ use std::path::{Path, PathBuf};
 /// How deep `-R` goes.
 const FOLDER_DEPTH_LIMIT: usize = 32;
 
-/// Where objects are read from
+/// The `-f`, `-R` and `-k` flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FileArgs {
-    /// File, folder, URL or - (stdin) with the objects
+    /// Manifest file, directory or URL, or - for stdin
     #[arg(short = 'f', long = "filename", value_name = "FILE", value_delimiter = ',')]
     pub filename: Vec<String>,
-    /// Process the folders used in -f recursively
+    /// Read the directories given with -f recursively
     #[arg(short = 'R', long)]
     pub recursive: bool,
-    /// Folder with a kustomization.yaml, instead of -f
+    /// Kustomization directory to build, instead of -f
     #[arg(short = 'k', long, value_name = "DIR")]
     pub kustomize: Option<String>,
 }

@@ -15,7 +15,7 @@ pub const CHUNK_SIZE: usize = 500;
 /// A list that is longer than this many chunks is given up.
 pub const CHUNK_LIMIT: usize = 10_000;
 
-/// Which objects of a kind
+/// The label and field selector flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct SelectorArgs {
     /// Label selector, e.g. -l app=web,tier!=db
@@ -60,10 +60,10 @@ impl SelectorArgs {
     }
 }
 
-/// How long lists are read
+/// The `--chunk-size` flag.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ChunkArgs {
-    /// Objects asked for at once of a long list, 0 for all
+    /// Page size for large lists; 0 turns pagination off
     #[arg(long, value_name = "N", default_value_t = CHUNK_SIZE)]
     pub chunk_size: usize,
 }

@@ -47,13 +47,13 @@ pub use recover::RecoverArgs;
 pub use rotate::RotateArgs;
 pub use settings::SettingsArgs;
 
-/// What runs the containers of a node.
+/// The container runtime of the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Runtime {
-    /// Real containers through Docker's API.
+    /// Real containers, run by the Docker daemon.
     Docker,
-    /// Simulated containers, many nodes in one process.
+    /// Simulated containers; one process runs all nodes.
     Sim,
 }
 
@@ -67,51 +67,51 @@ impl Runtime {
     }
 }
 
-/// Start a cluster of real processes on this machine, or change the one that runs
+/// Start a cluster on this machine, or reconfigure the running one. Defaults apply to a new cluster; an existing one
+/// keeps the settings whose flags are omitted
 #[derive(Args, Clone, Debug, Default)]
 pub struct UpArgs {
-    /// How many apiservers (1, 3 or 5), each with a bus server of its own; a new cluster has 1, and can grow
+    /// Number of API servers (1, 3 or 5), each with its own NATS server; can be increased later [default: 1]
     #[arg(long, value_name = "N")]
     pub control_planes: Option<u8>,
-    /// How many nodes; a new cluster has 1
+    /// Number of nodes; can be increased later [default: 1]
     #[arg(long, value_name = "N")]
     pub nodes: Option<u16>,
-    /// What runs containers; a new cluster has docker
+    /// Container runtime of a new cluster [default: docker]
     #[arg(long, value_enum)]
     pub runtime: Option<Runtime>,
-    /// How many gateways, which serve HTTPS to kubectl and client libraries; a new cluster has 1
+    /// Number of gateways, which serve the HTTPS API to kubectl and client libraries [default: 1]
     #[arg(long, value_name = "N")]
     pub gateways: Option<u8>,
-    /// Port of the first gateway, 0 for any that is free; a new cluster takes 6443, or where that is taken any
+    /// Port of the first gateway; 0 picks a free port [default: 6443, or a free port if that is in use]
     #[arg(long, value_name = "PORT")]
     pub gateway_port: Option<u16>,
-    /// Port where Ingresses take HTTP, 0 for any that is free; a new cluster takes 80, or where that is taken or not permitted
-    /// one from 8080 on
+    /// HTTP port of the Ingress controller; 0 picks a free port [default: 80, or the first free port from 8080]
     #[arg(long, value_name = "PORT")]
     pub ingress_http_port: Option<u16>,
-    /// The same for HTTPS: 443, or one from 8443 on
+    /// HTTPS port of the Ingress controller; 0 picks a free port [default: 443, or the first free port from 8443]
     #[arg(long, value_name = "PORT")]
     pub ingress_https_port: Option<u16>,
-    /// How long a silent node is waited for before it counts as lost, in milliseconds
+    /// Time without a heartbeat after which a node is considered unreachable, in milliseconds [default: 10000]
     #[arg(long, value_name = "MS")]
     pub node_grace_ms: Option<u64>,
-    /// Address of this machine that other hosts reach it at. They join with what `kubus token create` prints; a cluster
-    /// without it is on loopback, for this machine alone
+    /// IP address at which other hosts reach this one; they join with `kubus token create`. Without it the cluster
+    /// listens on loopback only
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// Give pods and services of a new cluster addresses of IPv6 beside those of IPv4
+    /// Give the pods and Services of a new cluster both IPv4 and IPv6 addresses
     #[arg(long, requires = "address")]
     pub dual_stack: bool,
     /// Name of the first node of a new cluster
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Begin with the objects of a backup. `pki/encryption.yaml` of the cluster it was made of must be in the home
+    /// Start from a backup. The home directory must contain the original cluster's `pki/encryption.yaml`
     #[arg(long, value_name = "FILE")]
     pub restore: Option<PathBuf>,
-    /// Run the supervisor in the foreground; SIGTERM stops everything but the containers
+    /// Run in the foreground and restart processes that exit; SIGTERM stops everything but the containers
     #[arg(long)]
     pub supervise: bool,
-    /// Encrypt Secrets with a new key; apiservers restart one after the other
+    /// Re-encrypt Secrets with a new key; the API servers restart one at a time
     #[arg(long, conflicts_with = "supervise")]
     pub rotate_encryption_key: bool,
     /// Network settings.
@@ -130,30 +130,30 @@ pub struct DownArgs {
     pub purge: bool,
 }
 
-/// Add, remove, stop and start nodes
+/// List, add, stop, start and delete the nodes on this machine
 #[derive(Args, Clone, Debug)]
 pub struct NodeArgs {
-    /// What to do
+    /// The subcommand.
     #[command(subcommand)]
     pub command: NodeCommand,
 }
 
-/// What can be done with the nodes of the cluster.
+/// Subcommands of `kubus node`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum NodeCommand {
     /// List the nodes and their addresses
     List,
-    /// Add a node
+    /// Add a node on this machine
     Add,
-    /// Power a node off: its agent and its containers stop at once
+    /// Power off a node: stop its node agent and its containers immediately
     Stop {
         /// Name of the node
         name: String,
-        /// Let its pods end in order first, as on a host that is shut down
+        /// Terminate its pods gracefully first, as in a host shutdown
         #[arg(long)]
         graceful: bool,
     },
-    /// Start a node that was stopped
+    /// Start a stopped node
     Start {
         /// Name of the node
         name: String,
@@ -168,20 +168,20 @@ pub enum NodeCommand {
 /// Create, list and revoke tokens that let other hosts join the cluster
 #[derive(Args, Clone, Debug)]
 pub struct TokenArgs {
-    /// What to do
+    /// The subcommand.
     #[command(subcommand)]
     pub command: TokenCommand,
 }
 
-/// What can be done with tokens.
+/// Subcommands of `kubus token`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TokenCommand {
-    /// Print the line to type on a host that is to join
+    /// Create a join token, and print the command to run on the new host
     Create {
-        /// Let it be a control plane: it is given every key of the cluster
+        /// Let the host join as a control plane, which receives all of the cluster's keys
         #[arg(long)]
         control_plane: bool,
-        /// How long the token is good for, in minutes
+        /// Lifetime of the token, in minutes
         #[arg(long, value_name = "MINUTES", default_value_t = 60)]
         ttl_minutes: u64,
     },
@@ -189,36 +189,36 @@ pub enum TokenCommand {
     List,
     /// Revoke a token
     Delete {
-        /// Its name in `kubus token list`, or the token itself
+        /// Name from `kubus token list`, or the token itself
         name: String,
     },
 }
 
-/// Make this host a part of a cluster
+/// Join this host to an existing cluster
 #[derive(Args, Clone, Debug)]
 pub struct JoinArgs {
-    /// What `kubus token create` printed on a control plane; @FILE reads it from a file and - from standard input, since others
-    /// on this machine may read command lines
+    /// Token from `kubus token create`. @FILE reads it from a file and - from stdin, which keeps it out of the process
+    /// list
     #[arg(value_name = "TOKEN")]
     pub join_token: String,
-    /// Address of this host that the others reach it at; found by itself where it has one
+    /// IP address at which other hosts reach this one [default: the source address of the route to the cluster]
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// Name of the node; the host's name where it is not given
+    /// Name of the node [default: the hostname]
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
-    /// Run no pods here
+    /// Join as a control plane only, without running pods
     #[arg(long)]
     pub no_node: bool,
-    /// Run the supervisor in the foreground
+    /// Run in the foreground and restart processes that exit
     #[arg(long)]
     pub supervise: bool,
 }
 
-/// Take this host out of its cluster and remove all that is kept of it here
+/// Remove this host from its cluster and delete its local cluster data
 #[derive(Args, Clone, Debug)]
 pub struct LeaveArgs {
-    /// Leave even where the others do not know of it
+    /// Leave without removing this host's Raft member, and even if its containers cannot be removed
     #[arg(long)]
     pub force: bool,
 }
@@ -226,22 +226,22 @@ pub struct LeaveArgs {
 /// Create and verify backups of the cluster's objects; volume contents are not included
 #[derive(Args, Clone, Debug)]
 pub struct BackupArgs {
-    /// What to do
+    /// The subcommand.
     #[command(subcommand)]
     pub command: BackupCommand,
 }
 
-/// What can be done with backups.
+/// Subcommands of `kubus backup`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum BackupCommand {
     /// Write a backup for `kubus up --restore FILE`; without a quorum it is read from this host's store
     Create {
-        /// Where to
+        /// Path of the backup file to write
         file: PathBuf,
     },
-    /// Check that a backup is intact and that this home's keys decrypt it
+    /// Check that a backup is intact and that this cluster's keys decrypt it
     Verify {
-        /// The backup
+        /// Path of the backup file
         file: PathBuf,
     },
 }
@@ -249,24 +249,24 @@ pub enum BackupCommand {
 /// List, remove and repair the API servers of the Raft cluster
 #[derive(Args, Clone, Debug)]
 pub struct MemberArgs {
-    /// What to do
+    /// The subcommand.
     #[command(subcommand)]
     pub command: MemberCommand,
 }
 
-/// What can be done with members.
+/// Subcommands of `kubus member`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum MemberCommand {
     /// List the members with their health, and their lag in revisions
     List,
-    /// Remove a member and revoke its credentials; refused if that would lose quorum
+    /// Remove an API server from the Raft cluster and revoke its credentials; refused if that would lose quorum
     Remove {
-        /// Its id
+        /// Member ID, from `kubus member list`
         id: u64,
     },
     /// Replace the store of a member on this host with a copy from the leader
     Repair {
-        /// Its id
+        /// Member ID, from `kubus member list`
         id: u64,
     },
 }

@@ -32,10 +32,10 @@ pub struct NetworkArgs {
     /// Add a DNS name or IP address to the API's serving certificate; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = subject_name)]
     pub tls_san: Vec<String>,
-    /// Pod addresses of a new cluster, a /24 per node [default: 10.244.0.0/16 with --address, else Docker's bridge]
+    /// Pod CIDR of a new cluster, a /24 per node [default: 10.244.0.0/16 with --address, else Docker's bridge]
     #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, 8..=NODE_PREFIX))]
     pub pod_cidr: Option<Ipv4Net>,
-    /// Service addresses of a new cluster [default: 10.96.0.0/12]
+    /// Service CIDR of a new cluster [default: 10.96.0.0/12]
     #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, SERVICE_PREFIXES))]
     pub service_cidr: Option<Ipv4Net>,
     /// How pod traffic crosses between hosts; must be the same on every host [default: vxlan]

@@ -13,7 +13,7 @@ const REPLACED: &str = "store.replaced";
 /// Recover a cluster that lost its quorum or its store. Other hosts' control planes are dropped, and must join again
 #[derive(clap::Args, Clone, Debug)]
 pub struct RecoverArgs {
-    /// Go back to this backup instead of continuing from this host's store
+    /// Restore this backup instead of continuing from this host's store
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
 }

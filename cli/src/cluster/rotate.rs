@@ -22,7 +22,7 @@ enum Target {
     Admin,
     /// Replace the X.509 CA and the NATS signing keys. All certificates and NATS tokens become invalid; pods keep running
     Ca {
-        /// On each further control plane: a copy of the pki directory of the one that was rotated first
+        /// On each remaining control plane: a copy of the pki directory of the host that was rotated first
         #[arg(long, value_name = "DIR")]
         from: Option<PathBuf>,
     },

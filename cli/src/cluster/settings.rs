@@ -34,16 +34,16 @@ const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 /// Flags for backups, credentials and restarts.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct SettingsArgs {
-    /// Time between scheduled backups, such as 30m, or 0 for none; a new cluster has 1h
+    /// Time between scheduled backups, such as 30m; 0 turns them off [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     backup_interval: Option<u64>,
-    /// How many scheduled backups to keep; a new cluster keeps 24
+    /// Number of scheduled backups to keep [default: 24]
     #[arg(long, value_name = "N")]
     backup_retention: Option<NonZeroU16>,
-    /// How long certificates and NATS tokens are valid; they are renewed halfway. A new cluster has 8760h
+    /// Lifetime of certificates and NATS tokens; they are renewed halfway through [default: 8760h]
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     credential_lifetime: Option<u64>,
-    /// Whether components that exit are restarted; a new cluster has true
+    /// Whether to restart components that exit [default: true]
     #[arg(long, value_name = "BOOL", conflicts_with = "supervise")]
     auto_restart: Option<bool>,
 }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Update the annotations of a resource
+/// Add, change or remove annotations on resources
 #[derive(Args, Clone, Debug)]
 pub struct AnnotateArgs {
     #[command(flatten)]

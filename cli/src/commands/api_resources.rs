@@ -7,31 +7,31 @@ use crate::fail;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
 
-/// Print the kinds there are
+/// List the resource types that the API server serves
 #[derive(Args, Clone, Debug)]
 pub struct ApiResourcesArgs {
     /// Output format: wide, name
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<String>,
-    /// Print no headers
+    /// Omit the header row
     #[arg(long)]
     no_headers: bool,
-    /// Only kinds that live in namespaces, or only those that do not
+    /// List only namespaced resources, or with =false only cluster-scoped ones
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     namespaced: Option<bool>,
-    /// Only kinds of one API group
+    /// List only resources in this API group
     #[arg(long, value_name = "GROUP")]
     api_group: Option<String>,
-    /// Only kinds that all of these can be done with, e.g. list,watch
+    /// List only resources that support all of these verbs, e.g. list,watch
     #[arg(long, value_delimiter = ',', value_name = "VERBS")]
     verbs: Vec<String>,
-    /// Only kinds that are in all of these categories
+    /// List only resources that belong to all of these categories
     #[arg(long, value_delimiter = ',', value_name = "CATEGORIES")]
     categories: Vec<String>,
-    /// Sort by name or by kind, not by group
+    /// Sort by name or kind instead of by API group
     #[arg(long, value_name = "FIELD")]
     sort_by: Option<String>,
-    /// The kinds the server told before are as good (they are asked for all the same)
+    /// Accepted for kubectl compatibility; discovery is always fetched from the server
     #[arg(long, hide = true)]
     cached: bool,
 }

@@ -20,7 +20,7 @@ use clap::Args;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
 
-/// Bring resources to what files say
+/// Create or update resources to match manifests
 #[derive(Args, Clone, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct ApplyArgs {
@@ -28,28 +28,28 @@ pub struct ApplyArgs {
     what: Option<annotation::AnnotationCommand>,
     #[command(flatten)]
     files: FileArgs,
-    /// Only objects with these labels
+    /// Use only objects that match this label selector
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// With --prune: all objects that were applied, whatever their labels
+    /// With --prune: consider all applied objects, regardless of their labels
     #[arg(long)]
     all: bool,
-    /// Delete what was applied once and is in no file any more; needs -l or --all
+    /// Delete previously applied objects that are missing from the manifests; needs -l or --all
     #[arg(long)]
     prune: bool,
-    /// Kinds that --prune looks through, as group/version/kind
+    /// Kinds that --prune may delete, as GROUP/VERSION/KIND
     #[arg(long, value_name = "KIND")]
     prune_allowlist: Vec<String>,
-    /// Let the server merge, which knows who owns which field
+    /// Use server-side apply: the API server merges the changes and tracks field ownership
     #[arg(long)]
     server_side: bool,
-    /// With --server-side: take fields over that others own
+    /// With --server-side: take ownership of fields that other managers own
     #[arg(long)]
     force_conflicts: bool,
-    /// With --server-side: apply to this part of the object, e.g. status
+    /// With --server-side: apply to this subresource, e.g. status
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Let the file win where someone else has changed an object
+    /// Overwrite fields that were changed on the live object since the last apply
     #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     overwrite: bool,
     /// Wait until deleted objects are gone
@@ -57,7 +57,7 @@ pub struct ApplyArgs {
     wait: bool,
     #[command(flatten)]
     removal: RemovalArgs,
-    /// What to do about fields that are not known: strict, warn, ignore
+    /// Handling of unknown fields: strict, warn or ignore
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
     validate: String,
     #[command(flatten)]

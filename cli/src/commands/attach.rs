@@ -11,22 +11,22 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use serde_json::Value;
 
-/// Attach to a process that is already running inside a container
+/// Attach to the main process of a running container
 #[derive(Args, Clone, Debug)]
 pub struct AttachArgs {
     /// POD or TYPE/NAME
     #[arg(value_name = "POD | TYPE/NAME")]
     pod: String,
-    /// The container
+    /// Container name [default: the pod's default container]
     #[arg(short = 'c', long, value_name = "CONTAINER")]
     container: Option<String>,
-    /// Pass stdin to the container
+    /// Forward stdin to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// stdin is a terminal
+    /// Allocate a TTY
     #[arg(short = 't', long)]
     tty: bool,
-    /// Print only what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]

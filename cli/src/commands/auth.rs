@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 
-/// Ask who you are and what you may do
+/// Inspect authentication and authorization, and reconcile RBAC objects
 #[derive(Args, Clone, Debug)]
 pub struct AuthArgs {
     #[command(subcommand)]

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 /// Field manager of what this command makes.
 const MANAGER: &str = "kubectl-autoscale";
 
-/// Let a deployment, replica set, stateful set or replication controller be scaled by its load
+/// Create a HorizontalPodAutoscaler for a Deployment, ReplicaSet, StatefulSet or ReplicationController
 #[derive(Args, Clone, Debug)]
 pub struct AutoscaleArgs {
     /// TYPE NAME or TYPE/NAME
@@ -22,22 +22,22 @@ pub struct AutoscaleArgs {
     resources: Vec<String>,
     #[command(flatten)]
     files: FileArgs,
-    /// Fewest pods
+    /// Minimum number of replicas; a negative value uses the server's default
     #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
     min: i64,
-    /// Most pods
+    /// Maximum number of replicas
     #[arg(long, value_name = "N", required = true, allow_negative_numbers = true)]
     max: i64,
-    /// CPU to aim for: a share of what is requested, such as 80%, or an average, such as 500m
+    /// CPU target: a utilization of the request, such as 80%, or an average value, such as 500m
     #[arg(long, value_name = "AMOUNT", default_value = "")]
     cpu: String,
-    /// Memory to aim for: a share of what is requested, such as 80%, or an average, such as 200Mi
+    /// Memory target: a utilization of the request, such as 80%, or an average value, such as 200Mi
     #[arg(long, value_name = "AMOUNT", default_value = "")]
     memory: String,
-    /// Share of the requested CPU to aim for, in percent
+    /// CPU utilization target, in percent of the request
     #[arg(long, value_name = "PERCENT")]
     cpu_percent: Option<u32>,
-    /// Name of the autoscaler [default: the object's]
+    /// Name of the HorizontalPodAutoscaler [default: the name of the target]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     #[command(flatten)]

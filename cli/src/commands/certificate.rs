@@ -23,20 +23,20 @@ pub struct CertificateArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum CertificateCommand {
-    /// Let the certificate be made
+    /// Approve certificate signing requests, so that the signer issues the certificates
     Approve(DecisionArgs),
-    /// Let it not be made
+    /// Deny certificate signing requests
     Deny(DecisionArgs),
 }
 
-/// Which requests
+/// Flags of `approve` and `deny`.
 #[derive(Args, Clone, Debug)]
 struct DecisionArgs {
-    /// Their names
+    /// Names of the CertificateSigningRequests
     names: Vec<String>,
     #[command(flatten)]
     files: FileArgs,
-    /// Say it again where it is said already
+    /// Update a request even if it already has this decision
     #[arg(long)]
     force: bool,
     #[command(flatten)]

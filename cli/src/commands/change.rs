@@ -9,12 +9,12 @@ use kubus_proto::KindRow;
 use kubus_proto::status::qualified;
 use serde_json::Value;
 
-/// How objects are changed
+/// Flags shared by the commands that modify objects.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ChangeArgs {
     #[command(flatten)]
     pub output: OutputArgs,
-    /// Name that the changed fields are owned by
+    /// Field manager name to record in managedFields
     #[arg(long, value_name = "NAME")]
     pub field_manager: Option<String>,
     #[command(flatten)]

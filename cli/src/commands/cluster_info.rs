@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use kubus_proto::codec;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
 
-/// Display where the cluster is and who leads it
+/// Show the control plane's addresses and its current leader
 #[derive(Args, Clone, Debug)]
 pub struct ClusterInfoArgs {
     #[command(subcommand)]

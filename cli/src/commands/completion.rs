@@ -10,10 +10,10 @@ use clap_complete::Shell;
 /// Arguments that begin with the name of a kind.
 const KIND_ARGUMENTS: &[&str] = &["resource", "resources"];
 
-/// Output shell completion code
+/// Generate a shell completion script
 #[derive(Args, Clone, Debug)]
 pub struct CompletionArgs {
-    /// bash, zsh, fish, elvish or powershell
+    /// Shell to generate the script for
     shell: Shell,
 }
 

@@ -15,7 +15,7 @@ use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{Kubeconfig, Section};
 use clap::{Args, Subcommand};
 
-/// Show and change the kubeconfig of the home
+/// View and modify the kubeconfig in the cluster's home directory
 #[derive(Args, Clone, Debug)]
 pub struct ConfigArgs {
     #[command(subcommand)]
@@ -25,48 +25,48 @@ pub struct ConfigArgs {
 #[derive(Subcommand, Clone, Debug)]
 enum ConfigCommand {
     View(view::ViewArgs),
-    /// Show the name of the context in use
+    /// Print the name of the current context
     CurrentContext,
     GetContexts(contexts::GetContextsArgs),
     SetContext(contexts::SetContextArgs),
-    /// Take another context into use
+    /// Switch to another context
     #[command(visible_alias = "use")]
     UseContext {
-        /// Its name
+        /// Name of the context
         name: String,
     },
-    /// Give a context another name
+    /// Rename a context
     RenameContext {
-        /// Its name
+        /// Current name of the context
         old: String,
-        /// Its new name
+        /// New name of the context
         new: String,
     },
-    /// Delete a context
+    /// Delete a context from the kubeconfig
     DeleteContext {
-        /// Its name
+        /// Name of the context
         name: String,
     },
-    /// List the clusters
+    /// List the cluster entries in the kubeconfig
     GetClusters,
     SetCluster(clusters::SetClusterArgs),
-    /// Delete a cluster
+    /// Delete a cluster entry from the kubeconfig
     DeleteCluster {
-        /// Its name
+        /// Name of the cluster entry
         name: String,
     },
-    /// List the users
+    /// List the user entries in the kubeconfig
     GetUsers,
     SetCredentials(users::SetCredentialsArgs),
-    /// Delete a user
+    /// Delete a user entry from the kubeconfig
     DeleteUser {
-        /// Its name
+        /// Name of the user entry
         name: String,
     },
     Set(property::SetArgs),
-    /// Take a field of the kubeconfig away
+    /// Remove a single field from the kubeconfig
     Unset {
-        /// Its path: current-context, or SECTION.NAME.FIELD, e.g. contexts.kubus.namespace
+        /// Path of the field: current-context or SECTION.NAME.FIELD, e.g. contexts.kubus.namespace
         #[arg(value_name = "PROPERTY")]
         property: String,
     },

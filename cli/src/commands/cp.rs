@@ -27,22 +27,22 @@ const PIECES_LIMIT: usize = 8;
 /// Longest text of the container's `tar` that is kept for an error, in bytes.
 const COMPLAINT_BYTES: usize = 8 * 1024;
 
-/// Copy files and directories to and from containers
+/// Copy files and directories between this machine and a container; the image must contain tar
 #[derive(Args, Clone, Debug)]
 pub struct CpArgs {
-    /// What to copy: a local path, POD:PATH or NAMESPACE/POD:PATH
+    /// Source: a local path, POD:PATH or NAMESPACE/POD:PATH
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// Where to: a local path, POD:PATH or NAMESPACE/POD:PATH
+    /// Destination: a local path, POD:PATH or NAMESPACE/POD:PATH
     #[arg(value_name = "DESTINATION")]
     destination: String,
-    /// The container
+    /// Container name [default: the pod's default container]
     #[arg(short = 'c', long, value_name = "CONTAINER")]
     container: Option<String>,
-    /// Do not keep owner and permissions in the container
+    /// Do not preserve ownership and permissions in the container
     #[arg(long)]
     no_preserve: bool,
-    /// How often a copy from a container that breaks off is begun anew; -1 for as often as it takes
+    /// Number of times to retry an interrupted copy from a container; -1 retries forever
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     retries: i32,
 }

@@ -28,7 +28,7 @@ use kubus_proto::selector::Selector;
 use kubus_proto::{KindRow, kinds};
 use serde_json::{Value, json};
 
-/// Create a resource from a file or by flags
+/// Create resources from manifests or from flags
 #[derive(Args, Clone, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct CreateArgs {
@@ -36,35 +36,35 @@ pub struct CreateArgs {
     what: Option<CreateCommand>,
     #[command(flatten)]
     files: FileArgs,
-    /// Only objects with these labels
+    /// Use only objects that match this label selector
     #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "")]
     selector: String,
-    /// Edit each object before it is created
+    /// Open each object in your editor before creating it
     #[arg(long)]
     edit: bool,
-    /// Send the file to this address of the API
+    /// POST the file to this API path
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
     #[command(flatten)]
     common: CommonArgs,
 }
 
-/// What every form of the command takes.
+/// Flags shared by all forms of `create`.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct CommonArgs {
     #[command(flatten)]
     pub(super) change: ChangeArgs,
-    /// Keep the object in an annotation for a later apply
+    /// Record the last-applied-configuration annotation for a later apply
     #[arg(long)]
     save_config: bool,
-    /// What to do about fields that are not known: strict, warn, ignore
+    /// Handling of unknown fields: strict, warn or ignore
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
     validate: String,
 }
 
 #[derive(Subcommand, Clone, Debug)]
 enum CreateCommand {
-    /// Create a deployment
+    /// Create a Deployment
     #[command(visible_alias = "deploy")]
     Deployment {
         #[command(flatten)]
@@ -75,12 +75,12 @@ enum CreateCommand {
     /// Create a namespace
     #[command(visible_alias = "ns")]
     Namespace {
-        /// Its name
+        /// Name of the namespace
         name: String,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a config map from files and values
+    /// Create a ConfigMap from files and literal values
     #[command(visible_alias = "cm")]
     Configmap {
         #[command(flatten)]
@@ -88,7 +88,7 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a cron job
+    /// Create a CronJob
     #[command(visible_alias = "cj")]
     Cronjob {
         #[command(flatten)]
@@ -96,7 +96,7 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create an ingress
+    /// Create an Ingress
     #[command(visible_alias = "ing")]
     Ingress {
         #[command(flatten)]
@@ -104,14 +104,14 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a job
+    /// Create a Job
     Job {
         #[command(flatten)]
         args: job::JobArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a pod disruption budget
+    /// Create a PodDisruptionBudget
     #[command(visible_alias = "pdb")]
     Poddisruptionbudget {
         #[command(flatten)]
@@ -119,7 +119,7 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a priority class
+    /// Create a PriorityClass
     #[command(visible_alias = "pc")]
     Priorityclass {
         #[command(flatten)]
@@ -127,7 +127,7 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a resource quota
+    /// Create a ResourceQuota
     #[command(visible_alias = "resourcequota")]
     Quota {
         #[command(flatten)]
@@ -135,50 +135,50 @@ enum CreateCommand {
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a role with one rule for each API group
+    /// Create a Role with one rule per API group
     Role {
         #[command(flatten)]
         args: role::RoleArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a cluster role
+    /// Create a ClusterRole
     Clusterrole {
         #[command(flatten)]
         args: role::ClusterRoleArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a role binding
+    /// Create a RoleBinding
     Rolebinding {
         #[command(flatten)]
         args: role_binding::RoleBindingArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a cluster role binding
+    /// Create a ClusterRoleBinding
     Clusterrolebinding {
         #[command(flatten)]
         args: role_binding::ClusterRoleBindingArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a service account
+    /// Create a ServiceAccount
     #[command(visible_alias = "sa")]
     Serviceaccount {
-        /// Its name
+        /// Name of the ServiceAccount
         name: String,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Request a token of a service account
+    /// Request a token for a ServiceAccount
     Token(token::TokenArgs),
-    /// Create a secret of a kind
+    /// Create a Secret
     Secret {
         #[command(subcommand)]
         kind: SecretCommand,
     },
-    /// Create a service of a type
+    /// Create a Service
     #[command(visible_alias = "svc")]
     Service {
         #[command(subcommand)]
@@ -188,24 +188,24 @@ enum CreateCommand {
 
 #[derive(Subcommand, Clone, Debug)]
 enum SecretCommand {
-    /// Create a secret from files and values
+    /// Create a Secret from files and literal values
     Generic {
         #[command(flatten)]
         args: map::MapArgs,
-        /// Type of the secret
+        /// Secret type, e.g. kubernetes.io/basic-auth
         #[arg(long = "type", value_name = "TYPE")]
         secret_type: Option<String>,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a secret of a key and its certificate
+    /// Create a TLS Secret from a certificate and its private key
     Tls {
         #[command(flatten)]
         args: secret::TlsArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a secret of an account at a registry
+    /// Create an image pull Secret for a container registry
     DockerRegistry {
         #[command(flatten)]
         args: secret::RegistryArgs,
@@ -216,28 +216,28 @@ enum SecretCommand {
 
 #[derive(Subcommand, Clone, Debug)]
 enum ServiceCommand {
-    /// Create a service with an address in the cluster
+    /// Create a ClusterIP Service
     Clusterip {
         #[command(flatten)]
         args: service::ClusterIpArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a service with a port on every node
+    /// Create a NodePort Service
     Nodeport {
         #[command(flatten)]
         args: service::NodePortArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a service with a load balancer in front
+    /// Create a LoadBalancer Service
     Loadbalancer {
         #[command(flatten)]
         args: service::ServiceArgs,
         #[command(flatten)]
         common: CommonArgs,
     },
-    /// Create a service that stands for a name elsewhere
+    /// Create an ExternalName Service
     Externalname {
         #[command(flatten)]
         args: service::ExternalNameArgs,

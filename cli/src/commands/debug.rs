@@ -25,54 +25,54 @@ use std::time::Duration;
 /// How long a node may say nothing of a container it should start. A kubelet does so within a second.
 const TAKE_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Look into a pod, a copy of it, or a node with a container made for that
+/// Debug a pod with an ephemeral container or a copy, or a node with a debugging pod
 #[derive(Args, Clone, Debug)]
 pub struct DebugArgs {
     /// POD or TYPE/NAME, where TYPE is pod or node
     #[arg(value_name = "POD | TYPE/NAME")]
     targets: Vec<String>,
-    /// File with the pod
+    /// Manifest of the pod to debug
     #[arg(short = 'f', long = "filename", value_name = "FILE")]
     filename: Vec<String>,
-    /// Image of the new container
+    /// Image of the debug container
     #[arg(long, value_name = "IMAGE", default_value = "")]
     image: String,
-    /// Name of the container
+    /// Name of the debug container
     #[arg(short = 'c', long, value_name = "NAME", default_value = "")]
     container: String,
-    /// Container whose processes it sees
+    /// Container whose process namespace the debug container joins
     #[arg(long, value_name = "NAME", default_value = "")]
     target: String,
-    /// Keep stdin open
+    /// Keep the container's stdin open
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// stdin is a terminal
+    /// Allocate a TTY
     #[arg(short = 't', long)]
     tty: bool,
-    /// Attach to the container [default: with -i]
+    /// Attach to the container [default: true with -i]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     attach: Option<bool>,
-    /// Say nothing about what is done
+    /// Suppress informational messages
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Environment of the container; may be repeated
+    /// Environment variable of the container; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_delimiter = ',')]
     env: Vec<String>,
-    /// When the image is pulled: Always, IfNotPresent, Never
+    /// Image pull policy: Always, IfNotPresent or Never
     #[arg(long, value_name = "POLICY", default_value = "")]
     image_pull_policy: String,
-    /// What the container may do: general, baseline, restricted, netadmin, sysadmin
+    /// Security profile: general, baseline, restricted, netadmin or sysadmin
     #[arg(long, value_name = "PROFILE", default_value = "general")]
     profile: String,
-    /// File with a part of a container that is put over what the profile makes
+    /// File with a partial container spec to merge over the profile
     #[arg(long, value_name = "FILE")]
     custom: Option<String>,
-    /// What follows -- are arguments and not the command
+    /// Treat the words after -- as arguments instead of as the command
     #[arg(long)]
     arguments_only: bool,
     #[command(flatten)]
     copy: copy::CopyArgs,
-    /// Command of the container
+    /// Command to run in the container
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

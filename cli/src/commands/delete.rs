@@ -15,7 +15,7 @@ use kubus_proto::request::Method;
 use kubus_proto::{KindRow, Reason};
 use serde_json::Value;
 
-/// Delete resources by file, name, selector or all of a kind
+/// Delete resources by name, manifest or selector
 #[derive(Args, Clone, Debug)]
 pub struct DeleteArgs {
     /// TYPE NAME... or TYPE/NAME...
@@ -25,27 +25,27 @@ pub struct DeleteArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// All objects of the kinds in the namespace
+    /// Select all objects of the given types in the namespace
     #[arg(long)]
     all: bool,
-    /// The objects of all namespaces
+    /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// One second of grace
+    /// Use a grace period of one second
     #[arg(long, conflicts_with = "grace_period")]
     now: bool,
     #[command(flatten)]
     removal: RemovalArgs,
-    /// Wait until the objects are gone
+    /// Wait until the objects are gone, including their finalizers [default: true, unless --force]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     wait: Option<bool>,
-    /// Ask before anything is deleted
+    /// Ask for confirmation before deleting
     #[arg(short = 'i', long)]
     interactive: bool,
-    /// Delete what is at this address of the API
+    /// Send a DELETE request to this API path
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
-    /// It is no error when there is nothing to delete
+    /// Succeed even if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
     /// Output format: name

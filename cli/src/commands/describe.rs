@@ -10,20 +10,20 @@ use crate::selection::{ChunkArgs, Selected, Selection, SelectorArgs, list_all, s
 use clap::Args;
 use kubus_proto::Reason;
 
-/// Show details of a resource and its events
+/// Show the details and events of resources
 #[derive(Args, Clone, Debug)]
 pub struct DescribeArgs {
-    /// TYPE [NAME...] or TYPE/NAME...; a name may be cut short
+    /// TYPE [NAME...] or TYPE/NAME...; NAME may be a prefix
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
     #[command(flatten)]
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// The objects of all namespaces
+    /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Show the events too
+    /// Include the object's events
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     show_events: bool,
     #[command(flatten)]

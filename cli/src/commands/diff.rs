@@ -24,36 +24,36 @@ const CONFLICT_LIMIT: usize = 4;
 /// Exit code where nothing could be compared; 1 says that there are differences.
 const FAILED: i32 = 2;
 
-/// Show what apply would change
+/// Show what apply would change; exits with 1 if there are differences
 #[derive(Args, Clone, Debug)]
 pub struct DiffArgs {
     #[command(flatten)]
     files: FileArgs,
-    /// Only objects with these labels
+    /// Use only objects that match this label selector
     #[arg(short = 'l', long, value_name = "SELECTOR", default_value = "")]
     selector: String,
-    /// As apply --server-side would do it
+    /// Compare with the result of a server-side apply
     #[arg(long)]
     server_side: bool,
-    /// With --server-side: take fields over that others own
+    /// With --server-side: take ownership of fields that other managers own
     #[arg(long)]
     force_conflicts: bool,
-    /// Name that the changed fields would be owned by
+    /// Field manager name to use for the dry run
     #[arg(long, value_name = "NAME")]
     field_manager: Option<String>,
-    /// Show what apply --prune would delete too
+    /// Include the objects that apply --prune would delete
     #[arg(long)]
     prune: bool,
-    /// Kinds that --prune looks through, as group/version/kind
+    /// Kinds that --prune may delete, as GROUP/VERSION/KIND
     #[arg(long, value_name = "KIND")]
     prune_allowlist: Vec<String>,
-    /// Show managedFields too
+    /// Include managedFields in the diff
     #[arg(long)]
     show_managed_fields: bool,
-    /// Show the values of secrets
+    /// Show Secret values instead of masking them
     #[arg(long)]
     show_secrets: bool,
-    /// Objects compared at once
+    /// Number of objects to compare in parallel
     #[arg(long, value_name = "N", default_value_t = 1)]
     concurrency: usize,
 }

@@ -27,34 +27,34 @@ const BUDGET_PAUSE: Duration = Duration::from_secs(5);
 /// How often it is tried where no timeout is given: more than a day.
 const BUDGET_ATTEMPT_LIMIT: usize = 20_000;
 
-/// Empty a node: mark it as unschedulable and evict its pods
+/// Cordon nodes and evict their pods, e.g. before maintenance
 #[derive(Args, Clone, Debug)]
 pub struct DrainArgs {
     /// Names of the nodes
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
-    /// Also delete pods that no controller replaces
+    /// Also delete pods that no controller manages
     #[arg(long)]
     force: bool,
-    /// Leave the pods of daemon sets where they are
+    /// Skip DaemonSet pods instead of failing
     #[arg(long)]
     ignore_daemonsets: bool,
     /// Also evict pods with emptyDir volumes, whose data is lost
     #[arg(long, alias = "delete-local-data")]
     delete_emptydir_data: bool,
-    /// Delete pods in place of evicting them, past disruption budgets
+    /// Delete pods instead of evicting them, which bypasses PodDisruptionBudgets
     #[arg(long)]
     disable_eviction: bool,
-    /// Seconds pods are given to end; -1 for their own
+    /// Termination grace period in seconds; -1 uses each pod's own
     #[arg(long, value_name = "SECONDS", default_value_t = -1, allow_negative_numbers = true)]
     grace_period: i64,
-    /// How long to wait before giving up, e.g. 5m; 0 for as long as it takes
+    /// Timeout, e.g. 5m; 0 waits forever
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     timeout: Option<Duration>,
-    /// Leave pods alone that should have ended more than so many seconds ago; 0 for none
+    /// Do not wait for pods whose deletion is overdue by more than this many seconds; 0 waits for all
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     skip_wait_for_delete_timeout: u32,
-    /// Only pods with these labels
+    /// Evict only pods that match this label selector
     #[arg(long, value_name = "SELECTOR")]
     pod_selector: Option<String>,
     #[command(flatten)]

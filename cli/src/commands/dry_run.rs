@@ -3,22 +3,22 @@
 use crate::context::Query;
 use clap::{Args, ValueEnum};
 
-/// Where a dry run ends.
+/// The mode of `--dry-run`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum DryRun {
-    /// It is no dry run.
+    /// Make the change.
     #[default]
     None,
-    /// Before anything is sent.
+    /// Send no change to the API server.
     Client,
-    /// On the server, before anything is stored.
+    /// Have the API server validate the change without storing it.
     Server,
 }
 
-/// Whether anything is changed
+/// The `--dry-run` flag.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DryRunArgs {
-    /// Only print what would be sent (client), or send it without storing it (server)
+    /// Preview the change without storing it
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_value = "none", default_missing_value = "client")]
     pub dry_run: DryRun,
 }

@@ -24,7 +24,7 @@ const MANAGER: &str = "kubectl-edit";
 /// Parts of an object that can be edited.
 const SUBRESOURCES: [&str; 1] = ["status"];
 
-/// Edit a resource in your editor (KUBE_EDITOR, EDITOR or vi)
+/// Edit resources in your editor (KUBE_EDITOR, EDITOR or vi)
 #[derive(Args, Clone, Debug)]
 pub struct EditArgs {
     /// TYPE NAME... or TYPE/NAME...
@@ -34,22 +34,22 @@ pub struct EditArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// Format of the file: yaml or json
+    /// Format to edit in: yaml or json
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "yaml")]
     output: String,
-    /// Print the patch that is sent
+    /// Print the resulting patch
     #[arg(long)]
     output_patch: bool,
-    /// Edit a part of the object, e.g. status
+    /// Edit this subresource, e.g. status
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Name that the changed fields are owned by
+    /// Field manager name to record in managedFields
     #[arg(long, value_name = "NAME", default_value = MANAGER)]
     field_manager: String,
-    /// Keep the object in an annotation for a later apply
+    /// Record the last-applied-configuration annotation for a later apply
     #[arg(long)]
     save_config: bool,
-    /// What to do about fields that are not known: strict, warn, ignore
+    /// Handling of unknown fields: strict, warn or ignore
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
     validate: String,
 }

@@ -15,22 +15,22 @@ use kubus_proto::kinds::event;
 use kubus_proto::path::ResourcePath;
 use serde_json::{Value, json};
 
-/// List events
+/// List recent events
 #[derive(Args, Clone, Debug)]
 pub struct EventsArgs {
-    /// The events of all namespaces
+    /// List events from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Only those of one object, e.g. pod/web
+    /// List only events about this object, e.g. pod/web
     #[arg(long = "for", value_name = "TYPE/NAME")]
     object: Option<String>,
-    /// Only these types: Normal, Warning
+    /// List only events of these types: Normal, Warning
     #[arg(long, value_name = "TYPE", value_delimiter = ',')]
     types: Vec<String>,
-    /// After listing, watch for new ones
+    /// Keep watching for new events after the list
     #[arg(short = 'w', long)]
     watch: bool,
-    /// Print no headers
+    /// Omit the header row
     #[arg(long)]
     no_headers: bool,
     #[command(flatten)]

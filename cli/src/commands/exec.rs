@@ -12,31 +12,31 @@ use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 
-/// Execute a command in a container
+/// Run a command in a container
 #[derive(Args, Clone, Debug)]
 pub struct ExecArgs {
     /// POD or TYPE/NAME
     #[arg(value_name = "POD | TYPE/NAME")]
     pod: Option<String>,
-    /// The command where it needs no --
+    /// The command, if given without --
     #[arg(value_name = "COMMAND", hide = true)]
     words: Vec<String>,
-    /// The command and its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
-    /// The container
+    /// Container name [default: the pod's default container]
     #[arg(short = 'c', long, value_name = "CONTAINER")]
     container: Option<String>,
-    /// File with the pod or the workload, instead of its name
+    /// Manifest of the pod or workload, instead of its name
     #[arg(short = 'f', long, value_name = "FILE")]
     filename: Option<String>,
-    /// Pass stdin to the container
+    /// Forward stdin to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// stdin is a terminal
+    /// Allocate a TTY
     #[arg(short = 't', long)]
     tty: bool,
-    /// Print only what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]

@@ -14,16 +14,16 @@ use fields::Document;
 use kubus_proto::codec;
 use serde_json::Value;
 
-/// Get documentation for a resource and its fields
+/// Show the API documentation of a resource type or one of its fields
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
-    /// A kind, and below it a field: pods.spec.containers
+    /// Resource type with an optional field path, e.g. pods.spec.containers
     #[arg(value_name = "TYPE[.FIELD]…")]
     resource: Vec<String>,
-    /// Print the names of all fields below, without their descriptions
+    /// List all nested fields, without descriptions
     #[arg(long)]
     recursive: bool,
-    /// Version of the kind, e.g. apps/v1
+    /// API version of the resource type, e.g. apps/v1
     #[arg(long, value_name = "GROUP/VERSION")]
     api_version: Option<String>,
     /// Output format: plaintext, plaintext-openapiv2

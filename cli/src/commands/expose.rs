@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// Field manager of what this command makes.
 const MANAGER: &str = "kubectl-expose";
 
-/// Make a service of a pod, deployment, replica set, replication controller or service
+/// Create a Service for a pod, Deployment, ReplicaSet, ReplicationController or Service
 #[derive(Args, Clone, Debug)]
 pub struct ExposeArgs {
     /// TYPE NAME or TYPE/NAME
@@ -23,37 +23,37 @@ pub struct ExposeArgs {
     resources: Vec<String>,
     #[command(flatten)]
     files: FileArgs,
-    /// Name of the service [default: the object's]
+    /// Name of the Service [default: the name of the exposed object]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// Port it serves [default: the container's]
+    /// Port of the Service [default: the container's ports]
     #[arg(long, value_name = "PORT")]
     port: Option<String>,
-    /// Port or name of a port its pods listen on
+    /// Number or name of the container port to forward to
     #[arg(long, value_name = "PORT")]
     target_port: Option<String>,
-    /// TCP, UDP or SCTP
+    /// Protocol: TCP, UDP or SCTP
     #[arg(long, value_name = "PROTOCOL")]
     protocol: Option<String>,
-    /// ClusterIP, NodePort, LoadBalancer or ExternalName
+    /// Service type: ClusterIP, NodePort, LoadBalancer or ExternalName
     #[arg(long = "type", value_name = "TYPE")]
     service_type: Option<String>,
-    /// Labels of its pods [default: the object's selector]
+    /// Label selector of the Service [default: that of the exposed object]
     #[arg(long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Labels of the service
+    /// Labels to set on the Service
     #[arg(short = 'l', long, value_name = "KEY=VALUE,...")]
     labels: Option<String>,
-    /// Its address, or None for no address at all
+    /// Cluster IP to assign, or None for a headless Service
     #[arg(long, value_name = "ADDRESS")]
     cluster_ip: Option<String>,
-    /// An address outside the cluster that it has too
+    /// External IP on which the Service also accepts traffic
     #[arg(long, value_name = "ADDRESS")]
     external_ip: Option<String>,
-    /// Address of its load balancer
+    /// IP address to request for the load balancer
     #[arg(long, value_name = "ADDRESS")]
     load_balancer_ip: Option<String>,
-    /// Keeps a client's connections at one pod: None, ClientIP
+    /// Session affinity: None or ClientIP
     #[arg(long, value_name = "AFFINITY")]
     session_affinity: Option<String>,
     #[command(flatten)]

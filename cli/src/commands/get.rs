@@ -15,7 +15,7 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::{KindRow, Reason, codec};
 use serde_json::{Value, json};
 
-/// Display one or many resources
+/// List resources, or print them in a chosen format
 #[derive(Args, Clone, Debug)]
 pub struct GetArgs {
     /// TYPE[,TYPE] [NAME...] or TYPE/NAME...
@@ -27,46 +27,46 @@ pub struct GetArgs {
     selectors: SelectorArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// After listing, watch for changes
+    /// Keep watching for changes after the list
     #[arg(short = 'w', long)]
     watch: bool,
     /// Watch for changes without listing first
     #[arg(long)]
     watch_only: bool,
-    /// Labels that get a column of their own
+    /// Labels to show as extra columns
     #[arg(short = 'L', long, value_name = "LABEL", value_delimiter = ',')]
     label_columns: Vec<String>,
     /// Show all labels as the last column
     #[arg(long)]
     show_labels: bool,
-    /// Put the kind in front of the name
+    /// Prefix each name with its resource type
     #[arg(long)]
     show_kind: bool,
-    /// List the objects of all namespaces
+    /// List objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// As old documents have it: pods that have ended are always shown
+    /// Accepted for compatibility with old kubectl; terminated pods are always shown
     #[arg(short = 'a', long, hide = true)]
     show_all: bool,
     /// Sort by a field, e.g. --sort-by=.metadata.creationTimestamp
     #[arg(long, value_name = "JSONPATH")]
     sort_by: Option<String>,
-    /// Print no headers
+    /// Omit the header row
     #[arg(long)]
     no_headers: bool,
-    /// Do not fail when an object is not there
+    /// Succeed even if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
-    /// Get a part of the object: status, scale, ...
+    /// Get this subresource, e.g. status or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// With -w: say what happened to each object
+    /// With -w: print the watch event type of each change
     #[arg(long)]
     output_watch_events: bool,
-    /// Print the answer of this address of the API
+    /// Send a GET request to this API path and print the response
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
-    /// Let the server say what columns there are; without it they are name and age
+    /// Use the API server's table columns; with =false, print only name and age
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     server_print: bool,
     #[command(flatten)]

@@ -8,16 +8,16 @@ use crate::yaml::to_yaml;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Print the objects of a kustomization
+/// Build a kustomization and print the resulting manifests
 #[derive(Args, Clone, Debug)]
 pub struct KustomizeArgs {
-    /// Folder with a kustomization.yaml
+    /// Directory that contains a kustomization.yaml
     #[arg(value_name = "DIR", default_value = ".")]
     folder: PathBuf,
-    /// Write to this file
+    /// Write to this file instead of standard output
     #[arg(short = 'o', long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// LoadRestrictionsNone lets it name files outside of its folder
+    /// LoadRestrictionsNone allows files outside the kustomization's directory
     #[arg(long, value_name = "NAME", default_value = "LoadRestrictionsRootOnly")]
     load_restrictor: String,
 }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::Result;
 use clap::Args;
 
-/// Update the labels of a resource
+/// Add, change or remove labels on resources
 #[derive(Args, Clone, Debug)]
 pub struct LabelArgs {
     #[command(flatten)]

@@ -17,58 +17,58 @@ use std::time::Duration;
 /// Lines shown of each container where several pods are asked.
 const SELECTOR_TAIL_LINES: i64 = 10;
 
-/// Print the logs of a container
+/// Print a container's logs
 #[derive(Args, Clone, Debug, Default)]
 pub struct LogsArgs {
     /// POD or TYPE/NAME
     #[arg(value_name = "POD | TYPE/NAME")]
     pod: Option<String>,
-    /// The container, as -c
+    /// Container name; the same as -c
     #[arg(value_name = "CONTAINER")]
     container_word: Option<String>,
-    /// The container
+    /// Container name [default: the pod's default container]
     #[arg(short = 'c', long, value_name = "CONTAINER")]
     container: Option<String>,
-    /// Keep printing what is written
+    /// Stream new log lines as they are written
     #[arg(short = 'f', long)]
     follow: bool,
-    /// Those of the container before its last restart
+    /// Print the logs of the container's previous run
     #[arg(short = 'p', long)]
     previous: bool,
-    /// Only the last lines; -1 for all
+    /// Number of most recent lines to print; -1 prints all
     #[arg(long, value_name = "LINES", allow_negative_numbers = true)]
     tail: Option<i64>,
-    /// Only what is younger, e.g. 5m
+    /// Print only lines newer than this, e.g. 5m
     #[arg(long, value_parser = parse_duration, value_name = "DURATION", conflicts_with = "since_time")]
     since: Option<Duration>,
-    /// Only what is younger than a time (RFC 3339)
+    /// Print only lines after this RFC 3339 time
     #[arg(long, value_name = "TIME")]
     since_time: Option<String>,
-    /// Put the time before each line
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// At most so many bytes
+    /// Maximum number of bytes to print
     #[arg(long, value_name = "BYTES")]
     limit_bytes: Option<i64>,
-    /// Those of every container of the pod
+    /// Print the logs of all containers in the pod
     #[arg(long)]
     all_containers: bool,
-    /// Those of every pod of the workload, each with its name before its lines
+    /// Print the logs of all pods of the workload; implies --prefix
     #[arg(long)]
     all_pods: bool,
-    /// Go on with the other containers where the logs of one cannot be had
+    /// Continue with the other containers if one container's logs cannot be read
     #[arg(long)]
     ignore_errors: bool,
-    /// Put pod and container before each line
+    /// Prefix each line with its pod and container name
     #[arg(long)]
     prefix: bool,
-    /// Pods with these labels
+    /// Print the logs of pods that match this label selector
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// How many pods to follow at once with -l
+    /// Maximum number of log streams to follow at once with -l
     #[arg(long, value_name = "N", default_value_t = 5)]
     max_log_requests: usize,
-    /// Logs come over the bus, where there is no certificate to be checked
+    /// Accepted for kubectl compatibility; logs arrive over NATS, so there is no backend certificate
     #[arg(long, hide = true)]
     insecure_skip_tls_verify_backend: bool,
     #[command(flatten)]

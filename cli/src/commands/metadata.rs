@@ -56,7 +56,7 @@ impl Field {
     }
 }
 
-/// What is changed, and how
+/// Flags of `label` and `annotate`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct MetadataArgs {
     /// TYPE NAME... or TYPE/NAME..., then KEY=VALUE to set and KEY- to remove
@@ -66,22 +66,22 @@ pub(super) struct MetadataArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// All objects of the kind in the namespace
+    /// Select all objects of the given type in the namespace
     #[arg(long)]
     all: bool,
-    /// The objects of all namespaces
+    /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Replace values that are there
+    /// Allow existing values to be replaced
     #[arg(long)]
     overwrite: bool,
-    /// Display what there is afterwards
+    /// Print the resulting keys and values
     #[arg(long)]
     list: bool,
-    /// Only if the object has this resourceVersion
+    /// Precondition: the object must have this resourceVersion
     #[arg(long, value_name = "VERSION")]
     resource_version: Option<String>,
-    /// Change what the files say, and ask no server
+    /// Change only the manifests, without contacting the API server
     #[arg(long)]
     local: bool,
     #[command(flatten)]

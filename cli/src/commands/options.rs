@@ -29,7 +29,7 @@ mod tests {
     #[tokio::test]
     async fn flags_of_every_command_are_told() {
         let outcome = FakeServer::with(&[]).run("options").await;
-        for part in ["    -n, --namespace=NAMESPACE:\n\tNamespace to work in\n", "    --as=USER:\n"] {
+        for part in ["    -n, --namespace=NAMESPACE:\n\tNamespace to use for this command\n", "    --as=USER:\n"] {
             assert!(outcome.out.contains(part), "{}", outcome.out);
         }
     }

@@ -7,13 +7,13 @@ use clap::Args;
 use kubus_proto::merge_keys;
 use serde_json::Value;
 
-/// What is changed of the object before it is created
+/// Flags that patch a generated object before it is created.
 #[derive(Args, Clone, Debug)]
 pub(super) struct OverrideArgs {
-    /// JSON that is merged into the object
+    /// JSON patch to apply to the generated object
     #[arg(long, value_name = "JSON")]
     overrides: Option<String>,
-    /// How --overrides is written: json, merge or strategic
+    /// Patch type of --overrides: json, merge or strategic
     #[arg(long, value_name = "TYPE", default_value = "merge")]
     override_type: String,
 }

@@ -20,7 +20,7 @@ const MANAGER: &str = "kubectl-patch";
 const LANGUAGES: [(&str, PatchKind); 3] =
     [("json", PatchKind::Json), ("merge", PatchKind::Merge), ("strategic", PatchKind::Strategic)];
 
-/// Change fields of a resource
+/// Update fields of a resource with a strategic merge, JSON merge or JSON patch
 #[derive(Args, Clone, Debug)]
 pub struct PatchArgs {
     /// TYPE NAME or TYPE/NAME
@@ -31,16 +31,16 @@ pub struct PatchArgs {
     /// The patch, in JSON or YAML
     #[arg(short = 'p', long, value_name = "PATCH", default_value = "", allow_hyphen_values = true)]
     patch: String,
-    /// File with the patch
+    /// File that contains the patch
     #[arg(long, value_name = "FILE", default_value = "")]
     patch_file: String,
-    /// How the patch is written: json, merge or strategic
+    /// Patch type: json, merge or strategic
     #[arg(long = "type", value_name = "TYPE", default_value = "strategic")]
     language: String,
-    /// Patch a part of the object: status, scale, ...
+    /// Patch this subresource, e.g. status or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Patch what the files say, and ask no server
+    /// Patch only the manifests, without contacting the API server
     #[arg(long)]
     local: bool,
     #[command(flatten)]

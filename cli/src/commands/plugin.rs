@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// What the names of such programs begin with, ours before kubectl's.
 const PREFIXES: [&str; 2] = ["kubus-", "kubectl-"];
 
-/// List the programs that add commands
+/// Inspect the plugins that add commands to kubus
 #[derive(Args, Clone, Debug)]
 pub struct PluginArgs {
     #[command(subcommand)]
@@ -25,9 +25,9 @@ pub struct PluginArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum PluginCommand {
-    /// List all that are in the PATH
+    /// List the kubus-* and kubectl-* executables in PATH
     List {
-        /// Only their names, without folders
+        /// Print only the file names, without their directories
         #[arg(long)]
         name_only: bool,
     },

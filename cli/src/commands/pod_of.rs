@@ -15,10 +15,10 @@ use std::time::Duration;
 /// Annotation that names the container commands mean when none is named.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// How long one waits for a pod
+/// The `--pod-running-timeout` flag.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct PatienceArgs {
-    /// How long a workload without pods may take until it has one, e.g. 30s
+    /// Time to wait for a workload to have at least one pod, e.g. 30s
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pod_running_timeout: Option<Duration>,
 }

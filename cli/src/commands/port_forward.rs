@@ -30,16 +30,16 @@ const GOODBYE_MS: u64 = 1_000;
 /// How long to wait before a socket that failed is tried again, in milliseconds.
 const ACCEPT_RETRY_MS: u64 = 50;
 
-/// Forward one or more local ports to a pod
+/// Forward local ports to a pod
 #[derive(Args, Clone, Debug)]
 pub struct PortForwardArgs {
     /// POD or TYPE/NAME (deployment/web, service/web)
     #[arg(value_name = "POD | TYPE/NAME")]
     target: String,
-    /// Ports: one number for both sides, or LOCAL:REMOTE; an empty or zero LOCAL takes a free one
+    /// One port for both sides, or LOCAL:REMOTE; an empty or zero LOCAL picks a free port
     #[arg(value_name = "[LOCAL:]REMOTE", required = true)]
     ports: Vec<String>,
-    /// Addresses to listen on: IPs or localhost
+    /// Local addresses to listen on: IP addresses or localhost
     #[arg(long, value_delimiter = ',', default_value = "localhost", value_name = "ADDRESS")]
     address: Vec<String>,
     #[command(flatten)]

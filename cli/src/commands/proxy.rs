@@ -30,19 +30,19 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio_util::sync::CancellationToken;
 
-/// Serve the API on a local port
+/// Run a local HTTP proxy to the API server that uses your credentials
 #[derive(Args, Clone, Debug)]
 pub struct ProxyArgs {
-    /// Port to serve on, 0 for any that is free
+    /// Port to listen on; 0 picks a free port
     #[arg(short = 'p', long, value_name = "PORT", default_value_t = 8001)]
     port: u16,
-    /// Address to serve on
+    /// IP address to listen on
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     address: IpAddr,
-    /// Unix socket to serve on, instead of a port
+    /// Listen on this Unix socket instead of a port
     #[arg(short = 'u', long, value_name = "PATH")]
     unix_socket: Option<PathBuf>,
-    /// Path that the API is served under
+    /// URL prefix of the API
     #[arg(long, value_name = "PATH", default_value = "/")]
     api_prefix: String,
     #[command(flatten)]

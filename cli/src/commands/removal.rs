@@ -11,19 +11,19 @@ use kubus_proto::KindRow;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How objects are deleted
+/// Flags that control deletion.
 #[derive(Args, Clone, Debug)]
 pub struct RemovalArgs {
-    /// Seconds the object is given to end; -1 for its own
+    /// Termination grace period in seconds; -1 uses the object's own
     #[arg(long, value_name = "SECONDS", default_value_t = -1, allow_negative_numbers = true)]
     pub grace_period: i64,
-    /// Delete at once, without waiting for the object to end
+    /// Delete immediately, without waiting for graceful termination
     #[arg(long)]
     pub force: bool,
-    /// What happens to objects it owns: background, foreground or orphan
+    /// Propagation policy for dependents: background, foreground or orphan
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "background", default_missing_value = "background")]
     pub cascade: String,
-    /// How long to wait for a deletion, e.g. 30s; 0 for as long as it takes
+    /// Time to wait for the deletion, e.g. 30s; 0 waits forever
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pub timeout: Option<Duration>,
 }

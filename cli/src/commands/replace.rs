@@ -19,18 +19,18 @@ const MANAGER: &str = "kubectl-replace";
 /// How long an object that is replaced by force may take to go, where nobody says.
 const GONE_LIMIT: Duration = Duration::from_secs(300);
 
-/// Replace a resource by what a file says
+/// Replace existing resources with the contents of manifests
 #[derive(Args, Clone, Debug)]
 pub struct ReplaceArgs {
     #[command(flatten)]
     files: FileArgs,
-    /// Send the file to this address of the API
+    /// PUT the file to this API path
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
-    /// Replace a part of the object: status, scale, ...
+    /// Replace this subresource, e.g. status or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Keep the object in an annotation for a later apply
+    /// Record the last-applied-configuration annotation for a later apply
     #[arg(long)]
     save_config: bool,
     /// Wait until deleted objects are gone
@@ -38,7 +38,7 @@ pub struct ReplaceArgs {
     wait: bool,
     #[command(flatten)]
     removal: RemovalArgs,
-    /// What to do about fields that are not known: strict, warn, ignore
+    /// Handling of unknown fields: strict, warn or ignore
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
     validate: String,
     #[command(flatten)]

@@ -21,14 +21,14 @@ const MANAGER: &str = "kubectl-rollout";
 /// Kinds whose pods are replaced when their template changes.
 const ROLLED_OUT: [&str; 3] = ["DaemonSet", "Deployment", "StatefulSet"];
 
-/// Status, history, undo, restart, pause and resume of rollouts
+/// Manage rollouts of Deployments, DaemonSets and StatefulSets
 #[derive(Args, Clone, Debug)]
 pub struct RolloutArgs {
     #[command(subcommand)]
     what: RolloutCommand,
 }
 
-/// Which objects.
+/// The workloads that a subcommand acts on.
 #[derive(Args, Clone, Debug)]
 struct WhichArgs {
     /// TYPE NAME or TYPE/NAME
@@ -42,52 +42,52 @@ struct WhichArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum RolloutCommand {
-    /// Show how far a rollout is, until it is done
+    /// Show the progress of a rollout until it finishes
     Status {
         #[command(flatten)]
         which: WhichArgs,
-        /// Wait until it is done
+        /// Wait for the rollout to finish
         #[arg(short = 'w', long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
         watch: bool,
-        /// How long to wait, e.g. 30s; 0 for as long as it takes
+        /// Timeout, e.g. 30s; 0 waits forever
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         timeout: Option<Duration>,
     },
-    /// View the revisions of a rollout
+    /// List the revisions of a workload
     History {
         #[command(flatten)]
         which: WhichArgs,
-        /// Details of one revision
+        /// Show the pod template of this revision
         #[arg(long, value_name = "N", default_value_t = 0)]
         revision: i64,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Go back to an earlier revision
+    /// Roll back to an earlier revision
     Undo {
         #[command(flatten)]
         which: WhichArgs,
-        /// The revision to go back to, 0 for the one before
+        /// Revision to roll back to; 0 is the previous one
         #[arg(long, value_name = "N", default_value_t = 0)]
         to_revision: i64,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Replace every pod by a new one
+    /// Replace all pods of a workload with a new rollout
     Restart {
         #[command(flatten)]
         which: WhichArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Hold a rollout
+    /// Pause a Deployment, so that template changes start no rollout
     Pause {
         #[command(flatten)]
         which: WhichArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Let a held rollout go on
+    /// Resume a paused Deployment
     Resume {
         #[command(flatten)]
         which: WhichArgs,

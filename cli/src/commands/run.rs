@@ -14,57 +14,57 @@ use serde_json::{Value, json};
 /// Field manager of what this command makes.
 const MANAGER: &str = "kubectl-run";
 
-/// Create and run one image in a pod
+/// Create a pod that runs one container image
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// Its name
+    /// Name of the pod
     name: String,
-    /// Arguments where they need no --
+    /// Arguments given without --
     #[arg(value_name = "ARGUMENT", hide = true)]
     words: Vec<String>,
-    /// Image to run
+    /// Container image
     #[arg(long, value_name = "IMAGE", required = true)]
     image: String,
-    /// Port the container listens on
+    /// Container port to declare
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// Also create a service for the port
+    /// Also create a ClusterIP Service for --port
     #[arg(long, requires = "port")]
     expose: bool,
-    /// Environment of the container
+    /// Environment variable of the container; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     env: Vec<String>,
-    /// Labels of the pod [default: run=NAME]
+    /// Labels to set on the pod [default: run=NAME]
     #[arg(short = 'l', long, value_name = "KEY=VALUE,...")]
     labels: Option<String>,
-    /// Annotations of the pod
+    /// Annotation to set on the pod; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     annotations: Vec<String>,
-    /// When its container is started again: Always, OnFailure, Never
+    /// Restart policy: Always, OnFailure or Never
     #[arg(long, value_name = "POLICY", default_value = "Always")]
     restart: String,
-    /// When the image is pulled: Always, IfNotPresent, Never
+    /// Image pull policy: Always, IfNotPresent or Never
     #[arg(long, value_name = "POLICY")]
     image_pull_policy: Option<String>,
     #[command(flatten)]
     overrides: OverrideArgs,
-    /// Let the container do what the node's administrator may
+    /// Run the container in privileged mode
     #[arg(long)]
     privileged: bool,
     #[command(flatten)]
     attached: AttachedArgs,
-    /// What follows -- is the command and not its arguments
+    /// Treat the words after -- as the command instead of as its arguments
     #[arg(long)]
     command: bool,
-    /// Old name of what to make: run/v1 makes a replication controller, run-pod/v1 a pod
+    /// Legacy generator: run-pod/v1 creates a pod, run/v1 a ReplicationController
     #[arg(long, value_name = "NAME", default_value = "run-pod/v1")]
     generator: String,
-    /// How many pods a replication controller keeps
+    /// With --generator=run/v1: number of replicas
     #[arg(short = 'r', long, value_name = "N", default_value_t = 1)]
     replicas: u32,
     #[command(flatten)]
     common: CommonArgs,
-    /// Arguments of the container, or with --command its command
+    /// Arguments of the container, or its command with --command
     #[arg(last = true, value_name = "ARGUMENT")]
     arguments: Vec<String>,
 }

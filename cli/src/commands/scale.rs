@@ -15,25 +15,25 @@ use std::time::Duration;
 /// Field manager of what was scaled.
 const MANAGER: &str = "kubectl";
 
-/// Set a new number of replicas of a deployment, replica set or replication controller, or of a job's pods at a time
+/// Set the replica count of a workload, or the parallelism of a Job
 #[derive(Args, Clone, Debug)]
 pub struct ScaleArgs {
     /// TYPE NAME... or TYPE/NAME...
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// The new number of replicas
+    /// Desired number of replicas
     #[arg(long, value_name = "N", required = true, allow_negative_numbers = true)]
     replicas: i64,
-    /// Only if there are as many now
+    /// Precondition: the current number of replicas must be N
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     current_replicas: Option<i64>,
-    /// Only if the object has this resourceVersion
+    /// Precondition: the object must have this resourceVersion
     #[arg(long, value_name = "VERSION")]
     resource_version: Option<String>,
-    /// Wait this long until there are as many, e.g. 30s
+    /// Wait up to this long for the new replica count, e.g. 30s
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     timeout: Option<Duration>,
-    /// All objects of the kind in the namespace
+    /// Select all objects of the given type in the namespace
     #[arg(long)]
     all: bool,
     #[command(flatten)]

@@ -19,7 +19,7 @@ use clap::{Args, Subcommand};
 use kubus_proto::KindRow;
 use serde_json::Value;
 
-/// Set fields of resources
+/// Change common fields of existing resources
 #[derive(Args, Clone, Debug)]
 pub struct SetArgs {
     #[command(subcommand)]
@@ -37,10 +37,10 @@ enum SetCommand {
     Subject(subject::SubjectArgs),
 }
 
-/// Which objects are changed, and what is shown of it
+/// Target selection and output flags shared by the `set` subcommands.
 #[derive(Args, Clone, Debug)]
 struct TargetArgs {
-    /// All objects of the kind in the namespace
+    /// Select all objects of the given type in the namespace
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -51,10 +51,10 @@ struct TargetArgs {
     dry_run: DryRunArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Change only what the files say, and ask no cluster
+    /// Change only the manifests, without contacting the API server
     #[arg(long)]
     local: bool,
-    /// Who is noted as the owner of the fields
+    /// Field manager name to record in managedFields
     #[arg(long, value_name = "NAME", default_value = "kubectl-set")]
     field_manager: String,
 }

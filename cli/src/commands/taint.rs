@@ -18,16 +18,16 @@ const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 /// How often a node that somebody else changes meanwhile is read again.
 const ATTEMPT_LIMIT: usize = 8;
 
-/// Update the taints of nodes
+/// Add, change or remove taints on nodes
 #[derive(Args, Clone, Debug)]
 pub struct TaintArgs {
-    /// NODE NAME KEY=VALUE:EFFECT... ; KEY:EFFECT- or KEY- takes a taint away
-    #[arg(value_name = "WORD")]
+    /// node NAME..., then KEY=VALUE:EFFECT to add a taint, and KEY:EFFECT- or KEY- to remove one
+    #[arg(value_name = "RESOURCE | TAINT")]
     words: Vec<String>,
-    /// All nodes
+    /// Select all nodes
     #[arg(long)]
     all: bool,
-    /// Replace taints that are there
+    /// Allow existing taints to be replaced
     #[arg(long)]
     overwrite: bool,
     #[command(flatten)]

@@ -19,7 +19,7 @@ const METRICS_DELAY: SignedDuration = SignedDuration::from_mins(2);
 /// What stands for a number that nobody knows.
 const UNKNOWN: &str = "<unknown>";
 
-/// Display CPU and memory usage of nodes or pods
+/// Show the CPU and memory usage of nodes or pods
 #[derive(Args, Clone, Debug)]
 pub struct TopArgs {
     #[command(subcommand)]
@@ -28,56 +28,56 @@ pub struct TopArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum TopCommand {
-    /// Of nodes
+    /// Show the CPU and memory usage of nodes
     #[command(aliases = ["nodes", "no"])]
     Node(NodeArgs),
-    /// Of pods
+    /// Show the CPU and memory usage of pods
     #[command(aliases = ["pods", "po"])]
     Pod(PodArgs),
 }
 
-/// Which nodes, and how
+/// Flags of `top node`.
 #[derive(Args, Clone, Debug)]
 struct NodeArgs {
-    /// Name of one
+    /// Name of the node [default: all nodes]
     name: Option<String>,
     /// Label selector, e.g. -l app=web,tier!=db
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Percentages of the whole node, not of what it has for pods
+    /// Compute percentages from the node's capacity instead of its allocatable resources
     #[arg(long)]
     show_capacity: bool,
     #[command(flatten)]
     shape: Shape,
 }
 
-/// Which pods, and how
+/// Flags of `top pod`.
 #[derive(Args, Clone, Debug)]
 struct PodArgs {
-    /// Name of one
+    /// Name of the pod [default: all pods]
     name: Option<String>,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// Those of all namespaces
+    /// Show pods from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Each container by itself
+    /// Show one row per container
     #[arg(long)]
     containers: bool,
-    /// All of them together below
+    /// Add a row with the totals
     #[arg(long)]
     sum: bool,
     #[command(flatten)]
     shape: Shape,
 }
 
-/// How lines are printed
+/// Table flags shared by both subcommands.
 #[derive(Args, Clone, Debug)]
 struct Shape {
-    /// Most first: cpu or memory
+    /// Sort by cpu or memory, highest first
     #[arg(long, value_name = "RESOURCE", default_value = "")]
     sort_by: String,
-    /// Print no headers
+    /// Omit the header row
     #[arg(long)]
     no_headers: bool,
 }

@@ -8,10 +8,10 @@ use clap::Args;
 use kubus_proto::{VERSION, codec};
 use serde_json::json;
 
-/// Print the versions of client and server
+/// Print the client and server versions
 #[derive(Args, Clone, Debug)]
 pub struct VersionArgs {
-    /// Only the client's
+    /// Print only the client version, without contacting the API server
     #[arg(long)]
     client: bool,
     /// Output format: yaml, json

@@ -18,22 +18,22 @@ use std::time::{Duration, Instant};
 /// How long a negative timeout waits.
 const A_WEEK: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-/// Wait for a condition on resources
+/// Wait until resources meet a condition
 #[derive(Args, Clone, Debug)]
 pub struct WaitArgs {
     /// TYPE NAME... or TYPE/NAME...
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// delete, create, condition=NAME[=VALUE] or jsonpath={PATH}[=VALUE]; several are waited for one after the other
+    /// delete, create, condition=NAME[=VALUE] or jsonpath={PATH}[=VALUE]; repeated conditions are awaited in order
     #[arg(long = "for", value_name = "CONDITION", required = true)]
     conditions: Vec<String>,
-    /// How long to wait, e.g. 1m; 0 only looks, a negative one waits for a week
+    /// Timeout, e.g. 1m; 0 checks once, and a negative value waits for a week
     #[arg(long, value_parser = parse_limit, value_name = "DURATION", default_value = "30s", allow_hyphen_values = true)]
     timeout: Duration,
-    /// All objects of the kind in the namespace
+    /// Select all objects of the given type in the namespace
     #[arg(long)]
     all: bool,
-    /// The objects of all namespaces
+    /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
     #[command(flatten)]

@@ -7,15 +7,15 @@ use crate::selection::{Selection, SelectorArgs, select};
 use crate::why;
 use clap::Args;
 
-/// Say why a resource is as it is, and what to do next
+/// Diagnose a pod, workload, Service, PersistentVolumeClaim or node, and suggest the next step
 #[derive(Args, Clone, Debug)]
 pub struct WhyArgs {
-    /// TYPE NAME... or TYPE/NAME...; a kind alone means all of it
+    /// TYPE NAME... or TYPE/NAME...; TYPE alone selects all objects of that type
     #[arg(value_name = "RESOURCE", required = true)]
     resources: Vec<String>,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// The objects of all namespaces
+    /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
 }

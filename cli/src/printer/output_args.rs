@@ -6,22 +6,22 @@ use crate::jsonpath::Missing;
 use clap::{ArgAction, Args};
 use serde_json::Value;
 
-/// How objects are printed
+/// Flags that select the output format.
 #[derive(Args, Clone, Debug)]
 pub struct OutputArgs {
     /// Output format: json, yaml, kyaml, name, jsonpath=..., go-template=... and others
     #[arg(short = 'o', long, value_name = "FORMAT")]
     pub output: Option<String>,
-    /// Template, or for formats that end in -file its file, where -o does not name it
+    /// Template for -o, or its file for formats that end in -file
     #[arg(long, value_name = "TEMPLATE")]
     pub template: Option<String>,
-    /// Let templates name keys that are not there
+    /// Ignore missing keys in templates instead of failing
     #[arg(
         long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_value_t = true, default_missing_value = "true"
     )]
     pub allow_missing_template_keys: bool,
-    /// Show managedFields in yaml and json
+    /// Include managedFields in JSON and YAML output
     #[arg(long)]
     pub show_managed_fields: bool,
 }

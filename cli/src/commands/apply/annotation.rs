@@ -23,7 +23,7 @@ pub(super) enum AnnotationCommand {
     Edit(EditArgs),
 }
 
-/// View what was applied last
+/// Print the last-applied-configuration annotation of resources
 #[derive(Args, Clone, Debug)]
 pub(super) struct ViewArgs {
     /// TYPE NAME... or TYPE/NAME...
@@ -33,7 +33,7 @@ pub(super) struct ViewArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// All objects of the kind in the namespace
+    /// Select all objects of the given type in the namespace
     #[arg(long)]
     all: bool,
     /// Output format: yaml or json
@@ -41,19 +41,19 @@ pub(super) struct ViewArgs {
     output: String,
 }
 
-/// Let the next apply compare with what files say now
+/// Set the last-applied-configuration annotation from manifests
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetArgs {
     #[command(flatten)]
     files: FileArgs,
-    /// Also for objects that were never applied
+    /// Create the annotation on objects that do not have one
     #[arg(long)]
     create_annotation: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
 
-/// Edit what was applied last, in your editor
+/// Open the last-applied-configuration annotation in your editor
 #[derive(Args, Clone, Debug)]
 pub(super) struct EditArgs {
     /// TYPE NAME... or TYPE/NAME...
@@ -63,7 +63,7 @@ pub(super) struct EditArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// Format of the file: yaml or json
+    /// Format to edit in: yaml or json
     #[arg(short = 'o', long, value_name = "FORMAT", default_value = "yaml")]
     output: String,
 }

@@ -34,25 +34,25 @@ const PATH_VERBS: [&str; 8] = ["get", "put", "post", "head", "options", "delete"
 /// Resources of which there are no objects.
 const NAMES_ALONE: [&str; 2] = ["users", "groups"];
 
-/// Ask whether an action is allowed
+/// Check whether a user is authorized to perform an action
 #[derive(Args, Clone, Debug)]
 pub(super) struct CanIArgs {
     /// VERB TYPE, VERB TYPE/NAME or VERB /PATH
     #[arg(value_name = "VERB TYPE")]
     words: Vec<String>,
-    /// In every namespace
+    /// Check the action in all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// List all that is allowed
+    /// List all allowed actions
     #[arg(long)]
     list: bool,
-    /// Print the list without headers
+    /// With --list: omit the header row
     #[arg(long)]
     no_headers: bool,
-    /// Print nothing: the exit code tells
+    /// Print nothing; exit with 0 if the action is allowed and 1 if not
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Part of the resource, e.g. log or scale
+    /// Subresource to check, e.g. log or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
 }

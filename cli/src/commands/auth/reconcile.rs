@@ -17,7 +17,7 @@ use serde_json::json;
 /// How often an object may appear or vanish under the command's hands.
 const ATTEMPT_LIMIT: usize = 3;
 
-/// Bring roles and bindings to what files say
+/// Create or update RBAC roles and bindings so that they grant what the manifests specify
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReconcileArgs {
     #[command(flatten)]
@@ -26,10 +26,10 @@ pub(super) struct ReconcileArgs {
     dry_run: DryRunArgs,
     #[command(flatten)]
     output: OutputArgs,
-    /// Take permissions away that the files do not name
+    /// Remove permissions that the manifests do not list
     #[arg(long)]
     remove_extra_permissions: bool,
-    /// Take subjects away that the files do not name
+    /// Remove subjects that the manifests do not list
     #[arg(long)]
     remove_extra_subjects: bool,
 }

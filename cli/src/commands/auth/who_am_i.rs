@@ -10,7 +10,7 @@ use kubus_proto::go_format::{plain, sorted};
 use kubus_proto::kinds::review as kinds;
 use serde_json::Value;
 
-/// Show who you are to the cluster
+/// Show the user name and groups that you are authenticated as
 #[derive(Args, Clone, Debug)]
 pub(super) struct WhoAmIArgs {
     #[command(flatten)]

@@ -25,16 +25,16 @@ const KINDS: [(&str, &KindRow); 7] = [
     ("pods", &pod::ROW),
 ];
 
-/// Write down all that helps to find a fault
+/// Dump nodes, workloads, events and pod logs for debugging
 #[derive(Args, Clone, Debug)]
 pub(super) struct DumpArgs {
-    /// Namespaces to write down [default: the one in use and kube-system]
+    /// Namespaces to dump [default: the current namespace and kube-system]
     #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
     namespaces: Vec<String>,
-    /// All of them
+    /// Dump all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
-    /// Folder to write files into, - for standard output
+    /// Directory to write the files to, or - for standard output
     #[arg(long, value_name = "DIR", default_value = "-")]
     output_directory: String,
     #[command(flatten)]

@@ -9,24 +9,24 @@ use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Make or change a cluster: where kubectl reaches it (--server), and how it is trusted
+/// Create or update a cluster entry in the kubeconfig; --server sets its URL
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetClusterArgs {
-    /// Its name
+    /// Name of the cluster entry
     name: String,
-    /// File with the certificate of its authority
+    /// Path of the CA certificate file
     #[arg(long, value_name = "PATH")]
     certificate_authority: Option<PathBuf>,
-    /// Keep what is in the file, not its name
+    /// Embed the CA certificate in the kubeconfig instead of storing its path
     #[arg(long)]
     embed_certs: bool,
-    /// Trust whatever certificate is shown
+    /// Skip verification of the server's certificate (insecure)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     insecure_skip_tls_verify: Option<bool>,
-    /// Proxy on the way to it
+    /// URL of the proxy to connect through
     #[arg(long, value_name = "URL")]
     proxy_url: Option<String>,
-    /// Name that its certificate must have
+    /// Server name to verify the certificate against
     #[arg(long, value_name = "NAME")]
     tls_server_name: Option<String>,
 }

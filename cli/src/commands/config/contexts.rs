@@ -8,31 +8,31 @@ use crate::kubeconfig::{Kubeconfig, Section};
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
 
-/// List the contexts
+/// List the contexts in the kubeconfig
 #[derive(Args, Clone, Debug)]
 pub(super) struct GetContextsArgs {
-    /// Only these
+    /// List only these contexts
     names: Vec<String>,
     /// Output format: name
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<String>,
-    /// Print no headers
+    /// Omit the header row
     #[arg(long)]
     no_headers: bool,
 }
 
-/// Make or change a context: its namespace (--namespace), cluster or user
+/// Create or update a context in the kubeconfig; --namespace sets its namespace
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetContextArgs {
-    /// Its name
+    /// Name of the context
     name: Option<String>,
-    /// Change the one in use
+    /// Update the current context
     #[arg(long)]
     current: bool,
-    /// Its cluster
+    /// Cluster entry that the context uses
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Its user
+    /// User entry that the context uses
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }

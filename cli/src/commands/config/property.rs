@@ -9,16 +9,16 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Set a field of the kubeconfig
+/// Set a single field in the kubeconfig
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetArgs {
-    /// Its path: current-context, or SECTION.NAME.FIELD, e.g. clusters.kubus.server
+    /// Path of the field: current-context or SECTION.NAME.FIELD, e.g. clusters.kubus.server
     #[arg(value_name = "PROPERTY")]
     property: String,
-    /// Its new value
+    /// New value of the field
     #[arg(value_name = "VALUE")]
     value: String,
-    /// The value of a field that ends in -data is not in base64 yet
+    /// For fields that end in -data: treat VALUE as raw bytes instead of base64
     #[arg(long)]
     set_raw_bytes: bool,
 }

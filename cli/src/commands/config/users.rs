@@ -8,24 +8,25 @@ use crate::kubeconfig::{Kubeconfig, Section};
 use clap::Args;
 use std::path::PathBuf;
 
-/// Make or change a user: the token it shows (--token), or what only kubectl can show for it
+/// Create or update a user entry in the kubeconfig; --token sets its bearer token. Only kubectl uses the other
+/// credentials
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetCredentialsArgs {
-    /// Its name
+    /// Name of the user entry
     name: String,
-    /// File with its certificate
+    /// Path of the client certificate file
     #[arg(long, value_name = "PATH")]
     client_certificate: Option<PathBuf>,
-    /// File with the key of the certificate
+    /// Path of the client key file
     #[arg(long, value_name = "PATH")]
     client_key: Option<PathBuf>,
-    /// Keep what is in the files, not their names
+    /// Embed the certificate and key in the kubeconfig instead of storing their paths
     #[arg(long)]
     embed_certs: bool,
-    /// Name that goes with a password
+    /// User name for basic authentication
     #[arg(long, value_name = "NAME")]
     username: Option<String>,
-    /// Its password
+    /// Password for basic authentication
     #[arg(long, value_name = "PASSWORD")]
     password: Option<String>,
 }

@@ -11,21 +11,21 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::path::Path;
 
-/// Show all of it
+/// Print the kubeconfig, with credentials redacted
 #[derive(Args, Clone, Debug)]
 pub(super) struct ViewArgs {
     #[command(flatten)]
     output: OutputArgs,
-    /// Only what the context in use needs
+    /// Print only the entries that the current context uses
     #[arg(long)]
     minify: bool,
-    /// Show keys, certificates and tokens
+    /// Do not redact keys, certificates and tokens
     #[arg(long)]
     raw: bool,
-    /// Show them, and what is in the files that are named: a kubeconfig to take elsewhere
+    /// Print a self-contained kubeconfig: embed referenced files and redact nothing
     #[arg(long)]
     flatten: bool,
-    /// There is one file only, so nothing is to be merged
+    /// Accepted for kubectl compatibility; there is only one file to read
     #[arg(long, hide = true)]
     merge: bool,
 }

@@ -3,21 +3,21 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-/// A cron job by flags.
+/// Flags of `create cronjob`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CronJobArgs {
-    /// Its name
+    /// Name of the CronJob
     name: String,
-    /// Image to run
+    /// Container image
     #[arg(long, value_name = "IMAGE", required = true)]
     image: String,
-    /// When to run it, in Cron's format
+    /// Schedule in cron format, e.g. '*/5 * * * *'
     #[arg(long, value_name = "SCHEDULE", required = true)]
     schedule: String,
-    /// Restart policy of the job's pods: OnFailure, Never
+    /// Restart policy of the pods: OnFailure or Never
     #[arg(long, value_name = "POLICY", default_value = "OnFailure")]
     restart: String,
-    /// Command to run instead of the image's
+    /// Command that overrides the image's entrypoint
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

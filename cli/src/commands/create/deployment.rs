@@ -5,21 +5,21 @@ use crate::fail;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// A deployment by flags.
+/// Flags of `create deployment`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct DeploymentArgs {
-    /// Its name
+    /// Name of the Deployment
     name: String,
-    /// Image to run; several make several containers
+    /// Container image; each image becomes one container
     #[arg(long, value_name = "IMAGE", required = true, value_delimiter = ',')]
     image: Vec<String>,
-    /// How many pods
+    /// Number of replicas
     #[arg(short = 'r', long, value_name = "N", default_value_t = 1)]
     replicas: u32,
-    /// Port the container listens on
+    /// Container port to declare
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// Command to run instead of the image's
+    /// Command that overrides the image's entrypoint
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

@@ -6,18 +6,18 @@ use crate::fail;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// A disruption budget by flags.
+/// Flags of `create poddisruptionbudget`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct DisruptionBudgetArgs {
-    /// Its name
+    /// Name of the PodDisruptionBudget
     name: String,
-    /// Labels of its pods
+    /// Label selector of the pods that the budget covers
     #[arg(long, value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Number or percentage of pods that must be there
+    /// Number or percentage of pods that must stay available
     #[arg(long, value_name = "N")]
     min_available: Option<String>,
-    /// Number or percentage of pods that may be missing
+    /// Number or percentage of pods that may be unavailable
     #[arg(long, value_name = "N")]
     max_unavailable: Option<String>,
 }

@@ -5,21 +5,21 @@ use crate::fail;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-/// An ingress by flags.
+/// Flags of `create ingress`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct IngressArgs {
-    /// Its name
+    /// Name of the Ingress
     name: String,
-    /// Which controller serves it
+    /// IngressClass to use
     #[arg(long = "class", value_name = "CLASS")]
     ingress_class: Option<String>,
-    /// Where a path of a host leads; a path that ends in * leads there with all below it
+    /// Routing rule; a path that ends in * matches as a prefix. May be repeated
     #[arg(long = "rule", value_name = "HOST/PATH=SERVICE:PORT[,tls[=SECRET]]")]
     rules: Vec<String>,
-    /// Where everything else leads
+    /// Backend for requests that match no rule
     #[arg(long, value_name = "SERVICE:PORT")]
     default_backend: Option<String>,
-    /// Annotations
+    /// Annotation to set; may be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE")]
     annotations: Vec<String>,
 }

@@ -9,18 +9,18 @@ use serde_json::{Value, json};
 /// Marks jobs that a person started out of a cron job.
 const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 
-/// A job by flags.
+/// Flags of `create job`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct JobArgs {
-    /// Its name
+    /// Name of the Job
     name: String,
-    /// Image to run
+    /// Container image
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Cron job to take the template from
+    /// CronJob to take the job template from
     #[arg(long, value_name = "CRONJOB/NAME")]
     from: Option<String>,
-    /// Command to run instead of the image's
+    /// Command that overrides the image's entrypoint
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }

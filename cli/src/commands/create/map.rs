@@ -11,21 +11,21 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Keys and values by flags.
+/// Flags of `create configmap` and `create secret generic`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct MapArgs {
-    /// Its name
+    /// Name of the ConfigMap or Secret
     name: String,
-    /// A key and its value
+    /// Key and literal value to add; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     from_literal: Vec<String>,
-    /// A file, a key and a file, or a folder of files
+    /// File to add, under its own name or KEY, or a directory whose files are added; may be repeated
     #[arg(long, value_name = "[KEY=]PATH")]
     from_file: Vec<String>,
-    /// A file of lines KEY=VALUE
+    /// File of KEY=VALUE lines to add; may be repeated
     #[arg(long, value_name = "PATH")]
     from_env_file: Vec<String>,
-    /// Append a hash of the object to its name
+    /// Append a hash of the content to the name
     #[arg(long)]
     append_hash: bool,
 }

@@ -3,21 +3,21 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-/// A priority class by flags.
+/// Flags of `create priorityclass`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct PriorityClassArgs {
-    /// Its name
+    /// Name of the PriorityClass
     name: String,
-    /// The number behind it
+    /// Priority value; pods with a higher value are scheduled first
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     value: i32,
-    /// Whether pods without a class get this one
+    /// Make this the default class for pods that specify none
     #[arg(long)]
     global_default: bool,
-    /// What it is for
+    /// Description of when to use this class
     #[arg(long, value_name = "TEXT", default_value = "")]
     description: String,
-    /// Whether its pods may push others off a node: PreemptLowerPriority, Never
+    /// Whether its pods may preempt lower-priority pods: PreemptLowerPriority or Never
     #[arg(long, value_name = "POLICY", default_value = "PreemptLowerPriority")]
     preemption_policy: String,
 }

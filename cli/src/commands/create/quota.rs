@@ -4,15 +4,15 @@ use crate::error::{CliError, Result};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-/// A resource quota by flags.
+/// Flags of `create quota`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct QuotaArgs {
-    /// Its name
+    /// Name of the ResourceQuota
     name: String,
-    /// Most of each resource
-    #[arg(long, value_name = "RESOURCE=AMOUNT", value_delimiter = ',')]
+    /// Hard limits, e.g. cpu=4,memory=8Gi,pods=20
+    #[arg(long, value_name = "RESOURCE=QUANTITY", value_delimiter = ',')]
     hard: Vec<String>,
-    /// Which pods it counts
+    /// Scopes that restrict which pods are counted, e.g. BestEffort
     #[arg(long, value_name = "SCOPE", value_delimiter = ',')]
     scopes: Vec<String>,
 }

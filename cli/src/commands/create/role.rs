@@ -34,31 +34,31 @@ const SPECIAL_VERBS: [(&str, &[&str]); 4] = [
     ("impersonate", &["users", "serviceaccounts", "groups", "userextras.authentication.k8s.io"]),
 ];
 
-/// A role by flags.
+/// Flags of `create role`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RoleArgs {
-    /// Its name
+    /// Name of the role
     name: String,
-    /// What it allows
+    /// Verbs to allow, e.g. get,list,watch
     #[arg(long, value_name = "VERB", value_delimiter = ',')]
     verb: Vec<String>,
-    /// With what it allows that
-    #[arg(long, value_name = "RESOURCE[.GROUP][/PART]", value_delimiter = ',')]
+    /// Resources that the verbs apply to
+    #[arg(long, value_name = "RESOURCE[.GROUP][/SUBRESOURCE]", value_delimiter = ',')]
     resource: Vec<String>,
-    /// Only with objects of this name; may be repeated
+    /// Restrict the rule to objects with this name; may be repeated
     #[arg(long, value_name = "NAME")]
     resource_name: Vec<String>,
 }
 
-/// What a cluster role has beside.
+/// Flags of `create clusterrole`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ClusterRoleArgs {
     #[command(flatten)]
     role: RoleArgs,
-    /// A path that is no resource, e.g. /logs/*
+    /// Non-resource URL to allow, e.g. /logs/*
     #[arg(long = "non-resource-url", value_name = "PATH", value_delimiter = ',')]
     paths: Vec<String>,
-    /// Labels of the cluster roles it is made of
+    /// Label selector of the ClusterRoles to aggregate
     #[arg(long, value_name = "KEY=VALUE,...")]
     aggregation_rule: Option<String>,
 }

@@ -6,41 +6,41 @@ use clap::Args;
 use kubus_proto::kinds::role::ROW;
 use serde_json::{Value, json};
 
-/// Who gets the role.
+/// The name and subjects of a binding.
 #[derive(Args, Clone, Debug)]
 pub(super) struct SubjectArgs {
-    /// Its name
+    /// Name of the binding
     name: String,
-    /// A user; may be repeated
+    /// User to bind; may be repeated
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    /// A group; may be repeated
+    /// Group to bind; may be repeated
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// A service account; may be repeated
+    /// ServiceAccount to bind; may be repeated
     #[arg(long, value_name = "NAMESPACE:NAME")]
     serviceaccount: Vec<String>,
 }
 
-/// A binding in a namespace.
+/// Flags of `create rolebinding`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RoleBindingArgs {
     #[command(flatten)]
     subjects: SubjectArgs,
-    /// A cluster role to bind
+    /// ClusterRole to bind
     #[arg(long, value_name = "NAME")]
     clusterrole: Option<String>,
-    /// A role of the namespace to bind
+    /// Role to bind, from the same namespace
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
 }
 
-/// A binding everywhere.
+/// Flags of `create clusterrolebinding`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ClusterRoleBindingArgs {
     #[command(flatten)]
     subjects: SubjectArgs,
-    /// The cluster role to bind
+    /// ClusterRole to bind
     #[arg(long, value_name = "NAME", required = true)]
     clusterrole: String,
 }

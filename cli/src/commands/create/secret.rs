@@ -9,43 +9,43 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// A key and its certificate.
+/// Flags of `create secret tls`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct TlsArgs {
-    /// Its name
+    /// Name of the Secret
     name: String,
-    /// File of the certificate
+    /// Path of the PEM certificate file
     #[arg(long, value_name = "PATH")]
     cert: Option<PathBuf>,
-    /// File of the key
+    /// Path of the PEM private key file
     #[arg(long, value_name = "PATH")]
     key: Option<PathBuf>,
-    /// Append a hash of the secret to its name
+    /// Append a hash of the content to the name
     #[arg(long)]
     append_hash: bool,
 }
 
-/// An account at a registry.
+/// Flags of `create secret docker-registry`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegistryArgs {
-    /// Its name
+    /// Name of the Secret
     name: String,
     /// Address of the registry
     #[arg(long, value_name = "ADDRESS", default_value = "https://index.docker.io/v1/")]
     docker_server: String,
-    /// Name of the account
+    /// Registry user name
     #[arg(long, value_name = "NAME")]
     docker_username: Option<String>,
-    /// Password of the account
+    /// Registry password
     #[arg(long, value_name = "PASSWORD")]
     docker_password: Option<String>,
-    /// Mail address of the account
+    /// Email address of the registry account
     #[arg(long, value_name = "ADDRESS")]
     docker_email: Option<String>,
-    /// A file that docker wrote, instead of the account's name and password
+    /// Docker config.json to use instead of a user name and password
     #[arg(long, value_name = "[.dockerconfigjson=]PATH")]
     from_file: Option<String>,
-    /// Append a hash of the secret to its name
+    /// Append a hash of the content to the name
     #[arg(long)]
     append_hash: bool,
 }

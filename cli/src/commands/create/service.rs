@@ -5,42 +5,42 @@ use crate::fail;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-/// A service by flags.
+/// Flags shared by all Service types.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ServiceArgs {
-    /// Its name
+    /// Name of the Service
     name: String,
-    /// Ports: port, or port and target port
+    /// TCP ports to expose, each with an optional target port
     #[arg(long, value_name = "PORT[:TARGET]", value_delimiter = ',')]
     tcp: Vec<String>,
 }
 
-/// What a service of type ClusterIP has beside.
+/// Flags of `create service clusterip`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ClusterIpArgs {
     #[command(flatten)]
     pub service: ServiceArgs,
-    /// Its address, or None for no address at all
+    /// Cluster IP to assign, or None for a headless Service
     #[arg(long, value_name = "ADDRESS")]
     clusterip: Option<String>,
 }
 
-/// What a service of type NodePort has beside.
+/// Flags of `create service nodeport`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct NodePortArgs {
     #[command(flatten)]
     pub service: ServiceArgs,
-    /// Port on every node
+    /// Node port to expose on every node; 0 allocates one
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     node_port: u16,
 }
 
-/// What a service of type ExternalName has beside.
+/// Flags of `create service externalname`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ExternalNameArgs {
     #[command(flatten)]
     pub service: ServiceArgs,
-    /// Name it stands for
+    /// External DNS name that the Service resolves to
     #[arg(long, value_name = "NAME", required = true)]
     external_name: String,
 }

@@ -13,24 +13,24 @@ use std::time::Duration;
 /// Objects that a token can be bound to, with their API versions.
 const BOUND_KINDS: [(&str, &str); 3] = [("Node", "v1"), ("Pod", "v1"), ("Secret", "v1")];
 
-/// A request for a token.
+/// Flags of `create token`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct TokenArgs {
-    /// Name of the service account
+    /// Name of the ServiceAccount
     name: String,
-    /// Who will take the token [default: the cluster]; may be repeated
+    /// Audience of the token; may be repeated [default: the API server]
     #[arg(long, value_name = "NAME")]
     audience: Vec<String>,
-    /// How long it is good, e.g. 10m; the server may decide otherwise
+    /// Requested lifetime, e.g. 10m; the API server may adjust it
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Kind of an object that it ends with: Node, Pod, Secret
+    /// Kind of the object to bind the token to: Node, Pod or Secret. Deleting the object invalidates the token
     #[arg(long, value_name = "KIND")]
     bound_object_kind: Option<String>,
-    /// Name of that object
+    /// Name of the bound object
     #[arg(long, value_name = "NAME")]
     bound_object_name: Option<String>,
-    /// UID of that object
+    /// UID of the bound object
     #[arg(long, value_name = "UID")]
     bound_object_uid: Option<String>,
     #[command(flatten)]

@@ -7,40 +7,40 @@ use crate::fail;
 use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
-/// What the copy keeps and what it gets
+/// Flags for debugging a copy of a pod.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CopyArgs {
-    /// Look into a copy of the pod with this name
+    /// Debug a copy of the pod, created under this name
     #[arg(long, value_name = "NAME")]
     pub copy_to: Option<String>,
-    /// Delete the pod once its copy is made
+    /// With --copy-to: delete the original pod
     #[arg(long)]
     replace: bool,
-    /// Run the copy on the pod's node
+    /// With --copy-to: schedule the copy on the same node
     #[arg(long)]
     same_node: bool,
-    /// Images of the copy's containers, * for all
+    /// With --copy-to: replace container images; * matches all containers
     #[arg(long, value_name = "NAME=IMAGE", value_delimiter = ',')]
     pub set_image: Vec<String>,
-    /// Let the containers of the copy see each other's processes
+    /// With --copy-to: share one process namespace between the containers
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     share_processes: Option<bool>,
-    /// Keep the pod's labels
+    /// With --copy-to: keep the labels
     #[arg(long)]
     keep_labels: bool,
-    /// Keep the pod's annotations
+    /// With --copy-to: keep the annotations
     #[arg(long)]
     keep_annotations: bool,
-    /// Keep the pod's liveness probes
+    /// With --copy-to: keep the liveness probes
     #[arg(long)]
     keep_liveness: bool,
-    /// Keep the pod's readiness probes
+    /// With --copy-to: keep the readiness probes
     #[arg(long)]
     keep_readiness: bool,
-    /// Keep the pod's startup probes
+    /// With --copy-to: keep the startup probes
     #[arg(long)]
     keep_startup: bool,
-    /// Run the pod's init containers
+    /// With --copy-to: keep the init containers
     #[arg(
         long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_value_t = true, default_missing_value = "true"

@@ -34,13 +34,13 @@ const TYPES: [(&str, &str); 13] = [
     ("xml", "text/xml; charset=utf-8"),
 ];
 
-/// Which files are served
+/// Flags for serving static files.
 #[derive(Args, Clone, Debug)]
 pub(super) struct FilesArgs {
-    /// Folder whose files are served too
+    /// Also serve static files from this directory
     #[arg(short = 'w', long, value_name = "DIR")]
     www: Option<PathBuf>,
-    /// Path that they are served under
+    /// URL prefix of the static files
     #[arg(short = 'P', long, value_name = "PATH", default_value = "/static/")]
     www_prefix: String,
 }

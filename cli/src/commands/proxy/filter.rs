@@ -6,22 +6,22 @@ use http::Uri;
 use kubus_proto::path::decode;
 use regex::Regex;
 
-/// Which requests pass
+/// Flags of the request filter.
 #[derive(Args, Clone, Debug)]
 pub(super) struct FilterArgs {
-    /// Hosts that requests may name, as regular expressions
+    /// Regular expressions for the Host headers to accept
     #[arg(long, value_name = "REGEX,...", default_value = r"^localhost$,^127\.0\.0\.1$,^\[::1\]$")]
     accept_hosts: String,
-    /// Paths that are served
+    /// Regular expressions for the paths to accept
     #[arg(long, value_name = "REGEX,...", default_value = "^.*")]
     accept_paths: String,
-    /// Paths that are not served, even if they are among those that are
+    /// Regular expressions for the paths to reject; overrides --accept-paths
     #[arg(long, value_name = "REGEX,...", default_value = "^/api/.*/pods/.*/exec,^/api/.*/pods/.*/attach")]
     reject_paths: String,
-    /// Methods that are not served, e.g. POST,PUT,PATCH
+    /// Regular expressions for the HTTP methods to reject, e.g. POST,PUT,PATCH
     #[arg(long, value_name = "REGEX,...", default_value = "^$")]
     reject_methods: String,
-    /// Let everything pass; any web page you open can use the proxy then
+    /// Turn off request filtering. Any web page that you open can then use the proxy
     #[arg(long)]
     disable_filter: bool,
 }

@@ -16,28 +16,28 @@ use kubus_proto::kinds::pod;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How one works in the pod
+/// Flags for attaching to the new pod.
 #[derive(Args, Clone, Debug)]
 pub(super) struct AttachedArgs {
-    /// Wait until the pod runs and attach to it [default with -i]
+    /// Wait for the pod to run, then attach to it [default: true with -i]
     #[arg(long)]
     attach: bool,
-    /// Pass stdin to the container
+    /// Forward stdin to the container
     #[arg(short = 'i', long)]
     stdin: bool,
-    /// stdin is a terminal
+    /// Allocate a TTY
     #[arg(short = 't', long)]
     tty: bool,
-    /// Keep the container's stdin open when one leaves
+    /// Keep the container's stdin open after the first session detaches
     #[arg(long)]
     leave_stdin_open: bool,
-    /// Delete the pod when one leaves
+    /// Delete the pod when the session ends
     #[arg(long)]
     rm: bool,
-    /// Print only what the container says
+    /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// How long the pod may take until it runs
+    /// Time to wait for the pod to run
     #[arg(long, value_parser = parse_duration, value_name = "DURATION", default_value = "1m")]
     pod_running_timeout: Duration,
 }

@@ -13,34 +13,34 @@ use kubus_proto::KindRow;
 use kubus_proto::go_format::sorted;
 use serde_json::{Value, json};
 
-/// Update the environment of a pod template
+/// Set, remove or list the environment variables of a workload's containers
 #[derive(Args, Clone, Debug)]
 pub(super) struct EnvArgs {
-    /// TYPE NAME or TYPE/NAME, then NAME=VALUE or NAME- to take one away
+    /// TYPE NAME or TYPE/NAME, then NAME=VALUE to set a variable or NAME- to remove it
     #[arg(value_name = "RESOURCE | NAME=VALUE")]
     words: Vec<String>,
-    /// A variable, or - to read them from stdin
+    /// Variable to set, or - to read variables from stdin
     #[arg(short = 'e', long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Containers to change; * stands for anything
+    /// Containers to change; * is a wildcard
     #[arg(short = 'c', long, value_name = "NAME", default_value = "*")]
     containers: String,
-    /// Config map or secret whose keys become variables
+    /// ConfigMap or Secret whose keys become variables
     #[arg(long, value_name = "TYPE/NAME")]
     from: Option<String>,
-    /// Only these of its keys
+    /// With --from: import only these keys
     #[arg(long, value_name = "KEY", value_delimiter = ',')]
     keys: Vec<String>,
-    /// Put this before the names of new variables
+    /// Prefix for the names of the new variables
     #[arg(long, value_name = "TEXT", default_value = "")]
     prefix: String,
-    /// List the environment, with what the command would change
+    /// Print the resulting environment instead of storing it
     #[arg(long)]
     list: bool,
-    /// List the values that variables take from elsewhere
+    /// With --list: resolve valueFrom references
     #[arg(long)]
     resolve: bool,
-    /// Let variables get another value
+    /// Allow existing variables to be replaced
     #[arg(
         long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true,
         default_value_t = true, default_missing_value = "true"

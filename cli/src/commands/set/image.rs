@@ -7,7 +7,7 @@ use crate::fail;
 use clap::Args;
 use serde_json::json;
 
-/// Update the images of a pod template
+/// Change the container images of a workload
 #[derive(Args, Clone, Debug)]
 pub(super) struct ImageArgs {
     /// TYPE NAME or TYPE/NAME, then CONTAINER=IMAGE (* for every container)

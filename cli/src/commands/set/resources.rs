@@ -8,20 +8,20 @@ use clap::Args;
 use kubus_proto::quantity::Quantity;
 use serde_json::json;
 
-/// Update the limits and requests of a pod template
+/// Set the resource requests and limits of a workload's containers
 #[derive(Args, Clone, Debug)]
 pub(super) struct ResourcesArgs {
     /// TYPE NAME or TYPE/NAME
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// Containers to change; * stands for anything
+    /// Containers to change; * is a wildcard
     #[arg(short = 'c', long, value_name = "NAME", default_value = "*")]
     containers: String,
-    /// Most they may take, e.g. cpu=200m,memory=512Mi
-    #[arg(long, value_name = "RESOURCE=AMOUNT,...", default_value = "")]
+    /// Resource limits, e.g. cpu=200m,memory=512Mi
+    #[arg(long, value_name = "RESOURCE=QUANTITY,...", default_value = "")]
     limits: String,
-    /// What they are promised
-    #[arg(long, value_name = "RESOURCE=AMOUNT,...", default_value = "")]
+    /// Resource requests, e.g. cpu=100m,memory=256Mi
+    #[arg(long, value_name = "RESOURCE=QUANTITY,...", default_value = "")]
     requests: String,
     #[command(flatten)]
     target: TargetArgs,

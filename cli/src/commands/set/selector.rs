@@ -9,13 +9,13 @@ use kubus_proto::KindRow;
 use kubus_proto::kinds::service::ROW;
 use serde_json::{Value, json};
 
-/// Set the selector of a service
+/// Replace the label selector of a Service
 #[derive(Args, Clone, Debug)]
 pub(super) struct SelectorOfArgs {
     /// TYPE NAME or TYPE/NAME, then KEY=VALUE[,KEY=VALUE...]
     #[arg(value_name = "RESOURCE | SELECTOR")]
     words: Vec<String>,
-    /// Change it only if it is still at this version
+    /// Precondition: the object must have this resourceVersion
     #[arg(long, value_name = "VERSION")]
     resource_version: Option<String>,
     #[command(flatten)]

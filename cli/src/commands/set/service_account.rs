@@ -7,11 +7,11 @@ use crate::fail;
 use clap::Args;
 use serde_json::json;
 
-/// Set the service account of a pod template
+/// Set the ServiceAccount that a workload's pods run as
 #[derive(Args, Clone, Debug)]
 pub(super) struct ServiceAccountArgs {
-    /// TYPE NAME or TYPE/NAME, then the service account
-    #[arg(value_name = "RESOURCE | ACCOUNT")]
+    /// TYPE NAME or TYPE/NAME, then the name of the ServiceAccount
+    #[arg(value_name = "RESOURCE | SERVICE_ACCOUNT")]
     words: Vec<String>,
     #[command(flatten)]
     target: TargetArgs,

@@ -10,19 +10,19 @@ use clap::Args;
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 
-/// Add users, groups and service accounts to a binding
+/// Add users, groups and service accounts to a RoleBinding or ClusterRoleBinding
 #[derive(Args, Clone, Debug)]
 pub(super) struct SubjectArgs {
     /// TYPE NAME or TYPE/NAME
     #[arg(value_name = "RESOURCE")]
     resources: Vec<String>,
-    /// A user; may be repeated
+    /// User to bind; may be repeated
     #[arg(long, value_name = "NAME")]
     user: Vec<String>,
-    /// A group; may be repeated
+    /// Group to bind; may be repeated
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// A service account; may be repeated
+    /// ServiceAccount to bind; may be repeated
     #[arg(long, value_name = "NAMESPACE:NAME")]
     serviceaccount: Vec<String>,
     #[command(flatten)]
