@@ -1,4 +1,4 @@
-# Kubus' programs in one image; `build.sh` puts them beside this file.
+# An image with all Kubus binaries. `build.sh` prepares the build context.
 ARG BASE=debian:stable-slim
 FROM ${BASE}
 # A base that is not Debian must bring Docker, nftables and iproute2, and pass an empty list.

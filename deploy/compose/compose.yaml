@@ -1,4 +1,4 @@
-# Three control planes and a node, each a container. Make the image first: deploy/compose/build.sh target/release
+# Three control planes and a worker, each in a container. Build the image first: deploy/compose/build.sh target/release
 #
 #   docker compose -f deploy/compose/compose.yaml up -d
 #   docker compose -f deploy/compose/compose.yaml exec control-1 kubus get nodes
@@ -7,8 +7,8 @@
 #
 # Each container runs its pods in a Docker daemon of its own, and so is privileged.
 #
-# Hosts know each other by their addresses, which must be the same whenever the containers are made anew. Where
-# 10.203.86.0/24 is taken, begin with another network: KUBUS_SUBNET=10.1.2 stands for 10.1.2.0/24.
+# Hosts find each other by IP address, so the addresses must stay the same when the containers are recreated. If
+# 10.203.86.0/24 is in use, choose another subnet before the first start: KUBUS_SUBNET=10.1.2 means 10.1.2.0/24.
 x-host: &host
   image: ${KUBUS_IMAGE:-kubus}
   restart: unless-stopped

@@ -1,22 +1,22 @@
 #!/bin/sh
-# A container as a host of a Kubus cluster: KUBUS_PART says which part it has.
+# Runs a container as one host of a Kubus cluster. KUBUS_PART selects its role:
 #
-#   first           begins the cluster and leaves join tokens in /join
+#   first           creates the cluster and writes join tokens to /join
 #   control-plane   joins as a control plane
-#   node            joins and runs pods
+#   node            joins as a worker
 set -eu
 name=$(hostname)
-# All hosts are on the disk of one machine, which may be nearly full: their pods are to stay all the same.
+# All hosts share one machine's disk, which may be nearly full, so do not evict pods on disk pressure.
 export KUBUS_EVICTION_HARD="${KUBUS_EVICTION_HARD-memory.available<100Mi}"
 
-# Tokens are good for an hour, and a host may come at any time.
-keep_tokens() {
+# Tokens expire after an hour, and a host may join at any time.
+refresh_tokens() {
     umask 077
     while :; do
         for part in control-plane node; do
             [ $part = node ] && more= || more=--control-plane
             until kubus token create $more >"/join/.$part" 2>/dev/null; do sleep 0.2; done
-            # In one step: whoever waits for it must not read half of it.
+            # Rename atomically, so that a waiting host never reads a partial token.
             mv "/join/.$part" "/join/$part"
         done
         sleep 1800
@@ -25,7 +25,7 @@ keep_tokens() {
 
 # A container that was given the machine's socket runs its pods there, without Services.
 [ -S /var/run/docker.sock ] || [ "${KUBUS_RUNTIME:-docker}" != docker ] || sh /usr/local/bin/docker.sh
-if [ "$KUBUS_PART" = first ]; then keep_tokens & fi
+if [ "$KUBUS_PART" = first ]; then refresh_tokens & fi
 [ ! -f "$KUBUS_HOME/cluster.json" ] || exec kubus up --supervise
 
 case $KUBUS_PART in

@@ -1,19 +1,19 @@
 #!/bin/sh
-# Makes this machine a part of a Kubus cluster, or lets it go. Needs root. Where systemd is, it keeps Kubus running.
+# Adds this machine to a Kubus cluster, or removes it. Needs root. Runs Kubus as a systemd service if systemd is present.
 #
-#   host.sh first [--address IP] [--node-name NAME]   begins a cluster; takes what `kubus up` takes
-#   host.sh join TOKEN [--node-name NAME]             joins one; takes what `kubus join` takes, @FILE and - among it
-#   host.sh upgrade                                   takes the programs beside this script, one process after another
+#   host.sh first [--address IP] [--node-name NAME]   creates a cluster; accepts the flags of `kubus up`
+#   host.sh join TOKEN [--node-name NAME]             joins a cluster; accepts the arguments of `kubus join`, including @FILE and -
+#   host.sh upgrade                                   installs the binaries next to this script and restarts one process at a time
 #   host.sh remove [--force]                          leaves the cluster and removes everything; the last host needs --force
-#   host.sh run                                       stays and keeps everything running: what systemd and containers call
+#   host.sh run                                       runs the supervisor in the foreground; used by systemd and containers
 set -eu
 
 KUBUS_HOME=${KUBUS_HOME:-/var/lib/kubus}
 export KUBUS_HOME
 here=$(cd "$(dirname "$0")" && pwd -P)
-# The Debian package has installed the programs and the unit already.
+# The Debian package has already installed the binaries and the unit.
 is_packaged() { [ "$here" = /usr/bin ]; }
-# Where the programs are installed; they come from beside this script.
+# The binaries are copied from this script's directory to this one.
 programs=${KUBUS_PROGRAMS:-/usr/local/bin}
 if is_packaged; then programs=$here; fi
 PATH=$programs:$PATH
@@ -22,12 +22,12 @@ token=$KUBUS_HOME.token
 
 has_systemd() { [ "${KUBUS_SYSTEMD:-yes}" = yes ] && [ -d /run/systemd/system ]; }
 
-install_programs() {
-    for program in "$here"/kubus "$here"/kubus-* "$here"/nats-server; do
-        [ -f "$program" ] && [ "$here" != "$programs" ] || continue
-        # In one step: processes that run keep the old file.
-        install -m 755 "$program" "$programs/.new"
-        mv "$programs/.new" "$programs/$(basename "$program")"
+install_binaries() {
+    for binary in "$here"/kubus "$here"/kubus-* "$here"/nats-server; do
+        [ -f "$binary" ] && [ "$here" != "$programs" ] || continue
+        # Rename atomically: running processes keep the old file.
+        install -m 755 "$binary" "$programs/.new"
+        mv "$programs/.new" "$programs/$(basename "$binary")"
     done
 }
 
@@ -41,33 +41,33 @@ start() {
     if has_systemd; then
         is_packaged || install_service
         systemctl enable --now kubus.service
-        echo "Started. To see how it goes: journalctl -fu kubus"
+        echo "Started. Follow the log with: journalctl -fu kubus"
     else
         setsid "$0" run >>"$KUBUS_HOME.log" 2>&1 </dev/null &
-        echo "Started, without systemd. To see how it goes: tail -f $KUBUS_HOME.log"
+        echo "Started, without systemd. Follow the log with: tail -f $KUBUS_HOME.log"
     fi
 }
 
 fail() { echo "$1" >&2; exit 1; }
 
-# Keeps the words of a command, one a line, for the first `run`.
-keep() {
-    [ ! -f "$KUBUS_HOME/cluster.json" ] || fail "this machine is in a cluster already; to leave it: $0 remove"
+# Saves a command's arguments, one per line, for the first `run`.
+save_command() {
+    [ ! -f "$KUBUS_HOME/cluster.json" ] || fail "this machine already belongs to a cluster; to leave it: $0 remove"
     mkdir -p "$(dirname "$KUBUS_HOME")"
     (umask 077 && printf '%s\n' "$@" >"$begin")
 }
 
-# The token, however it is given.
+# Prints the token, given as an argument, as @FILE or on stdin.
 read_token() {
     case $1 in
-    '' | --*) fail "which token? make one on a control plane with: kubus token create" ;;
+    '' | --*) fail "missing join token; create one on a control plane with: kubus token create" ;;
     -) cat ;;
     @*) cat "${1#@}" ;;
     *) printf '%s\n' "$1" ;;
     esac
 }
 
-# The same file for whoever is in another folder, as systemd is.
+# Prints a file's absolute path, because the service runs in another working directory.
 absolute() {
     [ -r "$1" ] || fail "cannot read $1"
     case $1 in /*) echo "$1" ;; *) echo "$PWD/$1" ;; esac
@@ -86,17 +86,17 @@ first)
         flag=$word
         set -- "$@" "$word"
     done
-    install_programs
-    keep up "$@"
+    install_binaries
+    save_command up "$@"
     start
     ;;
 join)
     shift
     given=${1:-}
     [ $# = 0 ] || shift
-    install_programs
-    # In a file of its own, since everybody on the machine may read command lines.
-    keep join "@$token" "$@"
+    install_binaries
+    # Pass the token in a file, because every user on the machine can read command lines.
+    save_command join "@$token" "$@"
     (umask 077 && rm -f "$token" && read_token "$given" >"$token")
     start
     ;;
@@ -106,21 +106,21 @@ run)
         exec kubus up --supervise
     fi
     # So that `systemctl start kubus` after the installation gives a single-host cluster.
-    if is_packaged && [ ! -f "$begin" ]; then keep up; fi
-    [ -f "$begin" ] || fail "nothing to run yet; begin with: $0 first, or $0 join TOKEN"
+    if is_packaged && [ ! -f "$begin" ]; then save_command up; fi
+    [ -f "$begin" ] || fail "this machine is not configured yet; run: $0 first, or $0 join TOKEN"
     set --
     while IFS= read -r word; do set -- "$@" "$word"; done <"$begin"
     exec kubus "$@" --supervise
     ;;
 upgrade)
-    install_programs
-    # How Kubus is kept running may be new too.
+    install_binaries
+    # The unit file and this script may have changed too.
     if has_systemd && [ "$here" != "$programs" ]; then install_service; fi
     exec kubus restart
     ;;
 remove)
     shift
-    # While everything still runs, since the others must hear of it. Of a host that never got in they know nothing.
+    # Leave before stopping the service, so that the cluster is notified. A host that never joined skips this.
     [ ! -f "$KUBUS_HOME/cluster.json" ] || kubus leave "$@"
     if has_systemd; then
         systemctl disable --now kubus.service
