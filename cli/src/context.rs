@@ -137,7 +137,7 @@ impl Context {
             return decode(&response.body);
         }
         serde_json::from_slice(&response.body)
-            .map_err(|e| CliError::message(format!("the apiserver gave an answer that is none: {e}")))
+            .map_err(|e| CliError::message(format!("cannot decode the API server's response: {e}")))
     }
 
     /// A `GET` of any path.
@@ -275,7 +275,7 @@ fn version_of(row: &KindRow, object: &Value) -> String {
 }
 
 fn decode(body: &[u8]) -> Result<Value> {
-    codec::decode(body).map_err(|e| CliError::message(format!("the apiserver gave an answer that is none: {e}")))
+    codec::decode(body).map_err(|e| CliError::message(format!("cannot decode the API server's response: {e}")))
 }
 
 fn encode_body(value: &Value) -> Result<bytes::Bytes> {

@@ -143,20 +143,20 @@ impl From<BusError> for CliError {
         match error {
             BusError::Api(error) => CliError::Api(error),
             BusError::Unreachable { servers, reason } => CliError::Connection(format!(
-                "Unable to connect to the server: cannot reach the bus at {servers}: {reason}\n\
+                "Unable to connect to the server: cannot reach NATS at {servers}: {reason}\n\
                  Is the cluster running? Try: kubus up"
             )),
             BusError::Refused { identity } => CliError::Connection(format!(
-                "error: the bus refuses the credentials of {identity:?}\n\
-                 They belong to another cluster or were replaced. Name the right file with --credentials, or the \
-                 right folder with --home."
+                "error: the NATS server rejected the credentials of {identity:?}\n\
+                 They belong to another cluster or were rotated. Pass the right file with --credentials, or the \
+                 right directory with --home."
             )),
             BusError::NoLeader { waited_ms } => CliError::Connection(format!(
-                "Unable to connect to the server: the bus answers, but no apiserver leader did within {:.1} s\n\
-                 Too few apiservers are running to elect one, or they are still starting. Try: kubus up",
+                "Unable to connect to the server: NATS is reachable, but no API server leader responded within {:.1} s\n\
+                 Too few API servers are running to elect one, or they are still starting. Try: kubus up",
                 waited_ms as f64 / 1000.0
             )),
-            BusError::Codec(error) => CliError::Message(format!("the apiserver gave an answer that is none: {error}")),
+            BusError::Codec(error) => CliError::Message(format!("cannot decode the API server's response: {error}")),
         }
     }
 }

@@ -18,7 +18,7 @@ impl GlobalArgs {
         }
         match std::env::var_os("HOME") {
             Some(home) => Ok(PathBuf::from(home).join(".kubus")),
-            None => fail!("no home folder is known; name one with --home or KUBUS_HOME"),
+            None => fail!("HOME is not set; specify the cluster's directory with --home or KUBUS_HOME"),
         }
     }
 

@@ -153,7 +153,7 @@ impl KnownKinds {
             .map_or(Ok(()), std::fs::create_dir_all)
             .and_then(|()| std::fs::write(file, serde_json::to_vec(&kept).unwrap_or_default()));
         if let Err(error) = written {
-            tracing::debug!(%error, "the kinds cannot be kept");
+            tracing::debug!(%error, "failed to write the discovery cache");
         }
     }
 }

@@ -54,7 +54,7 @@ impl Kubeconfig {
         let value = match documents.into_iter().next() {
             None => json!({"apiVersion": "v1", "kind": "Config", "current-context": ""}),
             Some(value) if value.is_object() => value,
-            Some(_) => return Err(wrong("it is no kubeconfig".to_owned())),
+            Some(_) => return Err(wrong("not a kubeconfig: expected a YAML mapping".to_owned())),
         };
         Ok(Self { path: path.to_owned(), value })
     }
@@ -144,8 +144,8 @@ impl Kubeconfig {
             token if !token.is_empty() => Credential::Bearer(token),
             _ if name == ADMIN => Credential::Anonymous,
             _ => fail!(
-                "user {name:?} has no token in {}: whatever else it shows only HTTPS carries, so take kubectl, or give \
-                 another bus identity with --credentials",
+                "user {name:?} has no token in {}: its other credentials work only over HTTPS; use kubectl, or pass \
+                 another NATS identity with --credentials",
                 self.path.display()
             ),
         };
@@ -189,6 +189,6 @@ mod tests {
         }
         assert!(config.remove(Section::Contexts, "a") && !config.remove(Section::Contexts, "a"));
         std::fs::write(&path, "- 1\n").expect("file");
-        assert!(Kubeconfig::load(&path).expect_err("a list").to_string().contains("no kubeconfig"));
+        assert!(Kubeconfig::load(&path).expect_err("a list").to_string().contains("not a kubeconfig"));
     }
 }

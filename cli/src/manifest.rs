@@ -184,7 +184,7 @@ async fn recognize(source: String, object: Value, context: &Context) -> Result<M
     for (key, shown) in [("kind", "Kind"), ("apiVersion", "apiVersion")] {
         if object[key].as_str().is_none_or(str::is_empty) {
             let typo = most_alike(key, map.keys().map(String::as_str).filter(|k| !KNOWN_KEYS.contains(k)));
-            let hint = typo.map(|typo| format!("\ndid you mean {key:?} where it says {typo:?}?")).unwrap_or_default();
+            let hint = typo.map(|typo| format!("\ndid you mean {key:?} instead of {typo:?}?")).unwrap_or_default();
             fail!("unable to decode {source:?}: Object '{shown}' is missing in '{object}'{hint}");
         }
     }

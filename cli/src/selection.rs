@@ -211,5 +211,5 @@ pub async fn list_all(
             return Ok(all);
         }
     }
-    fail!("the list of {} does not end", row.plural)
+    fail!("listing {} exceeded the page limit; use a larger --chunk-size or a selector", row.plural)
 }

@@ -26,7 +26,7 @@ pub async fn open(mut request: ApiRequest, context: &Context) -> Result<Duplex> 
     request.accept = STREAM_ACCEPT.to_owned();
     let answer = context.send(request).await?;
     let ticket: StreamTicket = codec::decode(&answer.body)
-        .map_err(|error| CliError::message(format!("the apiserver gave no stream: {error}")))?;
+        .map_err(|error| CliError::message(format!("the API server did not open a stream: {error}")))?;
     context.server.stream(ticket).await
 }
 

@@ -104,7 +104,7 @@ pub async fn wait_for_any(context: &Context, row: &KindRow, namespace: &str, que
         }
         tokio::time::sleep(RESTART_PAUSE).await;
     }
-    fail!("there is none of {}", row.plural)
+    fail!("no matching {} found", row.plural)
 }
 
 /// Reads Go's durations as flags take them: `30s`, `5m`, `1h30m`, `500ms`; `0` is no limit.

@@ -67,11 +67,11 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
 pub async fn rotate_encryption_key(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     if !spec.is_on_one_machine() {
         bail!(
-            "--rotate-encryption-key: the apiservers of several hosts read files of their own; change {} on each",
+            "--rotate-encryption-key: each host of a multi-host cluster has its own key file; edit {} on every control plane",
             encryption::file(home).display()
         );
     }
-    let progress = progress::step("Changing the encryption key");
+    let progress = progress::step("Rotating the encryption key");
     for step in [Step::Add, Step::Promote] {
         encryption::take(step, home)?;
         for id in spec.local().map(|one| one.id) {
@@ -111,7 +111,7 @@ pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
         }
         tokio::time::sleep(POLL).await;
     }
-    bail!("{name} did not come back within {} s; its log is {}", START_TIMEOUT.as_secs(), home.log(&name).display())
+    bail!("{name} did not become ready within {} s; see {}", START_TIMEOUT.as_secs(), home.log(&name).display())
 }
 
 /// Whether there is a leader and member `id` is close behind it, so that the next member can be stopped.

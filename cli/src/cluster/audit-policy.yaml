@@ -1,11 +1,11 @@
-# What the audit log notes: every change, whoever looks at Secrets, and whoever goes into pods. Bodies are never noted, so
-# that no Secret comes to stand in the log. Read when an apiserver starts; `kubus up` leaves a changed file alone.
+# Logs every write, all access to Secrets, and exec, attach, port-forward and proxy requests. Bodies are never logged, so
+# no Secret ends up in the log. An API server reads this file at startup; `kubus up` does not overwrite your changes.
 # https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/
 apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
 rules:
-  # Leases are renewed every few seconds, and events tell of what is noted anyway.
+  # Leases are renewed every few seconds, and events describe changes that are logged anyway.
   - level: None
     resources:
       - group: coordination.k8s.io
@@ -14,7 +14,7 @@ rules:
         resources: [events]
       - group: events.k8s.io
         resources: [events]
-  # Reviews are questions, though they are sent as creates.
+  # Reviews are read-only, although they are sent as creates.
   - level: None
     resources:
       - group: authentication.k8s.io

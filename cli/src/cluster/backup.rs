@@ -33,8 +33,11 @@ async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
         }
     }
     eprintln!("The contents of volumes are not included.");
-    eprintln!("Keep the folder {} too, but apart: the backup cannot be read without it.", home.pki("").display());
-    eprintln!("To begin a cluster with it:  kubus up --restore {}", file.display());
+    eprintln!(
+        "Also back up the directory {}, separately: the backup cannot be decrypted without it.",
+        home.pki("").display()
+    );
+    eprintln!("To restore it:  kubus up --restore {}", file.display());
     Ok(())
 }
 

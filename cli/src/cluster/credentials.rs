@@ -51,7 +51,7 @@ pub async fn renew_node(spec: &ClusterSpec, home: &Home) -> anyhow::Result<jiff:
         codec::decode(&bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, RENEW_PATH) }).await?)?;
     let (expiry, current) =
         (bus_token::expiry(&token).context("the new token has no expiry")?, Credentials::load(&file)?);
-    anyhow::ensure!(current.seed == caller.seed, "the node joined again meanwhile");
+    anyhow::ensure!(current.seed == caller.seed, "the node rejoined the cluster during the renewal");
     home::write_private(&home.pki(RENEWAL_TOKEN), renewal_token.as_bytes())?;
     Credentials { token, ..current }.save(&file)?;
     Ok(expiry)

@@ -42,8 +42,8 @@ pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
         match containers(&spec, "purge", &[]) {
             Ok(()) => progress.done("Removed the cluster's containers"),
             Err(error) if force => {
-                progress.done(format!("Containers stay: {error:#}"));
-                eprintln!("Next:  kubus-nodeagent purge --cluster {}    # once there is an engine again", spec.id);
+                progress.done(format!("Containers were not removed: {error:#}"));
+                eprintln!("Next:  kubus-nodeagent purge --cluster {}    # when the Docker daemon is back", spec.id);
             }
             Err(error) => return Err(error),
         }
@@ -102,7 +102,7 @@ pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Re
     node_agent(
         &[&[action, "--cluster", &spec.id], more, &paths.iter().map(String::as_str).collect::<Vec<_>>()].concat(),
     )
-    .context("containers of the cluster could not be handled")
+    .context("cannot stop or remove the cluster's containers")
 }
 
 fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {

@@ -45,7 +45,7 @@ pub fn take(step: Step, home: &Home) -> anyhow::Result<()> {
     let path = file(home);
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut configuration: Value =
-        serde_saphyr::from_str(&text).with_context(|| format!("{} cannot be understood", path.display()))?;
+        serde_saphyr::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
     change(step, &mut configuration, key);
     write(home, &configuration)
 }

@@ -25,10 +25,10 @@ const POLL: Duration = Duration::from_millis(25);
 /// This host's address towards the cluster.
 fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
     let server = servers.iter().find_map(|server| server.strip_prefix("tls://")?.parse::<SocketAddr>().ok());
-    let server = server.context("the token names no control plane")?;
+    let server = server.context("the token contains no control plane address")?;
     let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
     // Nothing is sent: the system only says which way it would go.
-    socket.connect(server).with_context(|| format!("no way to {server}"))?;
+    socket.connect(server).with_context(|| format!("no route to {server}"))?;
     Ok(socket.local_addr()?.ip())
 }
 
@@ -42,7 +42,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         let name = spec.nodes.first().map(|node| node.name.clone());
         let is_same_node = args.node_name.is_none() || args.node_name == name;
         if spec.is_control_plane() || is_control_plane || spec.id != token.cluster.0 || !is_same_node {
-            bail!("this host is in cluster {:?} already; to leave it: kubus leave", spec.id);
+            bail!("this host already belongs to cluster {:?}; to leave it: kubus leave", spec.id);
         }
         (args.node_name, args.address) = (name, args.address.or(Some(spec.address)));
     }
@@ -55,7 +55,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         false => Some(args.node_name.clone().map_or_else(host_name, Ok)?),
     };
     if node.is_none() && !is_control_plane {
-        bail!("--no-node: the token is for a node, and nothing would be left to do");
+        bail!("--no-node: this is a worker token; create one with: kubus token create --control-plane");
     }
     let mut spec = ClusterSpec {
         name: token.cluster.1,
@@ -73,13 +73,13 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         ..ClusterSpec::new(token.cluster.0)
     };
     preflight::run(&spec, home, args.supervise)?;
-    let progress = step("Asking to be let into the cluster");
+    let progress = step("Joining the cluster");
     let pair = nkeys::KeyPair::new_user();
     let request = JoinRequest {
         control_plane: is_control_plane.then_some(address),
         node: node.clone().map(|name| JoiningNode { name, public_key: pair.public_key() }),
     };
-    let bus = Bus::connect(&token.credentials).await.context("the token may have run out, or was deleted")?;
+    let bus = Bus::connect(&token.credentials).await.context("the token may have expired or been revoked")?;
     let body = codec::encode(&request)?.into();
     let answer = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
     let answer: JoinAnswer = codec::decode(&answer)?;
@@ -107,15 +107,18 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     if existing.is_some() {
         down::processes(home)?;
     }
-    progress
-        .done(format!("This host is {}", answer.id.map_or("a node".to_owned(), |id| format!("control plane {id}"))));
+    progress.done(format!(
+        "Joined as {}",
+        answer.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
+    ));
     up::start(UpArgs { supervise: args.supervise, ..UpArgs::default() }, home.clone()).await
 }
 
 fn host_name() -> anyhow::Result<String> {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").context("this host does not say its name")?;
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .context("cannot read the hostname; set the node's name with --node-name")?;
     let name = name.trim().to_lowercase();
-    if name.is_empty() { bail!("this host has no name; give the node one with --node-name") } else { Ok(name) }
+    if name.is_empty() { bail!("the hostname is empty; set the node's name with --node-name") } else { Ok(name) }
 }
 
 /// Makes the list of control planes that hosts join by, or corrects this host's address in it.
@@ -202,11 +205,11 @@ pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
     let ids: Vec<u64> = spec.local().map(|one| one.id).collect();
     if !args.force {
         for id in ids {
-            let progress = step(format!("Taking apiserver-{id} out of the group"));
+            let progress = step(format!("Removing apiserver-{id} from the Raft cluster"));
             members::change(home, Method::Delete, id)
                 .await
-                .context("this host is as it was; --force leaves all the same")?;
-            progress.done(format!("apiserver-{id} has no vote any more"));
+                .context("this host was not changed; use --force to leave anyway")?;
+            progress.done(format!("Removed apiserver-{id} from the Raft cluster"));
         }
     }
     for node in &spec.nodes {

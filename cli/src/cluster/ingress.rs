@@ -37,7 +37,7 @@ pub fn ports(
         }
         (Some(asked), _) if free_port(asked) == asked => Ok(asked),
         (Some(asked), _) => {
-            bail!("--{flag}: port {asked} is in use or not permitted; take another one, or 0 for any that is free")
+            bail!("--{flag}: port {asked} is in use or not permitted; choose another, or 0 for a free port")
         }
     };
     Ok(IngressPorts {
@@ -64,7 +64,9 @@ impl ClusterSpec {
         } else if args.network.ingress_address.is_some() {
             bail!("--ingress-address: only a control plane with Docker nodes runs an Ingress controller");
         } else if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
-            bail!("--ingress-http-port, --ingress-https-port: this machine has no pods that Ingresses could lead to");
+            bail!(
+                "--ingress-http-port, --ingress-https-port: only a control plane with Docker nodes runs an Ingress controller"
+            );
         }
         Ok(())
     }

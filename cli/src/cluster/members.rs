@@ -67,9 +67,9 @@ pub async fn print(bus: &Bus) -> anyhow::Result<Vec<Member>> {
 
 /// Has the leader bring a new API server up to date and make it a voter.
 pub async fn add(home: &Home, id: u64) -> anyhow::Result<()> {
-    let progress = step(format!("Bringing apiserver-{id} up to date"));
+    let progress = step(format!("Waiting for apiserver-{id} to catch up"));
     change(home, Method::Put, id).await?;
-    progress.done(format!("apiserver-{id} has a vote"));
+    progress.done(format!("apiserver-{id} is now a voting member"));
     Ok(())
 }
 
@@ -101,7 +101,7 @@ async fn remove(home: &Home, id: u64) -> anyhow::Result<()> {
         super::home::remove(&home.credentials(&name))?;
         up::write_configuration(&spec, home)?;
     }
-    eprintln!("apiserver-{id} has no vote any more; its host may be wiped, or join again under a new id");
+    eprintln!("Removed apiserver-{id} from the Raft cluster; its host can be wiped, or rejoin with a new ID");
     Ok(())
 }
 

@@ -99,7 +99,7 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
         Some((major, minor)) => {
             bail!("{} is version {major}.{minor}, which does not detect dead routes; {INSTALL}", program.display())
         }
-        None => bail!("{} does not say its version: {text:?}", program.display()),
+        None => bail!("{} --version printed no version: {text:?}", program.display()),
     }
 }
 

@@ -26,7 +26,7 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
     // Whoever had the lock before may have changed it: a node that was deleted must not come back.
     let mut spec = ClusterSpec::existing(&home)?;
     if spec.runtime == Runtime::Sim {
-        bail!("nodes of the sim runtime live in one process; set their number with: kubus up --nodes N");
+        bail!("simulated nodes share one process; set their number with: kubus up --nodes N");
     }
     match args.command {
         NodeCommand::List => Ok(()),
@@ -121,7 +121,7 @@ async fn delete_object(home: &Home, name: &str) -> anyhow::Result<()> {
     let bus = up::connect(home).await?;
     let response = bus.request(ApiRequest::new(Method::Delete, format!("/api/v1/nodes/{name}"))).await?;
     if response.code >= 400 && response.code != 404 {
-        let status: Value = codec::decode(&response.body).context("unreadable answer")?;
+        let status: Value = codec::decode(&response.body).context("cannot decode the API server's response")?;
         bail!("cannot delete node {name}: {}", status["message"].as_str().unwrap_or("no reason given"));
     }
     Ok(())

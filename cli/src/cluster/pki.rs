@@ -43,19 +43,19 @@ fn key(home: &Home, file: &str) -> anyhow::Result<KeyPair> {
 /// Creates the credentials that a control plane lacks, and renews those that are due.
 pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if !home.pki("ca.crt").exists() {
-        make_authority(home).context("cannot make the cluster's authority")?;
+        make_authority(home).context("cannot create the cluster CA")?;
     }
     let life = spec.settings.lifetime();
     let needs = |file: &str| is_due(certificate::read(&home.pki(file)).map(|found| found.not_after), life);
     if needs("server.crt") {
-        make_server(spec, home).context("cannot make the bus servers' certificate")?;
+        make_server(spec, home).context("cannot issue the NATS server certificate")?;
     }
     if !home.pki("service-account.key").exists() {
         write_private(&home.pki("service-account.key"), KeyPair::generate()?.serialize_pem().as_bytes())?;
     }
     let authority = std::fs::read_to_string(home.pki("ca.crt"))?;
     if needs("admin.crt") {
-        make_admin(home, &authority, life).context("cannot make the admin user's certificate")?;
+        make_admin(home, &authority, life).context("cannot issue the admin certificate")?;
     }
     let bus = bus(home)?;
     for (position, (identity, role)) in identities(spec).into_iter().enumerate() {

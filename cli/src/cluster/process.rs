@@ -191,10 +191,10 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
 
 /// Writes down which process it is.
 fn note(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
-    let Some(started) = start_time(id) else { bail!("{name} ended at once\n{}", log_tail(home, name)) };
+    let Some(started) = start_time(id) else { bail!("{name} exited immediately\n{}", log_tail(home, name)) };
     for (path, text) in [(home.started(name), started), (home.pid(name), id.to_string())] {
         super::home::write_private(&path, format!("{text}\n").as_bytes())
-            .with_context(|| format!("cannot write {}, without which {name} is not found again", path.display()))?;
+            .with_context(|| format!("cannot write {}, which is needed to track {name}", path.display()))?;
     }
     // It has served its purpose.
     let _ = std::fs::remove_file(home.starting(name));
@@ -216,7 +216,7 @@ pub fn try_lock(path: &Path) -> Option<Flock<File>> {
 pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
     match running(home, name) {
         Some(_) => Ok(()),
-        None => bail!("{name} has ended; the end of {}:\n{}", home.log(name).display(), log_tail(home, name)),
+        None => bail!("{name} has exited; last lines of {}:\n{}", home.log(name).display(), log_tail(home, name)),
     }
 }
 
@@ -262,7 +262,7 @@ pub fn stop(home: &Home, names: &[String], grace: Duration) -> anyhow::Result<()
         signal(home, name, Signal::SIGKILL)?;
     }
     if !wait_until(grace, || alive().is_empty()) {
-        bail!("processes that cannot be killed: {:?}", alive());
+        bail!("these processes survived SIGKILL: {:?}", alive());
     }
     // Somebody may have started one again by now, which must be found.
     let _turn = turn(home)?;

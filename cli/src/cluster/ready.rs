@@ -50,7 +50,7 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
     }
     if !spec.is_control_plane() {
         if let Err(error) = credentials::renew_node(&spec, home).await {
-            eprintln!("The node's token is not renewed yet: {error:#}");
+            eprintln!("Cannot renew the node's token yet: {error:#}");
         }
         let file = home.credentials(&own_node(&spec)?);
         let bus = tokio::time::timeout(NODES_TIMEOUT, Bus::connect_renewing(&Credentials::load(&file)?, &file)).await;
@@ -74,7 +74,7 @@ pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
     while let Err(error) = complete(args, home, false, started).await {
         let text = format!("{error:#}");
         if text != said {
-            eprintln!("Not everything is up yet, waiting on: {text}");
+            eprintln!("The cluster is not ready yet, retrying: {text}");
             said = text;
         }
         tokio::time::sleep(PAUSE).await;
@@ -110,10 +110,13 @@ async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) ->
 /// Says that the cluster is up, and what can be done next.
 fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
     let root = home.root().display();
-    eprintln!("Cluster {:?} is up after {:.1} s. Its home is {root}", spec.name, started.elapsed().as_secs_f64());
+    eprintln!("Cluster {:?} is up after {:.1} s. Home directory: {root}", spec.name, started.elapsed().as_secs_f64());
     if let Some(ports) = spec.ingress {
         let address = spec.network.ingress_address.map_or("this machine".to_owned(), |address| address.to_string());
-        eprintln!("Ingresses take clients on port {} (HTTP) and {} (HTTPS) of {address}", ports.http, ports.https);
+        eprintln!(
+            "The Ingress controller listens on port {} (HTTP) and {} (HTTPS) of {address}",
+            ports.http, ports.https
+        );
     }
     eprintln!("Next:  kubus get nodes");
     eprintln!("       kubus create deployment web --image=nginx --replicas=2");
@@ -139,18 +142,18 @@ async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow
         apiserver::rotate_encryption_key(spec, home, &bus).await?;
     }
     wait_for_gateways(spec, home).await?;
-    hosts::register(spec, &bus).await.context("cannot store where the control planes are")?;
+    hosts::register(spec, &bus).await.context("cannot register the control plane addresses")?;
     wait_for_nodes(spec, home, &bus).await?;
     // Before a new cluster has its default roles, users may not even ask what they may do. The bus asks again until then.
     let has_roles = ApiRequest::new(Method::Get, BOOTSTRAP_ROLES_PATH);
     if bus.with_deadline(ROLES_TIMEOUT).request_ok(has_roles).await.is_err() {
-        eprintln!("Some default roles are missing; an apiserver makes them anew when it begins to lead");
+        eprintln!("Some default roles are missing; they are recreated at the next leader election");
     }
     mark_control_plane(spec, &bus).await
 }
 
 async fn wait_for_leader(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus> {
-    let progress = step("Waiting for the apiservers to elect a leader");
+    let progress = step("Waiting for the API servers to elect a leader");
     let deadline = Instant::now() + LEADER_TIMEOUT;
     let mut last = String::new();
     while Instant::now() < deadline {
@@ -161,7 +164,7 @@ async fn wait_for_leader(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus>
         match connect(home).await {
             Ok(bus) => match status(&bus).await.map(|status| status.leader) {
                 Ok(Some(id)) => {
-                    progress.done(format!("{} apiserver(s), leader is apiserver-{id}", spec.control_planes.len()));
+                    progress.done(format!("{} API server(s), leader is apiserver-{id}", spec.control_planes.len()));
                     return Ok(bus);
                 }
                 Ok(None) => last = "no leader yet".to_owned(),
@@ -173,7 +176,7 @@ async fn wait_for_leader(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus>
         tokio::time::sleep(POLL).await;
     }
     bail!(
-        "the apiservers have no leader after {} s ({last}); their logs are in {}",
+        "the API servers have no leader after {} s ({last}); see the logs in {}",
         LEADER_TIMEOUT.as_secs(),
         home.root().join("logs").display()
     )
@@ -190,7 +193,7 @@ async fn wait_for_gateways(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
             }
             if Instant::now() >= deadline {
                 let (waited, log) = (GATEWAY_TIMEOUT.as_secs(), home.log(&name));
-                bail!("{name} does not listen on port {port} after {waited} s; its log is {}", log.display());
+                bail!("{name} is not listening on port {port} after {waited} s; see {}", log.display());
             }
             tokio::time::sleep(POLL).await;
         }
@@ -204,7 +207,7 @@ async fn wait_for_gateways(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
 /// What one of the apiservers knows of itself. Whoever waits for one looks meanwhile whether it still runs.
 pub async fn status(bus: &Bus) -> anyhow::Result<ServerStatus> {
     let response = bus.request(ApiRequest::new(Method::Get, STATUS_PATH));
-    let response = tokio::time::timeout(STATUS_TIMEOUT, response).await.context("no apiserver answers")??;
+    let response = tokio::time::timeout(STATUS_TIMEOUT, response).await.context("no API server responds")??;
     Ok(codec::decode(&response.body)?)
 }
 

@@ -52,7 +52,7 @@ async fn learn(home: &Home) -> anyhow::Result<()> {
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
     if let Err(error) = hosts::learn(&mut spec, home).await {
-        eprintln!("Where all control planes are is not to be learned, so this host goes by what it knows: {error:#}");
+        eprintln!("Cannot refresh the control plane addresses; using the saved ones: {error:#}");
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ async fn one(home: &Home, process: &Process, is_watched: bool) -> anyhow::Result
         }
         if told.elapsed() > PATIENCE {
             bail!(
-                "{} did not come back within {} s; its log is {}",
+                "{} did not restart within {} s; see {}",
                 process.name,
                 PATIENCE.as_secs(),
                 home.log(&process.name).display()

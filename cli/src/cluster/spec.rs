@@ -182,12 +182,12 @@ impl ClusterSpec {
         self.change_address(args)?;
         self.network.change(&args.network, exists, self.address)?;
         if args.dual_stack && exists && !self.is_dual_stack {
-            bail!("--dual-stack: this cluster has IPv4 alone; that is fixed when it is made");
+            bail!("--dual-stack: this cluster is IPv4-only, which cannot be changed");
         }
         self.is_dual_stack |= args.dual_stack;
         if let Some(runtime) = args.runtime {
             if exists && runtime != self.runtime {
-                bail!("--runtime: this cluster runs on {}; that is fixed when it is made", self.runtime.as_str());
+                bail!("--runtime: this cluster uses {}, which cannot be changed", self.runtime.as_str());
             }
             self.runtime = runtime;
         }
@@ -218,7 +218,7 @@ impl ClusterSpec {
         let present = u8::try_from(self.control_planes.len())?;
         let wanted = args.control_planes.unwrap_or(present.max(1));
         if (wanted != present || present == 0) && !CONTROL_PLANES.contains(&wanted) {
-            bail!("--control-planes: {wanted} is not possible; take 1, 3 or 5");
+            bail!("--control-planes: {wanted} is not supported; use 1, 3 or 5");
         }
         if wanted < present {
             bail!("--control-planes: this cluster has {present}; remove one with: kubus member remove ID");
@@ -250,7 +250,7 @@ impl ClusterSpec {
             bail!("--address: {address} belongs to another control plane; see: kubus member list");
         }
         if address.is_unspecified() {
-            bail!("--address: {address} is no address that other hosts can reach; name one of this machine's");
+            bail!("--address: {address} is not reachable from other hosts; use one of this machine's addresses");
         }
         self.control_planes.iter_mut().filter(|one| one.address == self.address).for_each(|one| one.address = address);
         self.address = address;
@@ -306,11 +306,11 @@ impl ClusterSpec {
         }
         let wanted = args.gateways.unwrap_or(u8::try_from(self.gateways.len())?.max(1));
         if wanted == 0 || wanted > GATEWAY_LIMIT {
-            bail!("--gateways: {wanted} is not possible; take 1 to {GATEWAY_LIMIT}");
+            bail!("--gateways: {wanted} is not supported; use 1 to {GATEWAY_LIMIT}");
         }
         match (args.gateway_port, self.gateways.first()) {
             (Some(port), Some(first)) if port != 0 && port != *first => {
-                bail!("--gateway-port: this cluster's first gateway has port {first}; that is fixed when it is made")
+                bail!("--gateway-port: this cluster's first gateway has port {first}, which cannot be changed")
             }
             _ => {}
         }
@@ -319,7 +319,7 @@ impl ClusterSpec {
             let port = match (args.gateway_port, self.gateways.last()) {
                 (Some(port), None) if port != 0 => {
                     if free_port(port) != port {
-                        bail!("--gateway-port: port {port} is in use; take another one, or 0 for any that is free");
+                        bail!("--gateway-port: port {port} is in use; choose another, or 0 for a free port");
                     }
                     port
                 }
@@ -336,7 +336,7 @@ impl ClusterSpec {
     pub fn add_node(&mut self) -> anyhow::Result<String> {
         if self.joined {
             bail!(
-                "this host joined the cluster as one node; more of them are other hosts, which join with: kubus token create"
+                "this host joined the cluster as a single node; to add a node, join another host with: kubus token create"
             );
         }
         self.network.check_capacity(self.nodes.len() + 1)?;

@@ -82,11 +82,11 @@ pub fn end(home: &Home) -> anyhow::Result<()> {
         return Ok(());
     }
     let id = who(home)?;
-    process::send(id, Signal::SIGTERM).with_context(|| format!("cannot end process {id}"))?;
+    process::send(id, Signal::SIGTERM).with_context(|| format!("cannot stop the supervisor (process {id})"))?;
     let deadline = Instant::now() + END_TIMEOUT;
     while is_there(home) {
         if Instant::now() > deadline {
-            bail!("process {id}, which watches over the others, does not end");
+            bail!("timed out waiting for the supervisor (process {id}) to exit");
         }
         std::thread::sleep(POLL);
     }
@@ -94,7 +94,7 @@ pub fn end(home: &Home) -> anyhow::Result<()> {
 }
 
 fn who(home: &Home) -> anyhow::Result<i32> {
-    let text = std::fs::read_to_string(lock_file(home)).context("cannot read who watches over the processes")?;
+    let text = std::fs::read_to_string(lock_file(home)).context("cannot read the supervisor's process ID")?;
     text.trim().parse().with_context(|| format!("{} is damaged", lock_file(home).display()))
 }
 
@@ -110,18 +110,18 @@ pub fn renew(home: &Home) -> anyhow::Result<bool> {
     }
     let written = || std::fs::metadata(lock_file(home)).and_then(|file| file.modified()).ok();
     let before = written();
-    process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot tell process {id} to begin anew"))?;
+    process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot signal the supervisor (process {id})"))?;
     let (told, mut is_begun) = (Instant::now(), false);
     // Whoever ends or becomes another program still has the lock for a moment. Who has it anew has written so, and needs nothing
     // any more that the caller may lock.
     while written() == before || !is_there(home) || !who(home).is_ok_and(is_current) {
         if told.elapsed() > RENEWAL_TIMEOUT {
-            bail!("process {id}, which watches over the others, does not become the new program");
+            bail!("timed out waiting for the supervisor (process {id}) to switch to the new binary");
         }
         // Earlier releases do not know the signal and end by it; their processes run on.
         let is_gone = || std::fs::read_link(format!("/proc/{id}/exe")).is_err() && !is_there(home);
         if !is_begun && told.elapsed() > SUCCESSOR_PAUSE && is_gone() {
-            begin_apart(home).context("nobody watches over the processes any more")?;
+            begin_apart(home).context("the supervisor exited and cannot be restarted")?;
             is_begun = true;
         }
         std::thread::sleep(POLL);
@@ -160,7 +160,7 @@ fn take_over(home: &Home) -> anyhow::Result<Flock<File>> {
             Ok(lock) => break lock,
             // Whoever only looks whether anybody is there has it for a moment.
             Err((back, _)) if Instant::now() < deadline => file = back,
-            Err(_) => bail!("somebody watches over the processes of {} already", home.root().display()),
+            Err(_) => bail!("a supervisor is already running for {}", home.root().display()),
         }
         std::thread::sleep(POLL / 10);
     };
@@ -191,12 +191,12 @@ pub fn begin(home: &Home) -> anyhow::Result<Watch> {
 /// a host that goes down: their pods end first.
 pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
     let (mut restarter, upkeep) = (Restarter::default(), tokio::spawn(upkeep::run(home.clone())));
-    eprintln!("Watching over the processes; their logs are in {}", home.root().join("logs").display());
+    eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
     loop {
         tokio::select! {
             _ = watch.terminate.recv() => break,
             _ = watch.interrupt.recv() => break,
-            _ = watch.renewal.recv() => eprintln!("This goes on as the old program: {}", become_new(home)),
+            _ = watch.renewal.recv() => eprintln!("Cannot execute the new binary; continuing with the old one: {}", become_new(home)),
             () = tokio::time::sleep(POLL) => {}
         }
         reap();
@@ -261,7 +261,7 @@ impl Restarter {
     fn step(&mut self, home: &Home, always: bool) {
         let Self { wanted, said, courses } = self;
         if let Err(error) = wanted.refresh(home) {
-            let text = format!("What is to run stays as it was: {error:#}");
+            let text = format!("Cannot reload cluster.json; keeping the previous configuration: {error:#}");
             if text != *said {
                 eprintln!("{text}");
                 *said = text;
@@ -283,7 +283,7 @@ impl Restarter {
                 continue;
             }
             let ended = *course.ended.get_or_insert_with(|| {
-                eprintln!("{} ended after {} s", process.name, now.duration_since(course.started).as_secs());
+                eprintln!("{} exited after {} s", process.name, now.duration_since(course.started).as_secs());
                 now
             });
             if course.started.elapsed() > STEADY {

@@ -36,7 +36,7 @@ pub struct JoinToken {
 impl JoinToken {
     /// Reads a token, or the whole line that `kubus token create` prints.
     pub fn read(text: &str) -> anyhow::Result<Self> {
-        let wrong = "this is no join token; make one on a control plane with: kubus token create";
+        let wrong = "invalid join token; create one on a control plane with: kubus token create";
         let word = text.split_whitespace().next_back().unwrap_or_default();
         let bytes = URL_SAFE_NO_PAD.decode(word).context(wrong)?;
         codec::decode(&bytes).context(wrong)
@@ -56,10 +56,12 @@ pub fn content(argument: &str) -> anyhow::Result<String> {
 pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
     let spec = ClusterSpec::existing(home)?;
     if spec.is_on_one_machine() {
-        bail!("no other host can join: this cluster is on one machine; make one with: kubus up --address IP");
+        bail!(
+            "no other host can join: this cluster listens on loopback only; create a multi-host cluster with: kubus up --address IP"
+        );
     }
     if !spec.is_control_plane() {
-        bail!("tokens are made on a control plane; this host is a node");
+        bail!("this host is a worker; run this on a control plane");
     }
     let bus = up::connect(home).await?;
     match &args.command {
@@ -104,7 +106,7 @@ async fn create(
     ttl_minutes: u64,
 ) -> anyhow::Result<()> {
     // `up` may be about to make the list of control planes, without which nobody can join.
-    hosts::register(&spec, bus).await.context("cannot store where the control planes are")?;
+    hosts::register(&spec, bus).await.context("cannot register the control plane addresses")?;
     let kind = if control_plane { JOIN_CONTROL_PLANE } else { JOIN_NODE };
     let identity = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);
     let pair = nkeys::KeyPair::new_user();
@@ -132,8 +134,9 @@ async fn create(
         credentials,
     };
     println!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
-    let what = if control_plane { "a control plane, and gives it every key of the cluster" } else { "a node" };
-    eprintln!("Type this on the other host within {ttl_minutes} min; it makes the host {what}.");
+    let what =
+        if control_plane { "a control plane, which receives all of the cluster's keys" } else { "a worker node" };
+    eprintln!("Run this on the other host within {ttl_minutes} min. It will join as {what}.");
     Ok(())
 }
 

@@ -40,7 +40,7 @@ pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
 
 /// `kubus up` after its preflight checks.
 pub async fn start(args: UpArgs, home: Home) -> anyhow::Result<()> {
-    home.create().with_context(|| format!("cannot make {}", home.root().display()))?;
+    home.create().with_context(|| format!("cannot create {}", home.root().display()))?;
     let held = lock(&home)?;
     process::forget_earlier(&home)?;
     launch(args, home, held).await
@@ -138,7 +138,7 @@ pub fn start_all(home: &Home, all: &[Process]) -> anyhow::Result<()> {
     }
     let count = all.len();
     progress.done(match fresh {
-        0 => format!("All {count} processes are running already"),
+        0 => format!("All {count} processes are already running"),
         _ => format!("Started {fresh} of {count} processes"),
     });
     Ok(())
@@ -341,7 +341,7 @@ pub async fn connect(home: &Home) -> anyhow::Result<Bus> {
 /// The same, for as long as `limit` where the bus is not there yet.
 pub async fn connect_within(home: &Home, limit: Duration) -> anyhow::Result<Bus> {
     let credentials = Credentials::load(&home.credentials("admin"))?;
-    tokio::time::timeout(limit, Bus::connect_patiently(&credentials)).await.context("the bus does not answer")
+    tokio::time::timeout(limit, Bus::connect_patiently(&credentials)).await.context("timed out connecting to NATS")
 }
 
 #[cfg(test)]

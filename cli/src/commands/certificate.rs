@@ -127,7 +127,9 @@ async fn decide(name: &str, decision: &Decision, force: bool, context: &Context)
             result => return result,
         }
     }
-    Err(last.unwrap_or_else(|| CliError::message("the request does not stand still")))
+    Err(last.unwrap_or_else(|| {
+        CliError::message("the certificate signing request kept changing during the update; try again")
+    }))
 }
 
 #[cfg(test)]

@@ -28,17 +28,17 @@ pub async fn run(args: ClusterInfoArgs, global: &GlobalArgs, context: &Context) 
     }
     let answer = context.get_path(STATUS_PATH, Query::new(), codec::JSON).await?;
     let status: ServerStatus = serde_json::from_value(answer)
-        .map_err(|error| CliError::message(format!("the apiserver gave a status that is none: {error}")))?;
+        .map_err(|error| CliError::message(format!("cannot decode the API server's status: {error}")))?;
     let servers = global.credentials()?.servers.join(", ");
     let leader = match status.leader {
-        Some(leader) => format!("apiserver {leader} of {} leads", status.members.len()),
-        None => "no apiserver leads".to_owned(),
+        Some(leader) => format!("API server {leader} of {} is the leader", status.members.len()),
+        None => "no leader elected".to_owned(),
     };
     context
         .console
         .line(&format!("Kubus control plane is running at {servers} ({leader}, revision {})", status.revision));
     if !status.read_only.is_empty() {
-        context.console.line(&format!("It takes no writes: {}", status.read_only));
+        context.console.line(&format!("It is rejecting writes: {}", status.read_only));
     }
     context.console.line("\nTo further debug and diagnose cluster problems, use 'kubus cluster-info dump'.");
     Ok(())

@@ -192,7 +192,7 @@ async fn download(from: &str, to: &Path, retries: i32, container: &Container<'_>
             Err(error) if retry == retries => return Err(error),
             Err(error) => {
                 retry += 1;
-                container.context.console.error_line(&format!("{error}\nCopying anew, retry {retry}/{retries}"));
+                container.context.console.error_line(&format!("{error}\nRestarting the copy, retry {retry}/{retries}"));
             }
         }
     }

@@ -316,7 +316,7 @@ pub(super) async fn made(
 ) -> Result<()> {
     let text = |key: &str| object[key].as_str().unwrap_or_default();
     let Some(row) = kinds::by_kind(text("apiVersion"), text("kind")) else {
-        fail!("there is no kind {} here", text("kind"));
+        fail!("unknown kind {}", text("kind"));
     };
     let mut object = object.clone();
     if let Some((_, status)) = STATUSES.iter().find(|(kind, _)| *kind == row.kind) {
@@ -331,7 +331,7 @@ pub(super) async fn made(
 async fn from_files(args: &CreateArgs, context: &Context) -> Result<()> {
     let CreateArgs { files, common, .. } = args;
     if files.is_empty() {
-        fail!("must specify one of -f and -k, or what to create (see 'kubus create --help')");
+        fail!("must specify one of -f and -k, or a resource type to create (see 'kubus create --help')");
     }
     if let Some(address) = &args.raw {
         if args.edit {

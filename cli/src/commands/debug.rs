@@ -252,8 +252,8 @@ impl Work<'_> {
         };
         let node = pod["spec"]["nodeName"].as_str().unwrap_or("of the pod");
         let silent = format!(
-            "node {node} has not taken up container {container} of pod {} within {} s: its agent may not run ephemeral \
-             containers; try --copy-to, which looks into a copy of the pod",
+            "node {node} has not started container {container} of pod {} within {} s: its node agent may not support ephemeral \
+             containers; try --copy-to, which debugs a copy of the pod",
             target.name,
             TAKE_UP_TIMEOUT.as_secs()
         );

@@ -149,7 +149,8 @@ async fn remove(args: &DrainArgs, pod: &Value, context: &Context) -> Result<()> 
     }
     if args.dry_run.query().into_string().is_empty() {
         let gone = |object: Option<&Value>| Ok(object.is_none_or(|now| now["metadata"]["uid"] != uid));
-        wait_until(context, &pod::ROW, namespace, name, None, "the pod did not end", gone).await?;
+        wait_until(context, &pod::ROW, namespace, name, None, "timed out waiting for the pod to terminate", gone)
+            .await?;
         context.console.line(&format!("pod/{name} {}", if args.disable_eviction { "deleted" } else { "evicted" }));
     }
     Ok(())

@@ -98,7 +98,7 @@ async fn in_file(file: &str, context: &Context) -> Result<(String, Context)> {
     let (manifests, errors) = manifest::read(&files, context).await?;
     CliError::all(errors)?;
     let [manifest] = manifests.as_slice() else {
-        fail!("{file}: exec takes one object, but there are {}", manifests.len());
+        fail!("{file}: exec needs exactly one object, but found {}", manifests.len());
     };
     let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
     let context = Context { explicit_namespace: Some(namespace), ..context.clone() };

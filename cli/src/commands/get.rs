@@ -250,7 +250,7 @@ async fn collection(args: &GetArgs, context: &Context, group: &Group, query: &Qu
             return Ok(());
         }
     }
-    fail!("the list of {} does not end", group.row.plural)
+    fail!("listing {} exceeded the page limit; use a larger --chunk-size or a selector", group.row.plural)
 }
 
 /// Puts the rows of another table of the kind below those that are there.

@@ -162,7 +162,7 @@ async fn print(args: &LogsArgs, source: &Source, context: &Context) -> Result<()
     let path = ResourcePath::of(&pod::ROW, context.namespace(), &source.pod, "log");
     let answer = context.get_path(&path, query(args, source), STREAM_ACCEPT).await?;
     let ticket: StreamTicket = serde_json::from_value(answer)
-        .map_err(|error| CliError::message(format!("the apiserver gave no stream: {error}")))?;
+        .map_err(|error| CliError::message(format!("the API server did not open a stream: {error}")))?;
     let (_writer, mut reader) = context.server.stream(ticket).await?;
     let mut lines = Prefixed::new(args.prefix.then(|| format!("[pod/{}/{}] ", source.pod, source.container)));
     while !context.console.is_closed() {

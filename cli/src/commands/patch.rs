@@ -100,7 +100,7 @@ fn read(args: &PatchArgs) -> Result<(PatchKind, Value)> {
     };
     match parse_documents(&text) {
         Ok(mut documents) if documents.len() == 1 => Ok((*language, documents.remove(0))),
-        Ok(documents) => fail!("unable to parse {text:?}: one patch was expected, but there are {}", documents.len()),
+        Ok(documents) => fail!("unable to parse {text:?}: expected one patch, but found {}", documents.len()),
         Err(error) => fail!("unable to parse {text:?}: yaml: line {}: {}", error.line, error.reason),
     }
 }

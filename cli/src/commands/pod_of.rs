@@ -69,7 +69,7 @@ pub(super) async fn of_workload(
     }
     let mut pods = by_label(&selector, context).await?;
     if pods.is_empty() {
-        fail!("timed out waiting for the condition: no pod of {word} is there");
+        fail!("timed out waiting for the condition: {word} has no pods");
     }
     // A pod that runs says more than one that waits.
     pods.sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));

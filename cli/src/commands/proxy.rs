@@ -133,7 +133,7 @@ fn headers_of(on_behalf: &OnBehalf) -> Result<HeaderMap> {
     let mut headers = HeaderMap::new();
     for (name, value) in pairs {
         let (Ok(name), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::from_str(value)) else {
-            fail!("{name} cannot be said over HTTP: {value:?}");
+            fail!("invalid value for the HTTP header {name}: {value:?}");
         };
         headers.append(name, value);
     }
@@ -149,7 +149,7 @@ impl Proxy {
         });
         let builder = auto::Builder::new(TokioExecutor::new());
         if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
-            tracing::debug!(error = %*error, "a connection ended");
+            tracing::debug!(error = %*error, "proxy connection closed");
         }
     }
 

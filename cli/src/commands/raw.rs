@@ -58,7 +58,7 @@ pub async fn send_file(
     };
     let mut documents = parse_documents(&text).map_err(|error| CliError::message(format!("{file}: {error}")))?;
     if documents.len() > 1 {
-        fail!("{file}: --raw sends one object, but there are {}", documents.len());
+        fail!("{file}: --raw needs exactly one object, but found {}", documents.len());
     }
     send(method, address, documents.pop(), context).await
 }
@@ -85,7 +85,7 @@ pub async fn send(method: Method, address: &str, body: Option<Value>, context: &
         return Ok(());
     }
     let value: Value = codec::decode(&answer.body)
-        .map_err(|error| CliError::message(format!("the apiserver gave an answer that is none: {error}")))?;
+        .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
     match value {
         Value::String(text) => context.console.print(&text),
         value => context.console.line(&value.to_string()),

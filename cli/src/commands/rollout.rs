@@ -127,7 +127,7 @@ async fn one(command: &RolloutCommand, selected: &Selected, context: &Context) -
     let is_deployment = std::ptr::eq(selected.row, &raw const deployment::ROW);
     let (about, name) = (selected.row.qualified(), selected.name());
     if !ROLLED_OUT.contains(&selected.row.kind) {
-        fail!("{about} {name:?}: only deployments, daemon sets and stateful sets have rollouts");
+        fail!("{about} {name:?}: only Deployments, DaemonSets and StatefulSets have rollouts");
     }
     match command {
         RolloutCommand::Pause { .. } if !is_deployment => fail!("{about} {name:?} pausing is not supported"),

@@ -124,7 +124,7 @@ fn object(args: &RunArgs, context: &Context) -> Result<Value> {
                     "template": {"metadata": {"labels": labels}, "spec": pod["spec"]}},
             })
         }
-        other => fail!("generator {other:?} not found: run-pod/v1 and run/v1 are there"),
+        other => fail!("generator {other:?} not found: use run-pod/v1 or run/v1"),
     };
     args.overrides.apply(object)
 }

@@ -106,7 +106,7 @@ fn parse(words: &[String]) -> Result<Changes> {
             fail!("invalid taint effect: {effect}, unsupported taint effect");
         }
         if !is_qualified_name(key) || !is_label_value(value) {
-            fail!("invalid taint spec: {word}, key and value must be those of a label");
+            fail!("invalid taint spec: {word}, the key and value must follow label syntax");
         }
         let taint = Taint { key: key.to_owned(), value: value.to_owned(), effect: effect.to_owned() };
         if removed {

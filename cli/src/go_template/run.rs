@@ -142,7 +142,9 @@ impl<'a> Run<'a> {
             }
             nothing if nothing.is_nothing() => Vec::new(),
             other => match other.integer() {
-                Some(count) if count > COUNT_LIMIT => return self.wrong(format!("range over {count} is too much")),
+                Some(count) if count > COUNT_LIMIT => {
+                    return self.wrong(format!("range over {count} exceeds the iteration limit"));
+                }
                 Some(count) => return self.count(count, branch, dot),
                 None => return self.wrong(format!("range can't iterate over {}", other.plain())),
             },

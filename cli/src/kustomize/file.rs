@@ -184,7 +184,7 @@ pub(super) fn read(text: &str, shown: &str) -> Result<Kustomization, KustomizeEr
     };
     if let Some(field) = NOT_SUPPORTED.iter().find(|field| !document[**field].is_null()) {
         return Err(invalid(format!(
-            "kubus does not know what to do with the field {field:?}; kustomize does: kustomize build DIR | kubus apply \
+            "kubus does not support the field {field:?}; use: kustomize build DIR | kubus apply \
              -f -"
         )));
     }
@@ -233,7 +233,7 @@ mod tests {
             ("images: [{name: a, newtag: b}]", "unknown field \"newtag\"; did you mean \"newTag\"?"),
             ("commonLabels: {a: 1}", "expected a string"),
             ("kind: Pod", "kind \"Pod\" should be Kustomization or Component"),
-            ("helmCharts: [{name: x}]", "does not know what to do with the field \"helmCharts\""),
+            ("helmCharts: [{name: x}]", "does not support the field \"helmCharts\""),
             ("a: b: c", "line 1"),
             ("configMapGenerator: [{name: a, behavior: join}]", "unknown variant `join`"),
         ] {

@@ -30,7 +30,7 @@ impl Folder {
         let wrong = |reason: String| KustomizeError::NotAFolder(format!("'{}': {reason}", path.display()));
         let path = path.canonicalize().map_err(|error| wrong(error.to_string()))?;
         if !path.is_dir() {
-            return Err(wrong("it is a file".to_owned()));
+            return Err(wrong("it is a file, not a directory".to_owned()));
         }
         Ok(Self { path, is_open })
     }
@@ -78,7 +78,7 @@ impl Folder {
         String::from_utf8(self.bytes(doing, name)?).map_err(|_| KustomizeError::File {
             doing,
             file: name.to_owned(),
-            reason: "it is no text".to_owned(),
+            reason: "the file is not valid UTF-8".to_owned(),
         })
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn add(file: &Kustomization, folder: &Folder, resources: &mut Vec<Res
     for (kind, generator) in maps.chain(secrets) {
         let wrong = |reason: String| KustomizeError::Generator { kind, name: generator.name.clone(), reason };
         if generator.name.is_empty() {
-            return Err(wrong("it has no name".to_owned()));
+            return Err(wrong("name is required".to_owned()));
         }
         if kind == "ConfigMap" && generator.secret_type.is_some() {
             return Err(wrong("a ConfigMap has no type".to_owned()));
@@ -77,7 +77,7 @@ fn pairs(
     }
     for (at, (key, _)) in pairs.iter().enumerate() {
         if pairs[..at].iter().any(|(other, _)| other == key) {
-            return Err(wrong(format!("the key {key:?} is there twice")));
+            return Err(wrong(format!("duplicate key {key:?}")));
         }
     }
     Ok(pairs)

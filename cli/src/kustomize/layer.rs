@@ -39,7 +39,9 @@ impl Builder<'_> {
         for name in &file.components {
             match folder.entry(name)? {
                 Entry::Folder(component) => resources = self.add(&component, resources)?,
-                Entry::File(_) => return Err(KustomizeError::NotAFolder(format!("'{name}': a component is a folder"))),
+                Entry::File(_) => {
+                    return Err(KustomizeError::NotAFolder(format!("'{name}': a component must be a directory")));
+                }
             }
         }
         generate::add(&file, folder, &mut resources)?;

@@ -45,8 +45,8 @@ pub enum KustomizeError {
     Invalid(String),
     /// It names something on another machine.
     #[error(
-        "accumulating resources: {0:?} is remote; kubus builds from local files only: fetch it (git clone) and name the \
-         folder"
+        "accumulating resources: {0:?} is remote; kubus builds from local files only: fetch it (git clone) and reference \
+         the directory"
     )]
     Remote(String),
     /// A file cannot be read.
@@ -60,7 +60,7 @@ pub enum KustomizeError {
         reason: String,
     },
     /// Kustomizations that name each other.
-    #[error("accumulating resources: cycle detected: '{0}' is among what it is made of")]
+    #[error("accumulating resources: cycle detected: '{0}' includes itself")]
     Cycle(String),
     /// Two objects are called the same.
     #[error("may not add resource with an already registered id: {0}")]

@@ -7,8 +7,8 @@ use serde_json::Value;
 /// Explains a claim by its phase and its events.
 pub(super) fn explain(claim: &Value, events: &[Value]) -> Answer {
     match claim["status"]["phase"].as_str() {
-        Some("Bound") => Answer::well(format!("has the volume {}", text(&claim["spec"]["volumeName"]))),
-        Some("Lost") => Answer::new(format!("has lost its volume {}", text(&claim["spec"]["volumeName"]))),
+        Some("Bound") => Answer::well(format!("is bound to PersistentVolume {}", text(&claim["spec"]["volumeName"]))),
+        Some("Lost") => Answer::new(format!("has lost its PersistentVolume {}", text(&claim["spec"]["volumeName"]))),
         _ => {
             let reasons = [
                 "ProvisioningFailed",
@@ -18,7 +18,7 @@ pub(super) fn explain(claim: &Value, events: &[Value]) -> Answer {
                 "ExternalProvisioning",
             ];
             let shown = last_of(events, &reasons);
-            Answer::new("waits for a volume").shown_by(shown).then("kubus get storageclasses")
+            Answer::new("is waiting for a PersistentVolume").shown_by(shown).then("kubus get storageclasses")
         }
     }
 }

@@ -131,8 +131,8 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
 /// What is known of an object of a kind without a file here.
 fn anything(events: &[Value]) -> Answer {
     match events.iter().rev().find(|event| event["type"] == "Warning") {
-        Some(event) => Answer::new(format!("was last warned of: {}", text(&event["message"]).trim())),
-        None => Answer::well("is as it was made: there are no warnings about it"),
+        Some(event) => Answer::new(format!("has a warning event: {}", text(&event["message"]).trim())),
+        None => Answer::well("has no warning events"),
     }
 }
 

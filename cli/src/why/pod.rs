@@ -15,7 +15,7 @@ pub(super) fn explain(pod: &Value, events: &[Value]) -> Answer {
         all.into_iter().flat_map(list)
     };
     match status["phase"].as_str() {
-        Some("Succeeded") => return Answer::well("has done its work: its containers ended with exit code 0"),
+        Some("Succeeded") => return Answer::well("has completed: its containers exited with code 0"),
         Some("Failed") => {
             let failed = containers().find(|c| number(&c["state"]["terminated"]["exitCode"]) != 0);
             let how = failed.map(|c| format!("container {} {}", text(&c["name"]), ended(pod, c, "state")));
@@ -29,22 +29,22 @@ pub(super) fn explain(pod: &Value, events: &[Value]) -> Answer {
         return answer;
     }
     if text(&pod["spec"]["nodeName"]).is_empty() {
-        return Answer::new("waits for the scheduler, which has not looked at it yet");
+        return Answer::new("is pending: the scheduler has not processed it yet");
     }
     if let Some(ready) = condition(pod, "Ready").filter(|ready| ready["status"] != "True") {
         let shown = last_of(events, &["Unhealthy"]).unwrap_or_else(|| text(&ready["message"]));
-        return Answer::new("runs, but is not ready").shown_by([shown]).then(format!("kubus logs {name}"));
+        return Answer::new("is running but not ready").shown_by([shown]).then(format!("kubus logs {name}"));
     }
     let restarted = containers().filter(|c| number(&c["restartCount"]) > 0);
     let told = restarted.map(|container| {
         let count = number(&container["restartCount"]);
         let times = if count == 1 { "once".to_owned() } else { format!("{count} times") };
         let last = ended(pod, container, "lastState");
-        format!("container {} was restarted {times}; before the last time it {last}", text(&container["name"]))
+        format!("container {} was restarted {times}; its previous run {last}", text(&container["name"]))
     });
     let told: Vec<String> = told.chain(last_of(events, &["Killing"])).collect();
     let node = text(&pod["spec"]["nodeName"]);
-    Answer::well(format!("runs on {node}, and all of its containers are ready")).shown_by(told)
+    Answer::well(format!("is running on {node}, and all of its containers are ready")).shown_by(told)
 }
 
 fn ending(pod: &Value) -> Answer {
@@ -52,13 +52,13 @@ fn ending(pod: &Value) -> Answer {
     let finalizers: Vec<String> = list(&pod["metadata"]["finalizers"]).iter().map(text).collect();
     if !finalizers.is_empty() {
         return Answer::new(format!(
-            "is deleted, and stays until somebody removes its finalizers ({})",
+            "is terminating: it remains until its finalizers are removed ({})",
             finalizers.join(", ")
         ));
     }
     let (node, seconds) = (text(&pod["spec"]["nodeName"]), number(&pod["metadata"]["deletionGracePeriodSeconds"]));
-    Answer::new(format!("is deleted: its containers have {seconds} s to end, and {node} has to say that they did"))
-        .then(format!("kubus why node/{node}    # where that takes longer; then: kubus delete pod {name} --force"))
+    Answer::new(format!("is terminating: {node} must confirm that its containers stopped (grace period {seconds} s)"))
+        .then(format!("kubus why node/{node}    # if it takes longer; then: kubus delete pod {name} --force"))
 }
 
 /// What a container waits for, where it does.
@@ -71,7 +71,7 @@ fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
         "CrashLoopBackOff" => {
             let how = ended(pod, container, "lastState");
             let count = number(&container["restartCount"]);
-            Answer::new(format!("is restarted again and again: container {name} {how}"))
+            Answer::new(format!("is in CrashLoopBackOff: container {name} {how}"))
                 .shown_by([format!("{count} restarts so far; {message}")])
                 .then(format!("kubus logs {pod_name} -c {name} --previous"))
         }
@@ -79,7 +79,7 @@ fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
             // While it is being waited, the last error stands in an event.
             let failed = events.iter().rev().find(|event| text(&event["message"]).starts_with("Failed to pull image"));
             let shown = failed.map_or(message, |event| text(&event["message"]));
-            Answer::new(format!("cannot start: the image of container {name} cannot be had")).shown_by([shown])
+            Answer::new(format!("cannot start: the image of container {name} cannot be pulled")).shown_by([shown])
         }
         "ContainerCreating" | "PodInitializing" => {
             let obstacles = ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox"];
@@ -87,7 +87,7 @@ fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
                 Some(obstacle) => Answer::new("cannot start yet").shown_by([obstacle]),
                 None => {
                     let step = events.last().map(|event| text(&event["message"])).unwrap_or_default();
-                    Answer::new("is being started").shown_by([step])
+                    Answer::new("is starting").shown_by([step])
                 }
             }
         }
@@ -103,10 +103,10 @@ fn ended(pod: &Value, container: &Value, state: &str) -> String {
         let all = [&pod["spec"]["initContainers"], &pod["spec"]["containers"]];
         let spec = all.into_iter().flat_map(list).find(|spec| spec["name"] == *name);
         let limit = spec.map(|spec| text(&spec["resources"]["limits"]["memory"])).filter(|limit| !limit.is_empty());
-        let limit = limit.map(|limit| format!(" ({limit})")).unwrap_or_default();
-        return format!("was killed, because it used more memory than it may{limit}");
+        let limit = limit.map(|limit| format!(" (memory limit {limit})")).unwrap_or_default();
+        return format!("was OOM-killed{limit}");
     }
     let said = text(&ended["message"]);
     let said = said.trim().lines().last().filter(|line| !line.is_empty()).map(|line| format!(": {line}"));
-    format!("ended with exit code {}{}", number(&ended["exitCode"]), said.unwrap_or_default())
+    format!("exited with code {}{}", number(&ended["exitCode"]), said.unwrap_or_default())
 }

@@ -51,21 +51,21 @@ pub(super) fn explain(pod: &Value, refusal: &Value, said: &[Said]) -> Answer {
     if refusal["reason"] == "SchedulingGated" {
         let gates: Vec<String> = list(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
         return Answer::new(format!(
-            "is not to be placed yet: somebody has to remove its gates ({})",
+            "is pending: it is not scheduled until its scheduling gates are removed ({})",
             gates.join(", ")
         ));
     }
     if refusal["reason"] != "Unschedulable" {
-        return Answer::new(format!("waits for a node: {message}"));
+        return Answer::new(format!("is pending: {message}"));
     }
     if said.is_empty() {
-        return Answer::new("waits for a node").shown_by([message]);
+        return Answer::new("is unschedulable").shown_by([message]);
     }
     let free: Vec<&str> = said.iter().filter(|said| said.against.is_empty()).map(|said| said.node.as_str()).collect();
     if !free.is_empty() {
         let more = if free.len() > 3 { format!(" and {} more", free.len() - 3) } else { String::new() };
         let first = free[..free.len().min(3)].join(", ");
-        return Answer::new(format!("waits for a node, and will have one soon: {first}{more} can take it by now"));
+        return Answer::new(format!("should be scheduled soon: it now fits on {first}{more}"));
     }
     let mut nearest: Vec<&Said> = said.iter().collect();
     nearest.sort_by_key(|said| (said.against.len(), &said.node));
@@ -74,9 +74,12 @@ pub(super) fn explain(pod: &Value, refusal: &Value, said: &[Said]) -> Answer {
         nearest.iter().take(NODES_LIMIT).map(|said| format!("{:width$}  {}", said.node, said.against.join("; ")));
     let others = said.len().saturating_sub(NODES_LIMIT);
     let rest = if others > 0 { format!("and {others} more nodes: {message}") } else { String::new() };
-    let who =
-        if said.len() == 1 { "the only node cannot".to_owned() } else { format!("none of {} nodes can", said.len()) };
-    Answer::new(format!("waits for a node: {who} take it"))
+    let who = if said.len() == 1 {
+        "does not fit on the only node".to_owned()
+    } else {
+        format!("fits on none of the {} nodes", said.len())
+    };
+    Answer::new(format!("is unschedulable: it {who}"))
         .shown_by(lines.chain([rest]))
         .then(format!("kubus describe node {}", nearest[0].node))
 }

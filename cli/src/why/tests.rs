@@ -48,21 +48,21 @@ async fn a_pod_says_what_is_wrong_with_it() {
             crashed(json!({"exitCode": 3, "reason": "Error", "message": "first\nno database\n"})),
             "BackOff",
             "Back-off restarting failed container",
-            "pod/web is restarted again and again: container c ended with exit code 3: no database\n  \
+            "pod/web is in CrashLoopBackOff: container c exited with code 3: no database\n  \
              4 restarts so far; back-off 40s\nNext: kubus logs web -c c --previous\n",
         ),
         (
             crashed(json!({"exitCode": 137, "reason": "OOMKilled"})),
             "BackOff",
             "",
-            "pod/web is restarted again and again: container c was killed, because it used more memory than it may (64Mi)\n  \
+            "pod/web is in CrashLoopBackOff: container c was OOM-killed (memory limit 64Mi)\n  \
              4 restarts so far; back-off 40s\nNext: kubus logs web -c c --previous\n",
         ),
         (
             waits("ImagePullBackOff", "Back-off pulling image \"x\""),
             "Failed",
             "Failed to pull image \"x\": not found",
-            "pod/web cannot start: the image of container c cannot be had\n  Failed to pull image \"x\": not found\n",
+            "pod/web cannot start: the image of container c cannot be pulled\n  Failed to pull image \"x\": not found\n",
         ),
         (
             waits("CreateContainerConfigError", "configmap \"x\" not found"),
@@ -80,10 +80,10 @@ async fn a_pod_says_what_is_wrong_with_it() {
             running(false),
             "Unhealthy",
             "Readiness probe failed: HTTP probe failed with statuscode: 500",
-            "pod/web runs, but is not ready\n  Readiness probe failed: HTTP probe failed with statuscode: 500\n\
+            "pod/web is running but not ready\n  Readiness probe failed: HTTP probe failed with statuscode: 500\n\
              Next: kubus logs web\n",
         ),
-        (running(true), "Pulled", "", "pod/web runs on n1, and all of its containers are ready\n"),
+        (running(true), "Pulled", "", "pod/web is running on n1, and all of its containers are ready\n"),
         (
             json!({"phase": "Failed", "reason": "Evicted", "message": "The node was low on resource: memory."}),
             "Evicted",
@@ -111,17 +111,17 @@ async fn every_node_says_why_it_does_not_take_a_pod() {
         json!({"nodeName": "large", "containers": [{"name": "c", "resources": {"requests": {"cpu": "2500m"}}}]});
     let mut objects = vec![pod("web", &asks, &refused), pod("other", &there, &json!({"phase": "Running"}))];
     objects.extend([node("large", "4"), small]);
-    let expected = "pod/web waits for a node: none of 2 nodes can take it\n  \
+    let expected = "pod/web is unschedulable: it fits on none of the 2 nodes\n  \
                     large  Insufficient cpu (3 wanted, 1500m of 4 left)\n  \
                     small  node(s) were unschedulable; Insufficient cpu (3 wanted, 1 of 1 left)\n\
                     Next: kubus describe node large\n";
     assert_eq!(why(&objects, "pod/web").await, expected);
     assert_eq!(
         why(&objects, "node/small").await,
-        "node/small takes no new pods, because it was cordoned\nNext: kubus uncordon small\n"
+        "node/small is cordoned and accepts no new pods\nNext: kubus uncordon small\n"
     );
     objects.push(node("new", "8"));
-    let expected = "pod/web waits for a node, and will have one soon: new can take it by now\n";
+    let expected = "pod/web should be scheduled soon: it now fits on new\n";
     assert_eq!(why(&objects, "pod web").await, expected);
 }
 
@@ -144,10 +144,10 @@ async fn workloads_and_services_tell_of_their_pods() {
     );
     assert_eq!(
         why(&all[..3], "service/web").await,
-        "service/web leads nowhere: none of its 1 pods is ready\n  pod/a cannot start container c: no x\n"
+        "service/web has no ready endpoints: 0 of 1 pods are ready\n  pod/a cannot start container c: no x\n"
     );
     assert_eq!(
         why(&all[1..2], "service web").await,
-        "service/web leads nowhere: no pod has the labels app=web\nNext: kubus get pods --show-labels\n"
+        "service/web has no ready endpoints: no pod has the labels app=web\nNext: kubus get pods --show-labels\n"
     );
 }

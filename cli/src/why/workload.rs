@@ -14,7 +14,7 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
     let (have, wanted, what) = match workload["kind"].as_str() {
         Some("Job") => {
             let wanted = spec["completions"].as_i64().or_else(|| spec["parallelism"].as_i64()).unwrap_or(1);
-            (number(&status["succeeded"]), wanted, "done")
+            (number(&status["succeeded"]), wanted, "succeeded")
         }
         Some("DaemonSet") => (number(&status["numberReady"]), number(&status["desiredNumberScheduled"]), "ready"),
         _ => (number(&status["readyReplicas"]), spec["replicas"].as_i64().unwrap_or(1), "ready"),
@@ -26,11 +26,11 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
         return Answer::well(format!("has {count}"));
     }
     if spec["suspend"] == true || spec["paused"] == true {
-        evidence.push("it is paused: nothing happens until that is taken back".to_owned());
+        evidence.push("it is paused or suspended, and makes no progress until it is resumed".to_owned());
     }
     let outdated = wanted - number(&status["updatedReplicas"]);
     if workload["kind"] == "Deployment" && outdated > 0 {
-        evidence.push(format!("{outdated} pods are still of the template before"));
+        evidence.push(format!("{outdated} pod(s) are not updated to the current template yet"));
     }
     // Pods that suffer from the same are told of together.
     let mut alike: BTreeMap<&str, Vec<&(String, Answer)>> = BTreeMap::new();

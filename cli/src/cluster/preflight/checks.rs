@@ -94,7 +94,7 @@ fn docker(version: &io::Result<String>, facts: &Facts) -> Check {
         Ok(version) => return Level::Ok.of("docker", version),
         Err(error) => error,
     };
-    let finding = format!("cannot reach the Docker engine at {}: {error}", facts.docker_socket.display());
+    let finding = format!("cannot reach the Docker daemon at {}: {error}", facts.docker_socket.display());
     Level::Error.of("docker", finding).fix(match error.kind() {
         ErrorKind::PermissionDenied => {
             "run kubus with sudo, or join the docker group and log in again: sudo usermod -aG docker $USER"
@@ -105,7 +105,7 @@ fn docker(version: &io::Result<String>, facts: &Facts) -> Check {
 
 fn privileges(spec: &ClusterSpec, facts: &Facts) -> Check {
     if facts.is_privileged {
-        Level::Ok.of("privileges", "may manage the network")
+        Level::Ok.of("privileges", "permitted to configure the network")
     } else if spec.network.pod_cidr.is_some() {
         Level::Error.of("privileges", "--pod-cidr needs root").fix("run this command with sudo")
     } else {

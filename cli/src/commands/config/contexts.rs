@@ -42,7 +42,9 @@ pub(super) fn get(args: &GetContextsArgs, config: &Kubeconfig, context: &Context
     let only_names = match args.output.as_deref() {
         None | Some("") => false,
         Some("name") => true,
-        Some(other) => fail!("--output {other} is not available in kubus config get-contexts; it takes name"),
+        Some(other) => {
+            fail!("--output {other} is not available in kubus config get-contexts; the only supported format is name")
+        }
     };
     let wanted = if args.names.is_empty() {
         config.names(Section::Contexts)

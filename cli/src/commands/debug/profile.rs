@@ -105,7 +105,7 @@ pub(super) fn read_custom(path: &str) -> Result<Value> {
     })?;
     let documents = parse_documents(&text).map_err(|error| wrong(&error))?;
     let Some(container) = documents.into_iter().next().filter(Value::is_object) else {
-        return Err(wrong(&"it is no map"));
+        return Err(wrong(&"expected a map"));
     };
     if FIXED.iter().any(|key| !container[*key].is_null()) {
         fail!("name, command, image, lifecycle and volume devices are not modifiable via custom profile");

@@ -104,7 +104,7 @@ impl Edit {
             }
             text = edited;
         }
-        fail!("Edit cancelled, it was not valid {REOPEN_LIMIT} times")
+        fail!("Edit cancelled, the file was still invalid after {REOPEN_LIMIT} attempts")
     }
 
     fn text_of(&self, objects: &[Value]) -> String {

@@ -26,7 +26,7 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
             context.get(group.row, &group.namespace, name).await?;
             query = Query::new().with("fieldSelector", format!("metadata.name={name}"));
         }
-        _ => fail!("you may only watch one object, or all of a kind"),
+        _ => fail!("you may only watch one object, or all objects of one resource type"),
     }
     let printer = TablePrinter::new(group.row, table_options(args, output, group.row, false));
     let mut teller = Teller { args, context, output, printer };

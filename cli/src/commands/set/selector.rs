@@ -33,7 +33,7 @@ pub(super) async fn run(args: &SelectorOfArgs, context: &Context) -> Result<()> 
     for pair in selector.split(',') {
         let Some((key, value)) = pair.split_once('=').filter(|(key, _)| !key.ends_with('!') && !key.contains(' '))
         else {
-            fail!("match expression {pair:?} not supported on this object: a service takes KEY=VALUE only");
+            fail!("match expression {pair:?} not supported on this object: a Service selector supports only KEY=VALUE");
         };
         labels[key] = json!(value.trim_start_matches('='));
     }

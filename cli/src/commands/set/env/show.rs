@@ -76,5 +76,5 @@ async fn value_of(source: &Value, owner: &Value, context: &Context) -> Result<St
         let bytes = STANDARD.decode(value).map_err(|error| CliError::message(error.to_string()))?;
         return Ok(String::from_utf8_lossy(&bytes).into_owned());
     }
-    fail!("only the node knows {}", described(source))
+    fail!("{} is resolved on the node and cannot be listed", described(source))
 }
