@@ -221,6 +221,8 @@ async fn a_watch_prints_rows_as_they_change() {
                     b      1/1     Running       0          24h\n";
     assert_eq!(said(&outcome), (expected, "", 0));
     assert!(server.requests().iter().any(|r| r.starts_with("WATCH") && r.contains("resourceVersion=7")));
+    let reconnect = server.requests().into_iter().filter(|r| r.starts_with("WATCH")).nth(1).expect("a second watch");
+    assert!(reconnect.contains("resourceVersion=5"), "it resumes from the last change: {reconnect}");
 }
 
 #[tokio::test]

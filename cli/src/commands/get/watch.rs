@@ -44,7 +44,7 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
             }
             result => result?,
         }
-        if context.console.is_closed() || cfg!(test) {
+        if context.console.is_closed() {
             break;
         }
     }
