@@ -1,4 +1,4 @@
-//! Where a command's text goes to and comes from; tests take a buffer for it.
+//! The standard streams of a command. Tests replace them with buffers.
 
 use std::io::{IsTerminal, Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -9,25 +9,25 @@ pub struct Console {
     out: Mutex<Box<dyn Write + Send>>,
     err: Mutex<Box<dyn Write + Send>>,
     input: Mutex<Box<dyn Read + Send>>,
-    /// Whether someone looks at the output.
+    /// Whether stdout is a terminal.
     pub is_terminal: bool,
     closed: AtomicBool,
     /// Whether a YAML document was written.
     has_document: AtomicBool,
-    /// How often the server warned.
+    /// Number of warnings received from the API server.
     warnings: AtomicUsize,
-    /// Why stdout did not take what was written, unless its reader simply had enough.
+    /// The first error writing to stdout, other than a broken pipe.
     failure: Mutex<Option<std::io::Error>>,
 }
 
 impl Console {
-    /// The streams of the process.
+    /// A console on the process's own streams.
     pub fn standard() -> Self {
         let is_terminal = std::io::stdout().is_terminal();
         Self::new(Box::new(std::io::stdout()), Box::new(std::io::stderr()), Box::new(std::io::stdin()), is_terminal)
     }
 
-    /// Any streams.
+    /// A console on the given streams.
     pub fn new(
         out: Box<dyn Write + Send>,
         err: Box<dyn Write + Send>,
@@ -46,7 +46,7 @@ impl Console {
         }
     }
 
-    /// Writes to stdout at once.
+    /// Writes to stdout and flushes.
     pub fn write(&self, bytes: &[u8]) {
         let mut out = self.out.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = out.write_all(bytes).and_then(|()| out.flush()) {
@@ -57,7 +57,7 @@ impl Console {
         }
     }
 
-    /// Whether everything that was written got out: a listing cut short by a full disk must not look whole.
+    /// Fails if a write to stdout failed, so that output truncated by a full disk does not look complete.
     pub fn check(&self) -> crate::error::Result<()> {
         match self.failure.lock().unwrap_or_else(PoisonError::into_inner).take() {
             Some(error) => crate::fail!("write /dev/stdout: {error}"),
@@ -70,7 +70,7 @@ impl Console {
         self.write(text.as_bytes());
     }
 
-    /// Writes a YAML document to stdout; dashes part it from the one before.
+    /// Writes a YAML document to stdout, separated from the previous one by `---`.
     pub fn document(&self, text: &str) {
         let separator = if self.has_document.swap(true, Ordering::Relaxed) { "---\n" } else { "" };
         self.print(&format!("{separator}{text}"));
@@ -81,10 +81,10 @@ impl Console {
         self.print(&format!("{text}\n"));
     }
 
-    /// Writes to stderr at once.
+    /// Writes to stderr and flushes.
     pub fn write_error(&self, bytes: &[u8]) {
         let mut err = self.err.lock().unwrap_or_else(PoisonError::into_inner);
-        // Nothing can be said where stderr is closed.
+        // There is nowhere to report a failure to write to stderr.
         let _ = err.write_all(bytes).and_then(|()| err.flush());
     }
 
@@ -93,13 +93,13 @@ impl Console {
         self.write_error(format!("{text}\n").as_bytes());
     }
 
-    /// Passes on what the server warns of.
+    /// Prints and counts a warning from the API server.
     pub fn warn(&self, text: &str) {
         self.warnings.fetch_add(1, Ordering::Relaxed);
         self.error_line(&format!("Warning: {text}"));
     }
 
-    /// With `--warnings-as-errors`: an error where the server warned of anything.
+    /// Fails if the API server returned any warning, for `--warnings-as-errors`.
     pub fn check_warnings(&self) -> crate::error::Result<()> {
         match self.warnings.load(Ordering::Relaxed) {
             0 => Ok(()),
@@ -108,26 +108,26 @@ impl Console {
         }
     }
 
-    /// All of stdin.
+    /// Reads stdin to its end.
     pub fn read_input(&self) -> std::io::Result<String> {
         let mut text = String::new();
         self.input.lock().unwrap_or_else(PoisonError::into_inner).read_to_string(&mut text)?;
         Ok(text)
     }
 
-    /// One line of stdin, as someone at a terminal answers a question.
+    /// Reads one line of stdin, such as the reply to a prompt.
     pub fn read_line(&self) -> std::io::Result<String> {
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         let mut line = Vec::new();
         let mut byte = [0];
-        // Byte by byte, since what follows the line may be meant for others.
+        // Read byte by byte, because the rest of stdin may be meant for another reader.
         while input.read(&mut byte)? == 1 && byte[0] != b'\n' {
             line.push(byte[0]);
         }
         Ok(String::from_utf8_lossy(&line).into_owned())
     }
 
-    /// Whether nobody reads stdout any more (`kubus logs -f x | head`); endless commands end then.
+    /// Whether stdout is closed (`kubus logs -f x | head`). Streaming commands exit then.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What every command is given: the cluster, the console, the namespace, the clock.
+//! The context of a command: API client, console, namespace and clock.
 
 use crate::console::Console;
 use crate::error::{CliError, Result};
@@ -13,30 +13,30 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Asks for the printed form of objects.
+/// `Accept` header that requests a server-rendered Table.
 pub const TABLE_ACCEPT: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
-/// Said where an object is meant, but its name is empty: most often a variable of the shell that is not set.
+/// Error message for an empty object name, which usually comes from an unset shell variable.
 pub const NAMELESS: &str = "resource name may not be empty";
-/// Level of `-v` from which on every request is told, as in kubectl.
+/// Level of `-v` from which every request is logged, as in kubectl.
 const REQUESTS_TOLD: u8 = 6;
-/// Field manager of objects that `apply` made.
+/// Field manager of client-side apply.
 pub const APPLY_MANAGER: &str = "kubectl-client-side-apply";
 
-/// Content type of each kind of patch.
+/// The patch formats of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchKind {
-    /// RFC 6902
+    /// JSON patch (RFC 6902).
     Json,
-    /// RFC 7386
+    /// JSON merge patch (RFC 7386).
     Merge,
-    /// By merge keys
+    /// Strategic merge patch.
     Strategic,
-    /// What its sender wants, for server-side apply
+    /// Server-side apply.
     Apply,
 }
 
 impl PatchKind {
-    /// As it is named in requests.
+    /// The `Content-Type` of the request.
     pub fn content_type(self) -> &'static str {
         match self {
             PatchKind::Json => "application/json-patch+json",
@@ -52,12 +52,12 @@ impl PatchKind {
 pub struct Query(String);
 
 impl Query {
-    /// No parameters.
+    /// An empty query.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more parameter; an empty value leaves it out.
+    /// Adds a parameter, unless its value is empty.
     pub fn with(mut self, key: &str, value: impl std::fmt::Display) -> Self {
         let value = value.to_string();
         if !value.is_empty() {
@@ -69,50 +69,50 @@ impl Query {
         self
     }
 
-    /// As it stands behind `?`.
+    /// The query string, without the leading `?`.
     pub fn into_string(self) -> String {
         self.0
     }
 }
 
-/// What a command works with.
+/// Everything that a command needs to run.
 #[derive(Clone)]
 pub struct Context {
-    /// The cluster.
+    /// The API server.
     pub server: Arc<dyn Server>,
     /// Input and output.
     pub console: Arc<Console>,
-    /// The kinds there are.
+    /// Resolves resource names to kinds.
     pub kinds: Arc<KnownKinds>,
-    /// How much is told of the work.
+    /// Level of `-v`.
     pub verbosity: u8,
     /// Namespace given with `-n`.
     pub explicit_namespace: Option<String>,
-    /// Namespace of the context in use.
+    /// Namespace of the current kubeconfig context.
     pub configured_namespace: Option<String>,
-    /// The time now.
+    /// Returns the current time; tests fix it.
     pub clock: fn() -> Timestamp,
-    /// Zone that times are printed in.
+    /// Time zone for printed times.
     pub zone: TimeZone,
 }
 
 impl Context {
-    /// The namespace commands work in.
+    /// The namespace from `-n`, the kubeconfig context, or `default`.
     pub fn namespace(&self) -> &str {
         self.explicit_namespace.as_deref().or(self.configured_namespace.as_deref()).unwrap_or("default")
     }
 
-    /// The namespace of a kind's objects: empty for cluster-wide kinds.
+    /// The namespace to use for a kind: empty if it is cluster-scoped.
     pub fn namespace_of(&self, row: &KindRow) -> String {
         if row.namespaced { self.namespace().to_owned() } else { String::new() }
     }
 
-    /// The time now.
+    /// The current time.
     pub fn now(&self) -> Timestamp {
         (self.clock)()
     }
 
-    /// Sends a request, prints its warnings, and gives its answer or the server's refusal.
+    /// Sends a request and prints its warnings. A status code of 400 or above becomes an error.
     pub async fn send(&self, mut request: ApiRequest) -> Result<ApiResponse> {
         request.user_agent = user_agent();
         let told = (self.verbosity >= REQUESTS_TOLD).then(|| (told(&request), Instant::now()));
@@ -140,7 +140,7 @@ impl Context {
             .map_err(|e| CliError::message(format!("cannot decode the API server's response: {e}")))
     }
 
-    /// A `GET` of any path.
+    /// Sends a `GET` for any path.
     pub async fn get_path(&self, path: &str, query: Query, accept: &str) -> Result<Value> {
         let mut request = ApiRequest::new(Method::Get, path);
         request.query = query.into_string();
@@ -148,22 +148,22 @@ impl Context {
         self.ask(request).await
     }
 
-    /// One object.
+    /// Gets one object.
     pub async fn get(&self, row: &KindRow, namespace: &str, name: &str) -> Result<Value> {
         self.get_as(&Target::of(row, namespace, name)).await
     }
 
-    /// A list; an empty namespace means all of them.
+    /// Lists objects; an empty namespace means all namespaces.
     pub async fn list(&self, row: &KindRow, namespace: &str, query: Query) -> Result<Value> {
         self.get_path(&ResourcePath::of(row, namespace, "", ""), query, codec::JSON).await
     }
 
-    /// One object, in the version of a manifest.
+    /// Gets one object in the target's API version.
     pub async fn get_as(&self, target: &Target<'_>) -> Result<Value> {
         self.get_path(&target.path()?, Query::new(), codec::JSON).await
     }
 
-    /// Creates an object, in the version it is written in.
+    /// Creates an object, using the API version that it declares.
     pub async fn create(&self, row: &KindRow, namespace: &str, object: &Value, query: Query) -> Result<Value> {
         let version = version_of(row, object);
         let mut request = ApiRequest::new(Method::Post, ResourcePath::at(&version, row, namespace, "", ""));
@@ -173,7 +173,7 @@ impl Context {
         self.ask(request).await
     }
 
-    /// Creates a part of an object: a token of a service account, the eviction of a pod.
+    /// Posts to a subresource, such as a ServiceAccount's token or a pod's eviction.
     pub async fn create_part(&self, target: &Target<'_>, part: &Value) -> Result<Value> {
         let mut request = ApiRequest::new(Method::Post, target.path()?);
         request.content_type = codec::JSON.to_owned();
@@ -181,7 +181,7 @@ impl Context {
         self.ask(request).await
     }
 
-    /// Changes an object or (with `subresource`) a part of it.
+    /// Patches an object or subresource.
     pub async fn patch(&self, target: &Target<'_>, kind: PatchKind, patch: &Value, query: Query) -> Result<Value> {
         let mut request = ApiRequest::new(Method::Patch, target.path()?);
         request.query = query.into_string();
@@ -190,12 +190,12 @@ impl Context {
         self.ask(request).await
     }
 
-    /// Replaces an object or (with `subresource`) a part of it.
+    /// Replaces an object or subresource.
     pub async fn replace(&self, target: &Target<'_>, object: &Value) -> Result<Value> {
         self.replace_with(target, object, Query::new()).await
     }
 
-    /// The same with query parameters.
+    /// Like [`Self::replace`], with query parameters.
     pub async fn replace_with(&self, target: &Target<'_>, object: &Value, query: Query) -> Result<Value> {
         let mut request = ApiRequest::new(Method::Put, target.path()?);
         request.query = query.into_string();
@@ -214,44 +214,44 @@ impl Context {
     }
 }
 
-/// What a changing request is about.
+/// The object or subresource that a request addresses.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     /// Its kind.
     pub row: &'a KindRow,
-    /// Empty for cluster-wide kinds.
+    /// Empty for cluster-scoped kinds.
     pub namespace: &'a str,
     /// Its name.
     pub name: &'a str,
     /// Empty for the object itself.
     pub subresource: &'a str,
-    /// What is sent is in this version; empty for the stored one.
+    /// API version of the request; empty for the storage version.
     pub api_version: &'a str,
 }
 
 impl<'a> Target<'a> {
-    /// The object itself.
+    /// Addresses an object by name.
     pub fn of(row: &'a KindRow, namespace: &'a str, name: &'a str) -> Self {
         Self { row, namespace, name, subresource: "", api_version: "" }
     }
 
-    /// An object that was read.
+    /// Addresses an object by its own metadata.
     pub fn object(row: &'a KindRow, object: &'a Value) -> Self {
         let text = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
         Self::of(row, text("namespace"), text("name"))
     }
 
-    /// A part of it.
+    /// Addresses a subresource of the same object.
     pub fn part(self, subresource: &'a str) -> Self {
         Self { subresource, ..self }
     }
 
-    /// The same in the version that a manifest is written in.
+    /// Uses the API version that a manifest declares.
     pub fn as_in(self, manifest: &'a Value) -> Self {
         Self { api_version: manifest["apiVersion"].as_str().unwrap_or_default(), ..self }
     }
 
-    /// Without a name it would be the path of all objects of the kind, which nobody has asked for.
+    /// Rejects an empty name, which would address the whole collection.
     fn path(&self) -> Result<String> {
         if self.name.is_empty() {
             fail!("{NAMELESS}");
@@ -263,13 +263,13 @@ impl<'a> Target<'a> {
     }
 }
 
-/// A request as `-v` tells it, without its body, in which there may be secrets.
+/// A request as `-v` logs it. The body is omitted because it may contain secrets.
 fn told(request: &ApiRequest) -> String {
     let separator = if request.query.is_empty() { "" } else { "?" };
     format!("{} {}{separator}{}", request.method.verb().to_uppercase(), request.path, request.query)
 }
 
-/// The version an object is written in; the stored one where it does not say.
+/// The API version that an object declares, or else the storage version.
 fn version_of(row: &KindRow, object: &Value) -> String {
     object["apiVersion"].as_str().map_or_else(|| row.api_version(), str::to_owned)
 }

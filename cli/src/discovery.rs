@@ -1,4 +1,4 @@
-//! What the server says it serves: groups, versions and resources, those of custom kinds among them.
+//! API discovery: the groups, versions and resources that the API server serves, including custom resources.
 
 use crate::context::{Context, Query};
 use crate::error::Result;
@@ -7,7 +7,7 @@ use kubus_proto::{KindRow, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Asks for everything at once.
+/// `Accept` header for aggregated discovery, which returns all groups in one response.
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList,application/json";
 
 /// One resource in one version of its group.
@@ -19,19 +19,19 @@ pub struct Resource {
     pub version: String,
     /// Whether it is the first version of its group that has the resource.
     pub preferred: bool,
-    /// Name in paths.
+    /// Plural name, as used in paths.
     pub plural: String,
-    /// Name of one.
+    /// Singular name.
     pub singular: String,
     /// CamelCase name.
     pub kind: String,
-    /// Whether objects live in namespaces.
+    /// Whether the resource is namespaced.
     pub namespaced: bool,
-    /// What can be done with it.
+    /// Supported verbs.
     pub verbs: Vec<String>,
-    /// What users type.
+    /// Short names, such as `po`.
     pub short_names: Vec<String>,
-    /// Groups of kinds (`all`).
+    /// Categories, such as `all`.
     pub categories: Vec<String>,
     /// Names of its subresources.
     pub subresources: Vec<String>,
@@ -48,7 +48,7 @@ impl Resource {
         kubus_proto::status::qualified(&self.plural, &self.group)
     }
 
-    /// Whether a user means it by `pods`, `po`, `pod`, `Pod`, `deployments.apps` or `deploy.v1.apps`.
+    /// Whether `name` refers to this resource: `pods`, `po`, `pod`, `Pod`, `deployments.apps` or `deploy.v1.apps`.
     pub fn is_called(&self, name: &str) -> bool {
         let name = name.to_lowercase();
         let (head, tail) = name.split_once('.').map_or((name.as_str(), None), |(head, tail)| (head, Some(tail)));
@@ -62,7 +62,7 @@ impl Resource {
         named && grouped
     }
 
-    /// Its row: the one of the kinds table, or one made for this process.
+    /// Its row in the kind table, or a row interned for this process if it is not built in.
     pub fn row(&self) -> Result<&'static KindRow, TooManyKinds> {
         if let Some(row) = kinds::by_kind(&self.api_version(), &self.kind).filter(|row| row.plural == self.plural) {
             return Ok(row);
@@ -79,7 +79,7 @@ impl Resource {
             categories: self.categories.clone(),
             namespaced: self.namespaced,
             has_status: has("status"),
-            // Only the server reads where the parts of a Scale are.
+            // Only the API server uses the paths of the scale subresource.
             scale: has("scale").then(|| ScalePaths {
                 spec: String::new(),
                 status: String::new(),
@@ -90,7 +90,7 @@ impl Resource {
     }
 }
 
-/// Everything that is served, in the order in which names are looked up.
+/// Fetches all served resources, in name lookup order.
 pub async fn fetch(context: &Context) -> Result<Vec<Resource>> {
     let mut resources = Vec::new();
     for path in ["/api", "/apis"] {

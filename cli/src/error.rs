@@ -1,39 +1,39 @@
-//! What went wrong, in kubectl's words.
+//! CLI errors, formatted as kubectl formats them.
 
 use kubus_client::BusError;
 use kubus_proto::{ApiError, Reason};
 
-/// A command failed; its `Display` is what stands on stderr.
+/// The failure of a command. Its `Display` output is printed to stderr.
 #[derive(Debug)]
 pub enum CliError {
-    /// Printed behind `error: `.
+    /// Printed with the prefix `error: `.
     Message(String),
-    /// The apiserver refused.
+    /// The API server rejected the request.
     Api(ApiError),
-    /// The apiserver could not be asked; says what to do.
+    /// The API server could not be reached; the text includes the next step.
     Connection(String),
-    /// Several things went wrong, each on its own line.
+    /// Several errors, printed one per line.
     Many(Vec<CliError>),
-    /// Everything is said; only the exit code is left.
+    /// Only an exit code; any message was already printed.
     Exit(i32),
 }
 
-/// What commands return.
+/// The result type of commands.
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
-/// Leaves the function with [`CliError::Message`].
+/// Returns early with a [`CliError::Message`].
 #[macro_export]
 macro_rules! fail {
     ($($arg:tt)*) => { return Err($crate::error::CliError::Message(format!($($arg)*))) };
 }
 
 impl CliError {
-    /// An `error: …`.
+    /// Creates a [`CliError::Message`].
     pub fn message(text: impl Into<String>) -> Self {
         CliError::Message(text.into())
     }
 
-    /// `errors` as one; `Ok` for none.
+    /// Combines `errors` into one; `Ok` if there are none.
     pub fn all(mut errors: Vec<CliError>) -> Result<()> {
         match errors.len() {
             0 => Ok(()),
@@ -50,12 +50,12 @@ impl CliError {
         }
     }
 
-    /// Whether the apiserver gave this reason.
+    /// Whether this is an API error with the given reason.
     pub fn is(&self, reason: Reason) -> bool {
         matches!(self, CliError::Api(error) if error.reason == reason)
     }
 
-    /// Says what could not be done: `failed to create token: …`.
+    /// Prefixes an API error with the failed operation: `failed to create token: …`.
     pub fn about(self, doing: &str) -> Self {
         match self {
             CliError::Api(error) => CliError::Message(format!("{doing}: {}", error.message)),
@@ -63,7 +63,7 @@ impl CliError {
         }
     }
 
-    /// Says which file a refused request came from: `error when creating "f.yml": …`.
+    /// Prefixes an API error with the manifest it came from: `error when creating "f.yml": …`.
     pub fn about_source(self, doing: &str, source: &str) -> Self {
         match self {
             CliError::Api(mut error) if !source.is_empty() => {
@@ -75,7 +75,7 @@ impl CliError {
     }
 }
 
-/// Why a file could not be read or written, as Go tells it: `no such file or directory`.
+/// Formats an I/O error as Go does: `no such file or directory`.
 pub fn go_words(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
@@ -96,7 +96,7 @@ impl std::fmt::Display for CliError {
                 let lines: Vec<String> = errors
                     .iter()
                     .map(|error| match error {
-                        // Among several, kubectl leaves the prefix out.
+                        // kubectl omits the prefix in a list of errors.
                         CliError::Message(text) => text.clone(),
                         other => other.to_string(),
                     })

@@ -1,4 +1,4 @@
-//! A cluster for tests of commands: objects in a map, every request remembered.
+//! A fake API server for command tests. It stores objects in a map and records every request.
 
 use crate::console::Console;
 use crate::context::Context;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-/// The time in every test: 2022-09-28 17:17:09 in the zone of the first user document.
+/// The current time in all tests: 2022-09-28 17:17:09 in their time zone, UTC+8.
 pub(crate) const NOW: &str = "2022-09-28T09:17:09Z";
 
 /// The fake cluster.
@@ -29,19 +29,19 @@ pub(crate) struct FakeServer {
     objects: Mutex<BTreeMap<String, Value>>,
     /// Requests as `METHOD path?query body`.
     pub(crate) requests: Mutex<Vec<String>>,
-    /// Refusals that are given instead of the store's answers, by method and path.
+    /// Errors to return instead of consulting the store, by method and path.
     pub(crate) refusals: Mutex<HashMap<(Method2, String), ApiError>>,
-    /// Answers that are given without touching the store.
+    /// Canned responses that bypass the store, by method and path.
     pub(crate) answers: Mutex<HashMap<(Method2, String), Value>>,
-    /// What the next stream says.
+    /// Frames that the next stream delivers.
     pub(crate) received: Mutex<Vec<Received>>,
-    /// How many streams break off before one says that.
+    /// Number of streams that fail before one delivers them.
     pub(crate) broken_streams: Mutex<usize>,
-    /// What watches see.
+    /// Changes that the next watch delivers.
     pub(crate) changes: Mutex<Vec<WatchedChange>>,
 }
 
-/// `Method` without `Hash` as a key.
+/// The name of a `Method`, which does not implement `Hash`.
 type Method2 = &'static str;
 
 fn method_name(method: Method) -> Method2 {
@@ -67,7 +67,7 @@ impl Write for Buffer {
     }
 }
 
-/// What one command did.
+/// The output and exit code of one command.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) out: String,
@@ -96,14 +96,14 @@ impl FakeServer {
         self.requests.lock().expect("requests").clone()
     }
 
-    /// What commands are given, with nowhere to print to.
+    /// A context that discards its output.
     pub(crate) fn context(self: &Arc<Self>) -> Context {
         let console =
             Console::new(Box::new(std::io::sink()), Box::new(std::io::sink()), Box::new(std::io::empty()), false);
         self.context_with(console)
     }
 
-    /// The same, and a way to what was printed, errors among it.
+    /// A context, and a function that returns its combined stdout and stderr.
     pub(crate) fn recorded_context(self: &Arc<Self>) -> (Context, impl Fn() -> String + use<>) {
         let buffer = Buffer::default();
         let console =
@@ -193,7 +193,7 @@ impl FakeServer {
                 let items: Vec<Value> = items
                     .into_iter()
                     .map(|mut item| {
-                        // As in Kubernetes, the items of a list say neither kind nor version.
+                        // As in Kubernetes, list items have no kind or apiVersion.
                         let map = item.as_object_mut().expect("object");
                         map.remove("kind");
                         map.remove("apiVersion");
@@ -228,7 +228,7 @@ impl FakeServer {
                 Ok(object)
             }
             Method::Patch => {
-                // What is applied need not be there.
+                // Server-side apply creates a missing object.
                 let is_applied = request.content_type == "application/apply-patch+yaml";
                 let there = objects.get(&key).cloned().or_else(|| is_applied.then(|| json!({})));
                 let mut object = there.ok_or_else(missing)?;
@@ -291,7 +291,7 @@ impl Server for FakeServer {
     }
 }
 
-/// Takes what is sent and forgets it.
+/// A stream writer that discards everything.
 struct Nowhere;
 
 impl StreamWriter for Nowhere {
@@ -306,7 +306,7 @@ impl StreamWriter for Nowhere {
     }
 }
 
-/// Says nothing but that it is broken.
+/// A stream reader that always fails.
 struct Broken;
 
 impl StreamReader for Broken {
@@ -315,7 +315,7 @@ impl StreamReader for Broken {
     }
 }
 
-/// Gives what stands in it, the last first.
+/// A stream reader that pops prepared frames, last first.
 struct Script(Vec<Received>);
 
 impl StreamReader for Script {

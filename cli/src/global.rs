@@ -1,4 +1,4 @@
-//! Where the flags of every command lead: home, credentials, and for whom is asked.
+//! Resolves the global flags to a home directory, credentials and a user.
 
 use crate::cluster::Home;
 use crate::error::{CliError, Result};
@@ -11,7 +11,7 @@ use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use std::path::PathBuf;
 
 impl GlobalArgs {
-    /// The folder of the cluster: `--home`, `$KUBUS_HOME` or `~/.kubus`.
+    /// The cluster's home directory: `--home`, `$KUBUS_HOME` or `~/.kubus`.
     pub fn home(&self) -> Result<PathBuf> {
         if let Some(home) = &self.home {
             return Ok(home.clone());
@@ -22,12 +22,13 @@ impl GlobalArgs {
         }
     }
 
-    /// Whether another cluster than that of the home is meant. It has kinds, users and contexts of its own.
+    /// Whether the flags select a different cluster than the home directory's, whose discovery cache and kubeconfig
+    /// then do not apply.
     pub fn is_elsewhere(&self) -> bool {
         self.credentials.is_some() || !self.server.is_empty()
     }
 
-    /// The file with the credentials.
+    /// Path of the credentials file.
     pub fn credentials_path(&self) -> Result<PathBuf> {
         match &self.credentials {
             Some(path) => Ok(path.clone()),
@@ -35,7 +36,7 @@ impl GlobalArgs {
         }
     }
 
-    /// Credentials, with the servers of `--server` where it is given.
+    /// Loads the credentials; `--server` overrides their server list.
     pub fn credentials(&self) -> Result<Credentials> {
         let mut credentials =
             Credentials::load(&self.credentials_path()?).map_err(|error| CliError::message(error.to_string()))?;
@@ -45,12 +46,12 @@ impl GlobalArgs {
         Ok(credentials)
     }
 
-    /// The kubeconfig of the home.
+    /// Loads the kubeconfig in the home directory.
     pub fn kubeconfig(&self) -> Result<Kubeconfig> {
         Kubeconfig::load(&Home::at(self.home()?).kubeconfig())
     }
 
-    /// Namespace of the context in use. What is wrong with the kubeconfig is told when the cluster is asked something.
+    /// Namespace of the current context. Errors in the kubeconfig are reported later, by the first request.
     pub fn configured_namespace(&self) -> Option<String> {
         if self.is_elsewhere() {
             return None;
@@ -60,13 +61,13 @@ impl GlobalArgs {
         (!namespace.is_empty()).then(|| namespace.to_owned())
     }
 
-    /// Whose connection is used, and for whom it asks.
+    /// The NATS credentials to connect with, and the user to authenticate as or impersonate.
     pub fn speaker(&self) -> Result<Speaker> {
         let mut on_behalf = OnBehalf::default();
         if !self.is_elsewhere() {
             let config = self.kubeconfig()?;
             if let Some(context) = config.context(self.context.as_deref())? {
-                // A token of one's own makes it unimportant who the context's user is.
+                // `--token` overrides the context's user.
                 on_behalf = if self.token.is_some() { on_behalf } else { config.speaks_for(context)? };
             }
         }
@@ -80,7 +81,7 @@ impl GlobalArgs {
         Ok(Speaker { credentials: self.credentials()?, on_behalf })
     }
 
-    /// The user of `--as` and its sisters.
+    /// The user to impersonate, from `--as` and the `--as-*` flags.
     fn acted_as(&self) -> Result<Option<UserInfo>> {
         let mut user = UserInfo {
             name: self.as_user.clone().unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! The command line: global flags and one row a command.
+//! The command-line grammar: global flags and commands.
 
 use crate::cluster;
 use crate::commands;
@@ -234,7 +234,7 @@ pub enum Command {
     Why(commands::why::WhyArgs),
 }
 
-/// The whole command line. Every flag may be given a value (`--overwrite=true`, `-A=false`), as in kubectl.
+/// The complete grammar, with examples. As in kubectl, boolean flags accept a value (`--overwrite=true`, `-A=false`).
 pub fn command() -> clap::Command {
     crate::help::with_examples(with_values(<Cli as clap::CommandFactory>::command()))
 }

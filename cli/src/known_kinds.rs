@@ -1,5 +1,5 @@
-//! Which kind a user means: one of the table, or one the server says it serves. What the server said is kept for a
-//! short while, and asked for again when a name is unknown.
+//! Resolves resource names to kinds: built-in ones first, then those from API discovery. Discovery results are cached
+//! briefly, and fetched again when a name is not found.
 
 use crate::context::Context;
 use crate::discovery::{self, Resource};
@@ -9,25 +9,25 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use tokio::sync::Mutex;
 
-/// How long what the server said is good, in milliseconds.
+/// Lifetime of the discovery cache, in milliseconds.
 const KEPT_MS: i64 = 60_000;
 
-/// The kinds that commands can name.
+/// Resolver for the kinds that commands accept.
 #[derive(Debug, Default)]
 pub struct KnownKinds {
     file: Option<PathBuf>,
     custom: Mutex<Option<Custom>>,
 }
 
-/// The kinds that are not in the table.
+/// Discovered resources that are not built in.
 #[derive(Clone, Debug)]
 struct Custom {
     resources: Vec<Resource>,
-    /// Whether the server said so to this process, and not to one before it.
+    /// Whether this process fetched them, as opposed to reading the cache file.
     just_asked: bool,
 }
 
-/// What one kind is called.
+/// The names of one kind.
 #[derive(Clone, Debug)]
 pub struct KindNames {
     /// `apps/v1`.
@@ -38,7 +38,7 @@ pub struct KindNames {
     pub names: Vec<String>,
 }
 
-/// What is kept in the file.
+/// Content of the cache file.
 #[derive(Serialize, Deserialize)]
 struct Kept {
     at_ms: i64,
@@ -46,12 +46,12 @@ struct Kept {
 }
 
 impl KnownKinds {
-    /// Kinds kept in `file` between commands.
+    /// A resolver that caches discovery results in `file` between commands.
     pub fn kept_in(file: PathBuf) -> Self {
         Self { file: Some(file), ..Self::default() }
     }
 
-    /// The kind that a user calls `name`; None if there is none.
+    /// Looks up a kind by any of its resource names.
     pub async fn by_name(&self, name: &str, context: &Context) -> Result<Option<&'static KindRow>> {
         if let Some(row) = kinds::by_name(name) {
             return Ok(Some(row));
@@ -59,7 +59,7 @@ impl KnownKinds {
         self.find(context, |resource| resource.is_called(name)).await
     }
 
-    /// The kind of an object's apiVersion and kind; None if there is none.
+    /// Looks up a kind by an object's apiVersion and kind.
     pub async fn by_kind(&self, api_version: &str, kind: &str, context: &Context) -> Result<Option<&'static KindRow>> {
         if let Some(row) = kinds::by_kind(api_version, kind) {
             return Ok(Some(row));
@@ -74,17 +74,17 @@ impl KnownKinds {
             return Vec::new();
         }
         let built_in = KIND_TABLE.iter().filter(in_table).copied();
-        // Without an answer there are still the kinds of the table, and whatever is asked of them says what is wrong.
+        // If discovery fails, use the built-in kinds; the request that follows reports the error.
         let custom = self.custom(context, false).await.unwrap_or_default();
         let is_member = |r: &&Resource| r.preferred && r.categories.iter().any(|category| category == name);
         let mut members: Vec<&'static KindRow> = built_in.collect();
         members.extend(custom.iter().filter(is_member).filter_map(|resource| resource.row().ok()));
-        // By group and name, as discovery tells them to kubectl.
+        // Sort by group and name, the order in which kubectl gets them from discovery.
         members.sort_by_key(|row| (row.group, row.plural));
         members
     }
 
-    /// What every kind is called, for suggestions.
+    /// The names of all kinds, for suggestions.
     pub async fn all(&self, context: &Context) -> Vec<KindNames> {
         let built_in = KIND_TABLE.iter().map(|row| KindNames {
             api_version: row.api_version(),
@@ -100,7 +100,7 @@ impl KnownKinds {
         built_in.chain(custom).collect()
     }
 
-    /// The plurals of the table and of the kinds that are kept, however old, without asking anyone.
+    /// Plural names of the built-in and cached kinds. Accepts a stale cache and sends no request.
     pub fn plurals_known_here(&self) -> Vec<String> {
         let mut plurals: Vec<String> = KIND_TABLE.iter().map(|row| row.plural.to_owned()).collect();
         plurals.extend(self.kept().into_iter().flat_map(|kept| kept.resources).map(|resource| resource.plural));
@@ -119,7 +119,7 @@ impl KnownKinds {
         Ok(None)
     }
 
-    /// The kinds that are not in the table, as the server said lately, or (`again`) as it says now.
+    /// Resources that are not built in. `again` bypasses the cache file.
     async fn custom(&self, context: &Context, again: bool) -> Result<Vec<Resource>> {
         let mut custom = self.custom.lock().await;
         if custom.is_none() && !again {
@@ -144,7 +144,7 @@ impl KnownKinds {
         (kept.at_ms..kept.at_ms + KEPT_MS).contains(&now_ms).then_some(kept.resources)
     }
 
-    /// A file that cannot be written is only slower.
+    /// Ignores write errors, since a missing cache only costs time.
     fn write(&self, at_ms: i64, resources: &[Resource]) {
         let Some(file) = &self.file else { return };
         let kept = Kept { at_ms, resources: resources.to_vec() };

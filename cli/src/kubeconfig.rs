@@ -1,4 +1,4 @@
-//! The kubeconfig of a home: kubectl reads it too, so that both work in the same namespace.
+//! The kubeconfig in the home directory. kubectl reads it too, so both use the same namespace.
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
 use crate::cluster::write_private;
@@ -9,22 +9,22 @@ use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// The user whose certificate `kubus up` writes; on the bus the admin's credentials stand for it.
+/// The user whose certificate `kubus up` issues. Over NATS, the admin credentials represent this user.
 pub const ADMIN: &str = "kubernetes-admin";
 
-/// A list of named entries: the list, and the key of what an entry holds.
+/// One of the kubeconfig's lists of named entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Section {
-    /// Where a cluster is.
+    /// Server addresses and CAs.
     Clusters,
-    /// Which cluster, user and namespace belong together.
+    /// Combinations of cluster, user and namespace.
     Contexts,
-    /// How a user shows who it is.
+    /// User credentials.
     Users,
 }
 
 impl Section {
-    /// Names of the list and of what its entries hold.
+    /// The key of the list, and the key of each entry's content.
     pub fn keys(self) -> (&'static str, &'static str) {
         match self {
             Section::Clusters => ("clusters", "cluster"),
@@ -34,7 +34,7 @@ impl Section {
     }
 }
 
-/// The file and what is in it.
+/// A kubeconfig file and its content.
 #[derive(Clone, Debug)]
 pub struct Kubeconfig {
     path: PathBuf,
@@ -42,7 +42,7 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    /// Reads the file; one that is not there yet is empty.
+    /// Reads the file; a missing file is an empty kubeconfig.
     pub fn load(path: &Path) -> Result<Self> {
         let wrong = |why: String| CliError::message(format!("error loading config file {:?}: {why}", path.display()));
         let text = match std::fs::read_to_string(path) {
@@ -65,22 +65,22 @@ impl Kubeconfig {
         written.map_err(|error| CliError::message(format!("cannot write {}: {error}", self.path.display())))
     }
 
-    /// Where it is.
+    /// Path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// All of it.
+    /// The whole document.
     pub fn value(&self) -> &Value {
         &self.value
     }
 
-    /// Name of the context in use, empty for none.
+    /// Name of the current context, or empty.
     pub fn current(&self) -> &str {
         self.value["current-context"].as_str().unwrap_or_default()
     }
 
-    /// Takes another context into use.
+    /// Switches the current context.
     pub fn set_current(&mut self, name: &str) {
         self.value["current-context"] = json!(name);
     }
@@ -91,14 +91,14 @@ impl Kubeconfig {
         entries.filter_map(|entry| entry["name"].as_str()).collect()
     }
 
-    /// What an entry holds.
+    /// The content of an entry.
     pub fn entry(&self, section: Section, name: &str) -> Option<&Value> {
         let (list, inner) = section.keys();
         let entry = self.value[list].as_array()?.iter().find(|entry| entry["name"] == name)?;
         Some(&entry[inner])
     }
 
-    /// Puts an entry in its place, a new one among the others by its name.
+    /// Inserts or replaces an entry, keeping the list sorted by name.
     pub fn set(&mut self, section: Section, name: &str, content: Value) {
         let (list, inner) = section.keys();
         self.remove(section, name);
@@ -112,7 +112,7 @@ impl Kubeconfig {
         }
     }
 
-    /// Takes an entry away; false where there is none.
+    /// Removes an entry, and returns whether it existed.
     pub fn remove(&mut self, section: Section, name: &str) -> bool {
         let Some(entries) = self.value.get_mut(section.keys().0).and_then(Value::as_array_mut) else { return false };
         let before = entries.len();
@@ -120,7 +120,7 @@ impl Kubeconfig {
         entries.len() < before
     }
 
-    /// The context of that name, or the one in use; none where none is.
+    /// The named context, or else the current one if it is set.
     pub fn context(&self, name: Option<&str>) -> Result<Option<&Value>> {
         let wanted = name.unwrap_or_else(|| self.current());
         match self.entry(Section::Contexts, wanted) {
@@ -131,8 +131,8 @@ impl Kubeconfig {
         }
     }
 
-    /// As whom commands in this context ask: the owner of the bus' credentials, unless the user has a token or names
-    /// somebody to act as.
+    /// The identity of requests in this context: the owner of the NATS credentials, unless the user entry has a token
+    /// or impersonation fields.
     pub fn speaks_for(&self, context: &Value) -> Result<OnBehalf> {
         let name = context["user"].as_str().unwrap_or_default();
         if name.is_empty() {

@@ -1,4 +1,4 @@
-//! The `kubus` command: kubectl's grammar over the bus, and the processes of a cluster on this machine.
+//! The `kubus` command: kubectl-compatible commands over NATS, and management of this machine's cluster processes.
 
 pub mod cluster;
 pub mod commands;

@@ -1,5 +1,5 @@
-//! Objects from files, folders, pages and stdin (`-f`) and from kustomizations (`-k`), with errors that name the file, the
-//! line and the likely typo.
+//! Reads manifests from files, directories, URLs and stdin (`-f`) and from kustomizations (`-k`). Errors name the file,
+//! the line and the likely typo.
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -13,7 +13,7 @@ use kubus_proto::KindRow;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-/// How deep `-R` goes.
+/// Maximum directory depth for `-R`.
 const FOLDER_DEPTH_LIMIT: usize = 32;
 
 /// The `-f`, `-R` and `-k` flags.
@@ -31,7 +31,7 @@ pub struct FileArgs {
 }
 
 impl FileArgs {
-    /// Whether files were named.
+    /// Whether neither `-f` nor `-k` was given.
     pub fn is_empty(&self) -> bool {
         self.filename.is_empty() && self.kustomize.is_none()
     }
@@ -52,19 +52,19 @@ pub struct Manifest {
     pub source: String,
     /// Row of its kind.
     pub row: &'static KindRow,
-    /// As it was written.
+    /// The object as written.
     pub object: Value,
-    /// Where it goes if nobody says.
+    /// Namespace to use if neither the object nor `-n` sets one.
     default_namespace: String,
 }
 
 impl Manifest {
-    /// metadata.name, empty where there is none.
+    /// `metadata.name`, or empty.
     pub fn name(&self) -> &str {
         self.object["metadata"]["name"].as_str().unwrap_or_default()
     }
 
-    /// The namespace the object goes to: its own, else the one of the command; two that differ are an error.
+    /// The object's own namespace, or else the command's. It is an error if the object and `-n` disagree.
     pub fn namespace(&self, explicit: Option<&str>) -> Result<String> {
         if !self.row.namespaced {
             return Ok(String::new());
@@ -80,7 +80,7 @@ impl Manifest {
     }
 }
 
-/// Everything that `-f` or `-k` names, in order. What is wrong with one object is in the second list; the others are good.
+/// Reads the objects of `-f` or `-k`, in order. Returns the valid ones, and an error for each of the others.
 pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>, Vec<CliError>)> {
     files.check()?;
     let mut found = Vec::new();
@@ -206,7 +206,7 @@ async fn recognize(source: String, object: Value, context: &Context) -> Result<M
     )
 }
 
-/// Keys at the top of an object that are no typos of others.
+/// Valid top-level keys, which are never reported as typos.
 const KNOWN_KEYS: [&str; 8] = ["kind", "apiVersion", "metadata", "spec", "status", "data", "type", "items"];
 
 async fn suggestion(api_version: &str, kind: &str, context: &Context) -> Option<String> {

@@ -1,11 +1,11 @@
-//! The grammar of `TYPE[,TYPE] [NAME…]` and `TYPE/NAME…` that most commands share.
+//! Parses the `TYPE[,TYPE] [NAME…]` and `TYPE/NAME…` arguments that most commands share.
 
 use crate::context::{Context, NAMELESS};
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_proto::KindRow;
 
-/// What was named: a kind, and an object or all of them.
+/// A kind, with an optional object name.
 #[derive(Clone, Debug)]
 pub struct ResourceArg {
     /// Its row in the kinds table.
@@ -14,15 +14,15 @@ pub struct ResourceArg {
     pub name: Option<String>,
 }
 
-/// Several kinds or objects as they stand on the command line.
+/// The resource arguments of a command line.
 #[derive(Clone, Debug, Default)]
 pub struct ResourceArgs {
-    /// In their order.
+    /// In command-line order.
     pub args: Vec<ResourceArg>,
 }
 
 impl ResourceArgs {
-    /// Reads the arguments. Empty ones are no error here, since `-f` may stand instead.
+    /// Parses the arguments. An empty list is valid here, because `-f` may replace it.
     pub async fn parse(words: &[String], context: &Context) -> Result<Self> {
         let Some(first) = words.first() else { return Ok(Self::default()) };
         if words.iter().any(|word| word.contains('/')) {
@@ -46,17 +46,17 @@ impl ResourceArgs {
         Ok(Self { args })
     }
 
-    /// Whether nothing was named.
+    /// Whether there are no arguments.
     pub fn is_empty(&self) -> bool {
         self.args.is_empty()
     }
 
-    /// Whether single objects were named.
+    /// Whether any argument names an object.
     pub fn has_names(&self) -> bool {
         self.args.iter().any(|arg| arg.name.is_some())
     }
 
-    /// Whether kinds were named without objects.
+    /// Whether any argument is a kind without a name.
     pub fn has_kinds(&self) -> bool {
         self.args.iter().any(|arg| arg.name.is_none())
     }
@@ -76,7 +76,7 @@ async fn slash_form(word: &str, context: &Context) -> Result<ResourceArg> {
     Ok(ResourceArg { row: row(kind, context).await?, name: Some(name.to_owned()) })
 }
 
-/// Kinds of a comma list; categories such as `all` are spread out.
+/// Resolves a comma-separated list of types, expanding categories such as `all`.
 async fn rows(list: &str, context: &Context) -> Result<Vec<&'static KindRow>> {
     let mut found: Vec<&'static KindRow> = Vec::new();
     let mut add = |row: &'static KindRow| {
@@ -98,7 +98,7 @@ async fn rows(list: &str, context: &Context) -> Result<Vec<&'static KindRow>> {
     Ok(found)
 }
 
-/// The kind that a user calls `name`.
+/// Resolves one resource type, and suggests a similar name if it is unknown.
 pub async fn row(name: &str, context: &Context) -> Result<&'static KindRow> {
     if let Some(row) = context.kinds.by_name(name, context).await? {
         return Ok(row);
@@ -109,10 +109,10 @@ pub async fn row(name: &str, context: &Context) -> Result<&'static KindRow> {
     Err(CliError::message(format!("the server doesn't have a resource type {name:?}{hint}")))
 }
 
-/// Names at least this alike are suggested.
+/// Minimum Jaro-Winkler similarity of a suggestion.
 const LIKENESS: f64 = 0.75;
 
-/// The candidate that reads most like `word`, if any does.
+/// The candidate most similar to `word`, if any is similar enough.
 pub fn most_alike<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     candidates
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))

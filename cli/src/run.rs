@@ -1,4 +1,4 @@
-//! From words on a command line to an exit code.
+//! The entry point: parses the command line, dispatches it and returns an exit code.
 
 use crate::commands;
 use crate::console::Console;
@@ -14,9 +14,9 @@ use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 use std::sync::Arc;
 
-/// Runs the process' own command line and gives its exit code.
+/// Runs the process's command line and returns its exit code.
 pub fn main() -> i32 {
-    // Logs would stand among what commands print; who looks for a fault asks for them.
+    // Logging is off unless requested, because it would mix with the command's output.
     kubus_client::process::init_logging("off");
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -30,7 +30,7 @@ pub fn main() -> i32 {
         let words: Vec<OsString> = std::env::args_os().collect();
         match parse(&words) {
             Ok(cli) => run_here(cli, console).await,
-            // An unknown command may be a program of the user's.
+            // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
                 match commands::plugin::replace(&words[1..]) {
                     Some(failure) => fail_with(&failure, &console),
@@ -40,12 +40,12 @@ pub fn main() -> i32 {
             Err(error) => explain(&error, &words, &console),
         }
     });
-    // A thread may still wait for input that nobody will type; it must not hold the process.
+    // A thread may still be blocked on stdin; it must not keep the process alive.
     runtime.shutdown_background();
     code
 }
 
-/// Runs a command against the cluster of its home, or wherever its flags lead to.
+/// Runs a command against the cluster that the global flags select.
 async fn run_here(cli: Cli, console: Arc<Console>) -> i32 {
     let global = cli.global.clone();
     let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
@@ -68,7 +68,7 @@ async fn run_here(cli: Cli, console: Arc<Console>) -> i32 {
     run(cli, context).await
 }
 
-/// Runs any command line against any cluster.
+/// Runs a command line with the given context.
 #[cfg(test)]
 pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context: Context) -> i32 {
     let words: Vec<OsString> = words.map(Into::into).collect();
@@ -82,7 +82,7 @@ fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches(&grammar::command().try_get_matches_from(words)?)
 }
 
-/// `"image", "schedule"` where flags are missing and nothing else is.
+/// Formats the missing flags as `"image", "schedule"`, if missing flags are the only error.
 fn missing_flags(error: &clap::Error) -> Option<String> {
     let (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
@@ -93,9 +93,9 @@ fn missing_flags(error: &clap::Error) -> Option<String> {
     Some(flags.collect::<Option<Vec<_>>>()?.join(", "))
 }
 
-/// Tells what is wrong with a command line, or what was asked to be told.
+/// Prints a usage error, the help or the version, and returns the exit code.
 fn explain(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
-    // With 1, diff says that there are differences.
+    // `diff` reserves exit code 1 for differences.
     let mut commands = words.iter().skip(1).filter(|word| !word.to_string_lossy().starts_with('-'));
     let failure = if commands.next().is_some_and(|command| command == "diff") { 2 } else { 1 };
     if let Some(flags) = missing_flags(error) {
@@ -112,7 +112,7 @@ fn explain(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
 }
 
 async fn run(cli: Cli, mut context: Context) -> i32 {
-    // `-n "$NS"` with nothing in NS names no namespace, and never all of them.
+    // `-n "$NS"` with an empty NS means the default namespace, never all namespaces.
     context.explicit_namespace = cli.global.namespace.clone().filter(|namespace| !namespace.is_empty());
     context.verbosity = cli.global.verbosity;
     let is_strict = cli.global.warnings_as_errors;

@@ -1,4 +1,4 @@
-//! The objects a command works on: by name, by `-f`, by `-l` or `--all`.
+//! Selects the objects that a command acts on: by name, `-f`, `-l` or `--all`.
 
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
@@ -10,9 +10,9 @@ use kubus_proto::KindRow;
 use kubus_proto::selector::{FieldSelector, Selector};
 use serde_json::{Value, json};
 
-/// Objects asked for at once of a long list.
+/// Default page size of list requests.
 pub const CHUNK_SIZE: usize = 500;
-/// A list that is longer than this many chunks is given up.
+/// Maximum number of pages of one list.
 pub const CHUNK_LIMIT: usize = 10_000;
 
 /// The label and field selector flags.
@@ -27,7 +27,8 @@ pub struct SelectorArgs {
 }
 
 impl SelectorArgs {
-    /// Whether there is none. An empty one is none: `-l "$SELECTOR"` with nothing in SELECTOR must not mean everything.
+    /// Whether no selector is set. A blank one counts as unset: `-l "$SELECTOR"` with an empty SELECTOR must not select
+    /// everything.
     pub fn is_empty(&self) -> bool {
         self.labels().is_empty() && self.fields().is_empty()
     }
@@ -46,13 +47,13 @@ impl SelectorArgs {
         Ok((labels, FieldSelector::parse(self.fields()).map_err(refused)?))
     }
 
-    /// The query parameters; a selector that cannot be read is an error before anything is asked.
+    /// The query parameters. An invalid selector fails here, before any request.
     pub fn query(&self) -> Result<Query> {
         self.parsed()?;
         Ok(Query::new().with("labelSelector", self.labels()).with("fieldSelector", self.fields()))
     }
 
-    /// Whether an object that was named in another way, by a file, is among those that are meant.
+    /// Whether an object that was named in a manifest matches the selectors.
     pub fn selects(&self, row: &KindRow, object: &Value) -> Result<bool> {
         let (labels, fields) = self.parsed()?;
         let selectable = row.selectable(object);
@@ -68,14 +69,14 @@ pub struct ChunkArgs {
     pub chunk_size: usize,
 }
 
-/// An object that was found.
+/// A selected object.
 #[derive(Clone, Debug)]
 pub struct Selected {
     /// Row of its kind.
     pub row: &'static KindRow,
     /// The object.
     pub object: Value,
-    /// File it was named by, empty where it was not.
+    /// The manifest that named it, or empty.
     pub source: String,
 }
 
@@ -85,13 +86,13 @@ impl Selected {
         self.object["metadata"]["name"].as_str().unwrap_or_default()
     }
 
-    /// Its namespace, empty for cluster-wide kinds.
+    /// Its namespace, empty for cluster-scoped kinds.
     pub fn namespace(&self) -> &str {
         self.object["metadata"]["namespace"].as_str().unwrap_or_default()
     }
 }
 
-/// What is looked for.
+/// The arguments that select objects.
 #[derive(Clone, Debug)]
 pub struct Selection<'a> {
     /// `TYPE NAME…`, `TYPE/NAME…`
@@ -106,12 +107,13 @@ pub struct Selection<'a> {
     pub all_namespaces: bool,
 }
 
-/// Finds the objects. What is not there is in the second list; a command goes on with the others.
+/// Fetches the selected objects. Errors for single objects are returned separately, so that the command can continue
+/// with the others.
 pub async fn select(context: &Context, selection: &Selection<'_>) -> Result<(Vec<Selected>, Vec<CliError>)> {
     select_in_chunks(context, selection, CHUNK_SIZE).await
 }
 
-/// The same, with lists read in chunks of that size (0 for all at once).
+/// Like [`select`], with the given page size (0 for no pagination).
 pub async fn select_in_chunks(
     context: &Context,
     selection: &Selection<'_>,
@@ -166,7 +168,7 @@ pub async fn select_in_chunks(
     Ok((found, errors))
 }
 
-/// The objects as the files say them, for commands with `--local`.
+/// Reads the objects from their manifests alone, for `--local`.
 pub async fn from_files(files: &FileArgs, context: &Context) -> Result<(Vec<Selected>, Vec<CliError>)> {
     let (manifests, errors) = manifest::read(files, context).await?;
     let selected =
@@ -174,16 +176,16 @@ pub async fn from_files(files: &FileArgs, context: &Context) -> Result<(Vec<Sele
     Ok((manifests.into_iter().map(selected).collect(), errors))
 }
 
-/// A whole list.
+/// A list with all pages combined.
 #[derive(Debug, Default)]
 pub struct ObjectList {
     /// Its objects, each with kind and version.
     pub items: Vec<Value>,
-    /// Revision to watch from.
+    /// The resourceVersion to watch from.
     pub resource_version: String,
 }
 
-/// Reads a list in chunks (0 for all at once). An empty namespace means all of them.
+/// Reads all pages of a list (`chunk_size` 0 for no pagination). An empty namespace means all namespaces.
 pub async fn list_all(
     context: &Context,
     row: &KindRow,
@@ -200,7 +202,7 @@ pub async fn list_all(
         all.resource_version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned();
         if let Value::Array(items) = list["items"].take() {
             all.items.extend(items.into_iter().map(|mut item| {
-                // Items of a typed list leave out what the list says; alone they must say it.
+                // List items omit their kind and apiVersion, which standalone objects need.
                 item["apiVersion"] = json!(row.api_version());
                 item["kind"] = json!(row.kind);
                 item

@@ -1,4 +1,4 @@
-//! What commands ask: the apiserver behind the bus, or a fake of it in tests.
+//! The API server as commands see it: reached over NATS, or faked in tests.
 
 use crate::error::{CliError, Result};
 use bytes::Bytes;
@@ -16,71 +16,71 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// How long someone at a terminal waits for one answer: a new leader is there within two seconds.
+/// Default request timeout. It covers a leader election, which takes under two seconds.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
-/// One change of what is watched.
+/// One watch event.
 #[derive(Clone, Debug)]
 pub struct WatchedChange {
-    /// What happened.
+    /// The event type.
     pub change: ChangeType,
-    /// The object now, or as it was last.
+    /// The object's new state, or its last state if it was deleted.
     pub object: Value,
 }
 
-/// Changes as they come.
+/// A stream of watch events.
 pub type Changes = BoxStream<'static, Result<WatchedChange>>;
 
-/// A watch that was opened.
+/// An open watch.
 pub struct Watched {
-    /// Row of the kind, with the columns that the definition of a custom kind gives it.
+    /// Row of the kind, including a CRD's printer columns.
     pub row: &'static KindRow,
-    /// What happens.
+    /// The events.
     pub changes: Changes,
 }
 
-/// Sends into a stream of logs or exec.
+/// The sending half of a logs, exec or port-forward stream.
 pub trait StreamWriter: Send {
-    /// Sends data of a channel; waits while the other side gives no credit.
+    /// Sends data on a channel, waiting for flow-control credit.
     fn send(&mut self, channel: u8, data: Bytes) -> BoxFuture<'_, Result<()>>;
-    /// Says that a channel is at its end.
+    /// Closes one channel.
     fn close(&mut self, channel: u8) -> BoxFuture<'_, Result<()>>;
-    /// Ends the stream and waits until that is said: who leaves otherwise is missed only after a while.
+    /// Ends the stream and waits until that is sent. Otherwise the peer notices only after a timeout.
     fn end(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
 }
 
-/// Receives from a stream of logs or exec.
+/// The receiving half of a stream.
 pub trait StreamReader: Send {
-    /// The next thing; nothing comes after the end.
+    /// Receives the next frame. `End` is the last one.
     fn next(&mut self) -> BoxFuture<'_, Result<Received>>;
 }
 
-/// Both ends of a stream.
+/// Both halves of a stream.
 pub type Duplex = (Box<dyn StreamWriter>, Box<dyn StreamReader>);
 
-/// What a command can ask of a cluster.
+/// The operations that commands perform on a cluster.
 pub trait Server: Send + Sync {
-    /// Carries one request to its answer, whatever its code.
+    /// Sends one request and returns its response, whatever the status code.
     fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse>>;
     /// Watches a collection; `query` holds selectors and the resourceVersion to start from.
     fn watch(&self, path: String, query: String) -> BoxFuture<'_, Result<Watched>>;
-    /// Enters the session of a ticket.
+    /// Connects to the stream that a ticket identifies.
     fn stream(&self, ticket: StreamTicket) -> BoxFuture<'_, Result<Duplex>>;
 }
 
-/// Whose connection it is, and for whom it asks.
+/// The identity that requests are sent with.
 #[derive(Clone, Debug)]
 pub struct Speaker {
-    /// The way onto the bus.
+    /// Credentials of the NATS connection.
     pub credentials: Credentials,
-    /// Another user, where the owner of the credentials does not ask for itself.
+    /// The user to authenticate as or impersonate, if it is not the owner of the credentials.
     pub on_behalf: Option<OnBehalf>,
 }
 
-/// The speaker or the reason why there is none, told when the first request needs it.
+/// Resolves the caller lazily, so that errors surface only at the first request.
 type SpeakerSource = Box<dyn Fn() -> Result<Speaker> + Send + Sync>;
 
-/// The cluster behind the bus; connects with the first request, so that `completion` and `--help` need no cluster.
+/// The API server, over NATS. It connects on the first request, so that `completion` and `--help` need no cluster.
 pub struct BusServer {
     speaker: SpeakerSource,
     timeout: Duration,
@@ -88,7 +88,7 @@ pub struct BusServer {
 }
 
 impl BusServer {
-    /// A cluster that is connected to when needed; `timeout` is for whole requests.
+    /// Creates a client that connects on demand. `timeout` applies to each request.
     pub fn new(speaker: impl Fn() -> Result<Speaker> + Send + Sync + 'static, timeout: Option<Duration>) -> Self {
         Self { speaker: Box::new(speaker), timeout: timeout.unwrap_or(REQUEST_TIMEOUT), connection: OnceCell::new() }
     }
@@ -135,7 +135,7 @@ impl Server for BusServer {
     }
 }
 
-/// What this program calls itself.
+/// The `User-Agent` of this client.
 pub fn user_agent() -> String {
     format!("kubus/{}", kubus_proto::VERSION)
 }

@@ -1,4 +1,4 @@
-//! A process in a container joined to this terminal: exec, attach, and whatever else runs something there.
+//! Connects this terminal to a process in a container, for `exec`, `attach`, `run` and `debug`.
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -14,14 +14,14 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-/// Pieces of input that wait to be sent.
+/// Capacity of the queue of stdin chunks.
 const INPUT_QUEUE: usize = 16;
-/// What shells add to the number of a signal for the exit code of what it ended.
+/// Shells report death by a signal as this plus the signal number.
 const SIGNALLED: i32 = 128;
-/// How long saying goodbye may take, in milliseconds.
+/// Timeout for closing a stream, in milliseconds.
 const GOODBYE_MS: u64 = 1_000;
 
-/// Asks for a stream and enters it.
+/// Requests a stream ticket and connects to the stream.
 pub async fn open(mut request: ApiRequest, context: &Context) -> Result<Duplex> {
     request.accept = STREAM_ACCEPT.to_owned();
     let answer = context.send(request).await?;
@@ -30,7 +30,7 @@ pub async fn open(mut request: ApiRequest, context: &Context) -> Result<Duplex> 
     context.server.stream(ticket).await
 }
 
-/// Whether a terminal can be had where one is wanted; says so where it cannot.
+/// Whether a TTY was requested and stdin is one. Warns if it was requested but is unavailable.
 pub fn terminal_wanted(tty: bool, stdin: bool, context: &Context) -> bool {
     let real = tty && stdin && std::io::stdin().is_terminal();
     if tty && !real {
@@ -39,16 +39,16 @@ pub fn terminal_wanted(tty: bool, stdin: bool, context: &Context) -> bool {
     real
 }
 
-/// Carries input and output between this terminal and a process until it ends; gives its exit code. Where the user
-/// leaves before that, it is an error that says nothing: [`CliError::Exit`].
+/// Relays input and output until the remote process exits, and returns its exit code. If the user interrupts first,
+/// returns a silent [`CliError::Exit`].
 pub async fn run(stdin: bool, tty: bool, duplex: Duplex, context: &Context) -> Result<i32> {
-    // A signal that nobody hears would end this process with its terminal still raw.
+    // An unhandled signal would kill this process with the terminal still in raw mode.
     let leaving = leaving()?;
     let _raw = if tty { Some(RawTerminal::enter()?) } else { None };
     converse(stdin, tty, duplex, leaving, context).await
 }
 
-/// Waits until the user interrupts, somebody ends this process, or its terminal is gone; gives the exit code for that.
+/// Waits for SIGINT, SIGTERM or SIGHUP, and returns the matching exit code.
 fn leaving() -> Result<impl Future<Output = i32>> {
     let kinds = (SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup());
     let (mut interrupted, mut ended, mut hung_up) = (signal(kinds.0)?, signal(kinds.1)?, signal(kinds.2)?);
@@ -62,8 +62,8 @@ fn leaving() -> Result<impl Future<Output = i32>> {
     })
 }
 
-/// Does work that the user may leave as a session. Once a process has listened to signals, they do not end it by
-/// themselves any more.
+/// Runs `work` until it finishes or a signal arrives. This is needed after a session, because once signal handlers are
+/// installed, signals no longer terminate the process.
 pub async fn unless_left<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let leaving = leaving()?;
     tokio::select! {
@@ -72,7 +72,7 @@ pub async fn unless_left<T>(work: impl Future<Output = Result<T>>) -> Result<T> 
     }
 }
 
-/// Raw mode of the terminal for as long as it lives, so that it is left on every way out.
+/// Keeps the terminal in raw mode until dropped, so that every exit path restores it.
 struct RawTerminal;
 
 impl RawTerminal {
@@ -84,19 +84,19 @@ impl RawTerminal {
 
 impl Drop for RawTerminal {
     fn drop(&mut self) {
-        // There is nobody left to tell.
+        // The error cannot be reported from a destructor.
         let _ = terminal::disable_raw_mode();
     }
 }
 
-/// What goes to the container.
+/// A message for the container.
 enum Outgoing {
     Input(Bytes),
     InputEnd,
     Resize,
 }
 
-/// Carries input and output until the process ends or the user has enough; gives the exit code.
+/// Relays input and output until the process exits or the user interrupts, and returns the exit code.
 async fn converse(
     stdin: bool,
     tty: bool,
@@ -120,7 +120,7 @@ async fn converse(
                 Outgoing::Resize => send_size(&mut *writer).await,
             };
             if sent.is_err() {
-                // Why it cannot be sent is told by the other direction.
+                // The receiving half reports the cause.
                 break;
             }
         }
@@ -143,7 +143,8 @@ async fn converse(
     };
     let ended = tokio::select! {
         result = receiving => match result {
-            // Nobody reads what the process says (`kubus exec x -- yes | head`); of a full disk the user is told.
+            // Stdout is closed (`kubus exec x -- yes | head`). Only real write errors, such as a full disk, are
+            // reported.
             Ok(None) => {
                 context.console.check().and(Err(CliError::Exit(SIGNALLED + SignalKind::pipe().as_raw_value())))
             }
@@ -157,13 +158,13 @@ async fn converse(
     ended
 }
 
-/// Ends a stream before the other side does.
+/// Closes a stream before the peer does.
 pub async fn leave(writer: Box<dyn StreamWriter>) {
-    // A cluster that cannot be told finds out by itself.
+    // If this fails, the peer times the stream out.
     let _ = tokio::time::timeout(Duration::from_millis(GOODBYE_MS), writer.end()).await;
 }
 
-/// Reads stdin in a thread of its own: a read of a terminal cannot be given up.
+/// Reads stdin on its own thread, because a terminal read cannot be cancelled.
 fn read_input(outgoing: mpsc::Sender<Outgoing>) {
     std::thread::spawn(move || {
         let mut buffer = vec![0; FRAME_BYTES];
@@ -193,7 +194,7 @@ fn watch_size(outgoing: mpsc::Sender<Outgoing>) -> Result<()> {
 }
 
 async fn send_size(writer: &mut dyn StreamWriter) -> Result<()> {
-    // A terminal that does not know its size keeps the default.
+    // If the size is unknown, the container keeps its default.
     let Ok((width, height)) = terminal::size() else { return Ok(()) };
     let size = json!({"Width": width, "Height": height}).to_string();
     writer.send(channel::RESIZE, Bytes::from(size)).await

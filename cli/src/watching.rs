@@ -1,4 +1,4 @@
-//! Waits for an object to become what is asked for, by watching it.
+//! Waits for conditions on objects by watching them.
 
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
@@ -10,13 +10,13 @@ use kubus_proto::{KindRow, Reason};
 use serde_json::Value;
 use std::time::Duration;
 
-/// How often a watch that ended is begun anew before waiting is given up.
+/// Maximum number of times that a watch is restarted.
 const RESTART_LIMIT: usize = 1_000;
-/// Pause before a watch that ended is begun anew.
+/// Delay before a watch is restarted.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits until `done` says so of the object (`None` once it is gone) and gives the last object seen.
-/// `timeout` is an error with `timed_out` as its text.
+/// Waits until `done` returns true for the object (`None` once it is deleted), and returns its last state. Fails with
+/// the message `timed_out` after `timeout`.
 pub async fn wait_until(
     context: &Context,
     row: &KindRow,
@@ -27,7 +27,7 @@ pub async fn wait_until(
     mut done: impl FnMut(Option<&Value>) -> Result<bool>,
 ) -> Result<Option<Value>> {
     let waiting = async {
-        // Where a watch may begin whose object has been at rest for longer than changes are kept.
+        // A current resourceVersion to watch from, for when the object's own has been compacted.
         let mut known = String::new();
         for _ in 0..RESTART_LIMIT {
             let now = match context.get(row, namespace, name).await {
@@ -57,7 +57,7 @@ pub async fn wait_until(
                         if error.is(Reason::Expired) || error.is(Reason::Gone) {
                             known = revision(context, row, namespace, name).await;
                         }
-                        // A watch that failed (a new leader, a gap) is begun anew from what is there now.
+                        // After a watch error (a new leader, a gap), start again from the current state.
                         break;
                     }
                 };
@@ -79,14 +79,14 @@ pub async fn wait_until(
     }
 }
 
-/// The revision at this moment, as a list of one object tells it; empty where it cannot be had.
+/// The current resourceVersion, from a list of the one object; empty on error.
 async fn revision(context: &Context, row: &KindRow, namespace: &str, name: &str) -> String {
     let query = Query::new().with("fieldSelector", format!("metadata.name={name}"));
     let list = context.list(row, namespace, query).await.unwrap_or_default();
     list["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Waits until there is an object that the query selects.
+/// Waits until at least one object matches the query.
 pub async fn wait_for_any(context: &Context, row: &KindRow, namespace: &str, query: Query) -> Result<()> {
     for _ in 0..RESTART_LIMIT {
         let list = context.list(row, namespace, query.clone().with("limit", 1)).await?;

@@ -1,4 +1,4 @@
-//! The apiservers of the cluster: what they are started with, and how they get a new encryption key while it goes on.
+//! The API server processes: their arguments, and encryption key rotation by rolling restart.
 
 use super::home::{Home, write_private};
 use super::process::{self, Process, program};
@@ -13,18 +13,18 @@ use std::time::{Duration, Instant};
 
 /// The audit policy of a new cluster.
 const AUDIT_POLICY: &str = include_str!("audit-policy.yaml");
-/// How long an apiserver may take to end.
+/// Grace period for an API server to exit.
 const STOP_GRACE: Duration = Duration::from_secs(10);
-/// How long it may take to know its leader again.
+/// Timeout for a restarted API server to catch up with the leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long one request for its metrics is waited for.
+/// Timeout of one metrics request.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many revisions it may be behind and count as caught up.
+/// Largest lag, in revisions, that counts as caught up.
 const LAG_LIMIT: u64 = 100;
-/// How often it is asked.
+/// Polling interval.
 const POLL: Duration = Duration::from_millis(25);
 
-/// Makes the files that all apiservers read, where there are none.
+/// Creates the encryption configuration and the audit policy if they are missing.
 pub fn ensure_files(home: &Home) -> anyhow::Result<()> {
     encryption::ensure(home)?;
     if !home.audit_policy().exists() {
@@ -33,7 +33,7 @@ pub fn ensure_files(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One apiserver.
+/// The process of API server `id`.
 pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let text = |path: std::path::PathBuf| path.display().to_string();
     let name = format!("apiserver-{id}");
@@ -62,8 +62,7 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     Process { name, program: program("kubus-apiserver"), arguments }
 }
 
-/// Gives the cluster a new encryption key. The apiservers restart one after the other, so that with several of them the
-/// others go on.
+/// Rotates the encryption key. The API servers restart one at a time, so a replicated cluster stays available.
 pub async fn rotate_encryption_key(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     if !spec.is_on_one_machine() {
         bail!(
@@ -96,12 +95,12 @@ pub async fn wait_for_all(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow:
     Ok(())
 }
 
-/// Waits until an apiserver answers and knows a leader.
+/// Waits until an API server responds and has caught up with a leader.
 pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
     let (name, deadline) = (format!("apiserver-{id}"), Instant::now() + START_TIMEOUT);
     while Instant::now() < deadline {
         process::check(home, &name)?;
-        // Only metrics can be requested from one process.
+        // Metrics are the only request that can address one specific process.
         if tokio::time::timeout(METRICS_TIMEOUT, kubus_client::metrics::of(bus, &name))
             .await
             .is_ok_and(|text| matches!(text, Ok(Some(_))))
@@ -117,7 +116,7 @@ pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
 /// Whether there is a leader and member `id` is close behind it, so that the next member can be stopped.
 async fn is_caught_up(bus: &Bus, id: u64) -> bool {
     let Ok(members) = super::members::list(bus).await else { return false };
-    // An older leader does not say that it leads.
+    // A leader of an older release does not mark itself in the member list.
     let has_leader = ready::status(bus).await.is_ok_and(|status| status.leader.is_some());
     has_leader && members.iter().all(|member| member.id != id || member.lag.is_none_or(|lag| lag <= LAG_LIMIT))
 }

@@ -1,4 +1,4 @@
-//! `kubus backup`: everything that the apiservers store, as one file.
+//! `kubus backup`: writes all stored API objects to one file, and verifies such files.
 
 use super::progress::step;
 use super::spec::ClusterSpec;
@@ -10,7 +10,7 @@ use kubus_proto::request::Method;
 use std::path::Path;
 use std::process::Command;
 
-/// Carries out what was asked.
+/// Runs the subcommand.
 pub async fn run(args: &BackupArgs, home: &Home) -> anyhow::Result<()> {
     match &args.command {
         BackupCommand::Create { file } => create(home, file).await,

@@ -1,4 +1,4 @@
-//! This host's side of the cluster's key registry.
+//! Registers this host's keys in the cluster's key registry, and renews a worker's token.
 
 use super::spec::ClusterSpec;
 use super::{Home, home, pki, ready};

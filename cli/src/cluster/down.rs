@@ -1,4 +1,4 @@
-//! `kubus down`: nothing of the cluster is left running; with `--purge` its files go too.
+//! `kubus down`: stops the cluster's processes and containers; `--purge` also deletes its files.
 
 use super::progress::step;
 use super::spec::ClusterSpec;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Processes that only use the API.
 const CLIENTS: [&str; 4] = ["ingress-", "gateway-", "controllers-", "scheduler-"];
-/// How long a process may take to end in order.
+/// Grace period for a process to exit.
 const GRACE: Duration = Duration::from_secs(5);
 
 pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
@@ -19,14 +19,14 @@ pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
     end(args.purge, false, &home)
 }
 
-/// Ends this machine's part of the cluster, and removes it with `purge`; with `force` also where its containers stay because no
-/// engine answers.
+/// Stops this machine's part of the cluster, and deletes it with `purge`. With `force`, it continues even if the
+/// containers cannot be removed, e.g. because the Docker daemon is down.
 pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     let Some(spec) = ClusterSpec::load(home)? else {
         eprintln!("No cluster in {}; nothing to stop", home.root().display());
         return Ok(());
     };
-    // Until the end, also of the home: whoever waits would start a cluster in what is being removed.
+    // Held through the purge: a waiting `kubus up` would otherwise start a cluster in a directory being removed.
     let _lock = up::lock(home)?;
     home.create()?;
     let _paused = supervise::pause(home)?;
@@ -36,7 +36,7 @@ pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     }
     supervise::end(home)?;
     processes(home)?;
-    // Who only has a control plane needs no engine.
+    // A host without nodes needs no Docker daemon.
     if spec.runtime == Runtime::Docker && !spec.nodes.is_empty() {
         let progress = step("Removing containers");
         match containers(&spec, "purge", &[]) {
@@ -67,10 +67,10 @@ pub fn remove_node_data(home: &Home, node: &str) -> anyhow::Result<()> {
     .with_context(|| format!("cannot remove {}", directory.display()))
 }
 
-/// Ends every process of this machine in order.
+/// Stops all processes of this machine gracefully.
 pub fn processes(home: &Home) -> anyhow::Result<()> {
     let progress = step("Stopping processes");
-    // Those that act go first, so that nobody sees the stop as a fault and repairs it; the bus goes last.
+    // Stop the controllers first, so that they do not react to the shutdown as to a failure, and NATS last.
     let count = process::known(home).len();
     for prefixes in [&CLIENTS[..], &["nodeagent-"], &["apiserver-"], &["nats-"]] {
         process::stop(home, &named(home, prefixes), GRACE)?;
@@ -95,8 +95,8 @@ fn named(home: &Home, prefixes: &[&str]) -> Vec<String> {
     process::known(home).into_iter().filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))).collect()
 }
 
-/// Lets the node agent's program do something to all containers of the cluster or of one node; this program itself
-/// does not know Docker.
+/// Runs a node agent subcommand on the containers of the cluster or of one node. The CLI has no Docker client of its
+/// own.
 pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Result<()> {
     let paths: Vec<String> = spec.settings.host_path_arguments().collect();
     node_agent(

@@ -1,5 +1,5 @@
-//! The keys that encrypt Secrets on the apiservers' disks: an EncryptionConfiguration apart from the data, which all
-//! apiservers of the cluster read. <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/>
+//! The keys that encrypt Secrets at rest: an EncryptionConfiguration that all API servers read, stored apart from the
+//! data. <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/>
 
 use super::Home;
 use super::home::write_private;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 /// Length of a key, in bytes.
 const SECRET_BYTES: usize = 32;
-/// What the names of keys begin with.
+/// Prefix of key names.
 const NAME: &str = "key";
 
 /// The file that holds the keys.
@@ -19,7 +19,7 @@ pub fn file(home: &Home) -> PathBuf {
     home.pki("encryption.yaml")
 }
 
-/// Makes the file where there is none.
+/// Creates the file if it is missing.
 pub fn ensure(home: &Home) -> anyhow::Result<()> {
     if file(home).exists() {
         return Ok(());
@@ -34,13 +34,13 @@ pub fn ensure(home: &Home) -> anyhow::Result<()> {
 /// One step of changing the key. Every API server restarts after each. Old keys stay, because backups need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A new key comes last: everybody can read what it will encrypt.
+    /// Appends a new key, so that every API server can decrypt with it before any encrypts with it.
     Add,
-    /// It comes first: it encrypts, and everything stored is written anew.
+    /// Moves the new key to the front. It then encrypts, and all stored Secrets are rewritten.
     Promote,
 }
 
-/// Takes a step in the file.
+/// Applies a step to the file.
 pub fn take(step: Step, home: &Home) -> anyhow::Result<()> {
     let path = file(home);
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -50,7 +50,7 @@ pub fn take(step: Step, home: &Home) -> anyhow::Result<()> {
     write(home, &configuration)
 }
 
-/// Every list of keys in the configuration, changed; `make` makes the key with a number.
+/// Applies a step to every key list in the configuration. `make` creates the key with a given number.
 fn change(step: Step, configuration: &mut Value, make: fn(u64) -> Value) {
     let rules = configuration["resources"].as_array_mut().into_iter().flatten();
     let providers = rules.filter_map(|rule| rule["providers"].as_array_mut()).flatten();

@@ -1,4 +1,4 @@
-//! Where a cluster's files are: one folder, one function a file.
+//! The layout of a cluster's home directory, with one method per path.
 
 use anyhow::Context;
 use std::io::ErrorKind;
@@ -6,59 +6,59 @@ use std::path::{Path, PathBuf};
 
 pub use kubus_client::credentials::write_private;
 
-/// The folder of one cluster (`$KUBUS_HOME`, `~/.kubus`).
+/// The home directory of one cluster (`$KUBUS_HOME`, `~/.kubus`).
 #[derive(Clone, Debug)]
 pub struct Home {
     root: PathBuf,
 }
 
 impl Home {
-    /// The home at `root`; a relative path is taken from the current folder.
+    /// The home at `root`; a relative path is resolved against the working directory.
     pub fn at(root: PathBuf) -> Self {
         Self { root: std::path::absolute(&root).unwrap_or(root) }
     }
 
-    /// The folder itself.
+    /// The directory itself.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// What was asked for.
+    /// The cluster's saved configuration.
     pub fn spec(&self) -> PathBuf {
         self.root.join("cluster.json")
     }
 
-    /// Credentials of one identity. A `:` in an identity stays: it is a common character of Linux file names.
+    /// Credentials of one identity. A `:` in the identity is kept, since it is valid in Linux file names.
     pub fn credentials(&self, identity: &str) -> PathBuf {
         self.credentials_folder().join(format!("{identity}.json"))
     }
 
-    /// All credentials.
+    /// The directory of all credentials files.
     pub fn credentials_folder(&self) -> PathBuf {
         self.root.join("credentials")
     }
 
-    /// Certificates and their keys.
+    /// A certificate or key file.
     pub fn pki(&self, file: &str) -> PathBuf {
         self.root.join("pki").join(file)
     }
 
-    /// What the audit log notes.
+    /// The audit policy.
     pub fn audit_policy(&self) -> PathBuf {
         self.root.join("audit-policy.yaml")
     }
 
-    /// What kubectl and client libraries read.
+    /// The kubeconfig for kubectl and client libraries.
     pub fn kubeconfig(&self) -> PathBuf {
         self.root.join("kubeconfig")
     }
 
-    /// Configuration of bus server `id`.
+    /// Configuration of NATS server `id`.
     pub fn nats_config(&self, id: u64) -> PathBuf {
         self.root.join("nats").join(format!("nats-{id}.conf"))
     }
 
-    /// Data of one process.
+    /// Data directory of one process.
     pub fn data(&self, process: &str) -> PathBuf {
         self.root.join("data").join(process)
     }
@@ -84,27 +84,27 @@ impl Home {
         self.root.join("logs").join(format!("{process}.log"))
     }
 
-    /// Process id of one process.
+    /// PID file of one process.
     pub fn pid(&self, process: &str) -> PathBuf {
         self.run_folder().join(format!("{process}.pid"))
     }
 
-    /// When one process started, in the kernel's ticks.
+    /// Start time of one process, in clock ticks since boot.
     pub fn started(&self, process: &str) -> PathBuf {
         self.run_folder().join(format!("{process}.started"))
     }
 
-    /// Command line of one process, from before it is started until its id is noted.
+    /// Command line of one process. It exists from just before the spawn until the PID file is written.
     pub fn starting(&self, process: &str) -> PathBuf {
         self.run_folder().join(format!("{process}.starting"))
     }
 
-    /// All process ids.
+    /// The directory of PID files.
     pub fn run_folder(&self) -> PathBuf {
         self.root.join("run")
     }
 
-    /// Makes the folders, readable by their owner only: keys are in them.
+    /// Creates the directories with owner-only permissions, because they hold keys.
     pub fn create(&self) -> std::io::Result<()> {
         use std::os::unix::fs::DirBuilderExt;
         for folder in ["", "credentials", "pki", "nats", "data", "logs", "run", "backups"] {

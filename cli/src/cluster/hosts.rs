@@ -15,19 +15,19 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// How long a new cluster may take to have its first namespaces.
+/// Timeout for a new cluster to create its system namespaces.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the list of control planes may take.
+/// Timeout for fetching the list of control planes.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often namespaces are looked for.
+/// Polling interval while waiting for the namespaces.
 const POLL: Duration = Duration::from_millis(25);
 
-/// This host's address towards the cluster.
+/// This host's source address on the route to the cluster.
 fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
     let server = servers.iter().find_map(|server| server.strip_prefix("tls://")?.parse::<SocketAddr>().ok());
     let server = server.context("the token contains no control plane address")?;
     let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
-    // Nothing is sent: the system only says which way it would go.
+    // Connecting a UDP socket sends nothing; it only selects a route.
     socket.connect(server).with_context(|| format!("no route to {server}"))?;
     Ok(socket.local_addr()?.ip())
 }
@@ -88,7 +88,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     for (name, text) in &answer.files {
         home::write_private(&home.pki(name), text.as_bytes())?;
     }
-    // Whoever had this address before is gone, even where nobody has taken it out of the list yet.
+    // Drop any earlier control plane at this address: it is gone, even if it is still listed.
     let is_there = |(id, at): &(&u64, &IpAddr)| **at != address || Some(**id) == answer.id;
     let control_planes = answer.control_planes.iter().filter(is_there);
     spec.control_planes = control_planes.map(|(id, at)| ControlPlane::on_host(*id, *at)).collect();
@@ -121,7 +121,7 @@ fn host_name() -> anyhow::Result<String> {
     if name.is_empty() { bail!("the hostname is empty; set the node's name with --node-name") } else { Ok(name) }
 }
 
-/// Makes the list of control planes that hosts join by, or corrects this host's address in it.
+/// Creates the list of control planes that joining hosts read, or updates this host's address in it.
 pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     if spec.is_on_one_machine() {
         return Ok(());
@@ -147,9 +147,9 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     let deadline = Instant::now() + NAMESPACE_TIMEOUT;
     loop {
         match bus.request_ok(request.clone()).await {
-            // It is there, and knows better.
+            // The existing list is authoritative.
             Err(BusError::Api(error)) if error.reason == Reason::AlreadyExists => return Ok(()),
-            // A new leader makes the namespace a moment after it is elected.
+            // A new leader creates the namespace shortly after its election.
             Err(BusError::Api(error)) if error.reason == Reason::NotFound && Instant::now() < deadline => {
                 tokio::time::sleep(POLL).await;
             }
@@ -158,7 +158,7 @@ pub async fn register(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     }
 }
 
-/// Where all control planes are, as the cluster knows it.
+/// Fetches the ConfigMap that lists the control planes' addresses.
 pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
     let path = format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}");
     Ok(codec::decode(
@@ -166,8 +166,9 @@ pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
     )?)
 }
 
-/// Takes over which control planes have come and gone since this host joined. Bus servers go to those that they know, and let
-/// in nobody without the cluster's password: where the others run a release that offers none, all depends on this.
+/// Updates the saved control planes from the cluster's list. NATS servers connect to the routes in their configuration
+/// and reject peers without the cluster password. If the peers run a release that sends none, only these routes connect
+/// them.
 pub async fn learn(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if spec.is_on_one_machine() || !spec.is_control_plane() {
         return Ok(());
@@ -177,19 +178,19 @@ pub async fn learn(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
     spec.save(home)
 }
 
-/// The same over an open connection, without saving.
+/// Like [`learn`], over an open connection and without saving.
 pub async fn learn_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     let mut known = control_planes(&list(bus, "").await?);
-    // Whoever had this address before is gone.
+    // Any earlier control plane at this address is gone.
     known.retain(|one| one.address != spec.address || spec.control_planes.contains(one));
-    // Without this host it is no list, or one that this host is to leave.
+    // A list without this host is either missing or one that this host was removed from.
     if known.iter().any(|one| one.address == spec.address) {
         spec.control_planes = known;
     }
     Ok(())
 }
 
-/// The control planes in a list, by their ids. Beside them stands the next id, which has no address.
+/// Parses the control planes in the ConfigMap, sorted by ID. The next-ID entry has no address and is skipped.
 fn control_planes(list: &Value) -> Vec<ControlPlane> {
     let all = list["data"].as_object().into_iter().flatten();
     let one = |(id, at): (&String, &Value)| Some(ControlPlane::on_host(id.parse().ok()?, at.as_str()?.parse().ok()?));

@@ -1,4 +1,4 @@
-//! Who of the cluster is on this machine: each has credentials of its own.
+//! The NATS identities of this machine's components. Each has its own credentials.
 
 use super::spec::ClusterSpec;
 use kubus_client::identity::Role;

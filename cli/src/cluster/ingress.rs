@@ -1,4 +1,4 @@
-//! The Ingress controller of this machine: which ports it takes clients at, and how it is started.
+//! This machine's Ingress controller: its ports and its process.
 
 use super::Home;
 use super::process::{Process, program};
@@ -7,21 +7,23 @@ use super::{Runtime, UpArgs};
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
 
-/// Most ports that are tried.
+/// Maximum number of ports to try.
 const TRIES: u16 = 100;
-/// Ports that nobody asks for by number and the system gives to nobody by itself: these are only taken once there is an Ingress.
+/// Ports that are neither well known nor ephemeral. They should stay free, because the controller binds its ports only
+/// once an Ingress exists.
 const QUIET_PORTS: std::ops::Range<u16> = 20_000..30_000;
 
-/// Where clients of Ingresses come in.
+/// The listening ports of the Ingress controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IngressPorts {
-    /// For HTTP.
+    /// HTTP port.
     pub http: u16,
-    /// For HTTPS.
+    /// HTTPS port.
     pub https: u16,
 }
 
-/// The ports for a cluster that `has` some or none yet. `free_port` gives its argument where nobody listens there.
+/// Chooses the ports, given those that the cluster already `has`. `free_port` returns its argument if that port is
+/// free.
 pub fn ports(
     has: Option<IngressPorts>,
     args: &UpArgs,
@@ -46,14 +48,14 @@ pub fn ports(
     })
 }
 
-/// The first of them that nobody has, or else whichever the system gives.
+/// The first free port of `ports`, or else an ephemeral one.
 fn first_free(mut ports: impl Iterator<Item = u16>, free_port: &mut impl FnMut(u16) -> u16) -> u16 {
     ports.find(|port| free_port(*port) == *port).unwrap_or_else(|| free_port(0))
 }
 
 impl ClusterSpec {
-    /// Gives a machine that has control plane and pods an Ingress controller. From elsewhere pods cannot be reached, and
-    /// simulated ones nowhere.
+    /// Enables the Ingress controller on a control plane with Docker nodes. Other hosts cannot reach pods, and
+    /// simulated pods are not reachable at all.
     pub(super) fn change_ingress(
         &mut self,
         args: &UpArgs,
@@ -78,7 +80,7 @@ impl ClusterSpec {
     }
 }
 
-/// The process, where this machine has one.
+/// The controller's process, if this machine runs one.
 pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
     let (name, ports) = spec.ingress_name()?;
     let arguments = [

@@ -1,4 +1,4 @@
-//! The kubeconfig of a cluster: complete in itself, for kubectl, helm and client libraries.
+//! Writes the cluster's self-contained kubeconfig for kubectl, helm and client libraries.
 
 use super::Home;
 use super::spec::ClusterSpec;
@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
-/// Writes the cluster, its admin and their context; what users added, a namespace among it, stays.
+/// Writes the cluster, admin user and context entries. User additions, such as a default namespace, are kept.
 pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let encoded = |file: &str| -> anyhow::Result<String> {
         let path = home.pki(file);

@@ -11,11 +11,11 @@ use kubus_proto::server_status::Member;
 use kubus_proto::{ApiRequest, Reason, codec};
 use std::time::Duration;
 
-/// How long a membership change may take, which includes a new member's catching up.
+/// Timeout of a membership change, which includes a new member's catch-up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a quorum is waited for. An election fits into it.
+/// Timeout for a quorum read, long enough for an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a process may take to exit.
+/// Grace period for a process to exit.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the subcommand.
@@ -105,7 +105,7 @@ async fn remove(home: &Home, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The member leaves Raft before it gets an empty store, so it never votes on what it forgot.
+/// The member leaves Raft before it gets an empty store, so it never votes with a log that lost entries.
 async fn repair(home: &Home, id: u64) -> anyhow::Result<()> {
     ensure!(
         ClusterSpec::existing(home)?.local().any(|one| one.id == id),

@@ -1,8 +1,8 @@
-//! `kubus up`, `down` and `node`: the processes of a cluster on this machine. `kubus token`, `join`, `leave` and `member`:
-//! a cluster over several hosts.
+//! Cluster lifecycle commands: `kubus up`, `down` and `node` for this machine, and `kubus token`, `join`, `leave` and
+//! `member` for multi-host clusters.
 //!
-//! `spec` is what was asked for, `identity`, `nats` and `pki` turn it into configuration (pure but for key generation),
-//! `process` starts and stops, `ready` does what is left to do once processes run, `up`, `down` and `node` are the commands.
+//! `spec` is the saved configuration. `identity`, `nats` and `pki` derive files from it, `process` starts and stops
+//! processes, `ready` waits for them and finishes the setup, and `supervise` keeps them running.
 
 use clap::{Args, Subcommand, ValueEnum};
 use std::net::IpAddr;
@@ -58,7 +58,7 @@ pub enum Runtime {
 }
 
 impl Runtime {
-    /// As flags and files write it.
+    /// The name used in flags and files.
     pub fn as_str(self) -> &'static str {
         match self {
             Runtime::Docker => "docker",

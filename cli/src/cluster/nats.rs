@@ -1,4 +1,4 @@
-//! The bus server: its configuration as text, and which program it is.
+//! The NATS server: renders its configuration and finds its binary.
 
 use super::spec::{ClusterSpec, ControlPlane};
 use super::{Home, Runtime};
@@ -8,19 +8,19 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The oldest version that may run a cluster: older ones put their pings off while they send into a dead route, so a
-/// route to a lost host is never noticed.
+/// The oldest supported version. Older ones defer pings while they send into a dead route, so they never detect a lost
+/// host.
 const OLDEST: (u32, u32) = (2, 10);
 
-/// Name that bus servers give each other beside their password.
+/// User name that NATS servers authenticate their routes with.
 const SERVERS: &str = "kubus";
 
 /// Unanswered pings after which a route is dropped. With one every 250 ms, a dead host is noticed within a second.
 const PING_MAX: u8 = 2;
-/// The same on one machine or with simulated nodes, where silence means overload and reconnecting adds to it.
+/// The limit on one machine or with simulated nodes, where missed pings mean overload and reconnecting adds to it.
 const BUSY_PING_MAX: u8 = 20;
 
-/// The configuration of one bus server, which believes whomever `trust` vouches for.
+/// Renders the configuration of one NATS server, which accepts the users that the operator in `trust` has signed.
 pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust) -> String {
     let quoted = |path: PathBuf| format!("{:?}", path.display().to_string());
     let tls = format!(
@@ -45,7 +45,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
         id = own.id,
         listen = SocketAddr::new(own.address, own.client),
     );
-    // A host's bus server lets others join at any time.
+    // In a multi-host cluster, even a single NATS server accepts routes, since others may join at any time.
     if spec.control_planes.len() > 1 || !spec.is_on_one_machine() {
         // Keeps the servers of an earlier epoch out.
         let password =
@@ -59,7 +59,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
             text,
             "cluster {{\n  name: \"{}\"\n  listen: \"{}\"\n  routes: [{}]\n  \
              ping_interval: \"250ms\"\n  ping_max: {ping_max}\n  \
-             # Users have certificates too. Servers that hear of each other use this by themselves.\n  \
+             # Users have certificates too. Routes to discovered servers use these credentials as well.\n  \
              authorization {{ user: \"{SERVERS}\", password: \"{password}\" }}\n  \
              tls {{\n  {tls}\n  verify: true\n  }}\n}}\n\n",
             spec.id,

@@ -66,7 +66,8 @@ fn subject_name(text: &str) -> anyhow::Result<String> {
     Ok(text.to_ascii_lowercase())
 }
 
-/// What `cluster.json` and join tokens keep. The defaults describe a cluster of an earlier release, which stored none of it.
+/// The settings saved in `cluster.json` and join tokens. The defaults describe a cluster of an earlier release, which
+/// stored none of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {

@@ -1,4 +1,4 @@
-//! `kubus node …`: nodes come, go, are powered off and on again; messages as minikube's.
+//! `kubus node`: adds, deletes, stops and starts the nodes of this machine. Messages follow minikube's.
 
 use super::process::{self, start};
 use super::progress::step;
@@ -10,20 +10,20 @@ use kubus_proto::{ApiRequest, codec, subject};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// How long a new node may take to become Ready.
+/// Timeout for a new node to become Ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long an agent may take to end in order.
+/// Grace period for a node agent to exit.
 const GRACE: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(25);
 
 pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
-    // Where there is no cluster, there is nothing to lock either.
+    // The spec is loaded first, because a missing home cannot be locked.
     let spec = ClusterSpec::existing(&home)?;
     if let NodeCommand::List = args.command {
         return list(&spec, &home).await;
     }
     let _lock = up::lock(&home)?;
-    // Whoever had the lock before may have changed it: a node that was deleted must not come back.
+    // Reload under the lock: its previous holder may have deleted a node, which must not come back.
     let mut spec = ClusterSpec::existing(&home)?;
     if spec.runtime == Runtime::Sim {
         bail!("simulated nodes share one process; set their number with: kubus up --nodes N");
@@ -59,7 +59,7 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
             Ok(())
         }
         NodeCommand::Delete { name } => {
-            // Whoever watches over the processes must not start it again.
+            // Mark it stopped first, so that the supervisor does not restart it.
             spec.node_mut(&name)?.stopped = true;
             spec.save(&home)?;
             eprintln!("* Deleting node {name} from cluster {}", spec.name);
@@ -83,7 +83,7 @@ fn agent(node: &str) -> String {
 }
 
 async fn list(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
-    // The names are known without the cluster; where it does not answer, the addresses are not.
+    // The names come from the spec. If the API server is down, the addresses show as `<none>`.
     let nodes = objects(home).await.unwrap_or_default();
     let items = || nodes["items"].as_array().into_iter().flatten();
     for node in &spec.nodes {

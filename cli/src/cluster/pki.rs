@@ -1,5 +1,5 @@
-//! Keys: the cluster's certificate authority, the bus servers' certificate, the admin user's, the bus' authority, and an
-//! nkey for each identity. A gateway makes its own.
+//! Keys and certificates: the cluster CA, the NATS server and admin certificates, the NATS operator, and an nkey for
+//! each identity. Gateways issue their own serving certificates.
 
 use super::Home;
 use super::home::write_private;
@@ -15,7 +15,7 @@ use rcgen::{
 };
 use std::time::Duration;
 
-/// File of the bus' authority.
+/// File with the NATS operator and account keys.
 const BUS: &str = "bus.json";
 
 /// The CA's common name.
@@ -72,19 +72,19 @@ pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Lets the next [`ensure`] make the one certificate anew that names an address.
+/// Deletes the NATS server certificate, the only one that names the host's address, so that [`ensure`] reissues it.
 pub fn forget_address(home: &Home) -> anyhow::Result<()> {
     super::home::remove(&home.pki("server.crt"))
 }
 
-/// Lets the next [`ensure`] issue admin credentials with new keys.
+/// Deletes the admin credentials, so that [`ensure`] issues them with new keys.
 pub fn forget_admin(home: &Home) -> anyhow::Result<()> {
     [home.pki("admin.crt"), home.pki("admin.key"), home.credentials("admin")]
         .iter()
         .try_for_each(|file| super::home::remove(file))
 }
 
-/// What revokes the admin certificate.
+/// The key ID by which the admin certificate is revoked.
 pub fn admin_key_id(home: &Home) -> anyhow::Result<String> {
     Ok(certificate::read(&home.pki("admin.crt")).context("cannot read the admin certificate")?.key_id)
 }
@@ -100,23 +100,23 @@ pub fn stored_identities(home: &Home) -> anyhow::Result<Vec<String>> {
         .collect())
 }
 
-/// Whether a file leads to these servers, the nearest first. Agents add others that they hear of.
+/// Whether the credentials list all of `servers`, with the same one first. Node agents add servers that they discover.
 fn knows(credentials: &Credentials, servers: &[String]) -> bool {
     let known = &credentials.servers;
     known.first() == servers.first() && servers.iter().all(|server| known.contains(server))
 }
 
-/// Writes the file of an identity.
+/// Writes an identity's credentials file.
 pub fn keep(home: &Home, credentials: &Credentials) -> anyhow::Result<()> {
     Ok(credentials.save(&home.credentials(&credentials.identity))?)
 }
 
-/// Where the authority of the bus is.
+/// Path of the NATS operator's keys.
 pub fn bus_file(home: &Home) -> std::path::PathBuf {
     home.pki(BUS)
 }
 
-/// The authority of the bus, made where there is none.
+/// Loads the NATS operator, creating it if it is missing.
 pub fn bus(home: &Home) -> anyhow::Result<Authority> {
     let path = bus_file(home);
     match std::fs::read(&path) {
@@ -135,7 +135,7 @@ pub fn public_key(home: &Home, identity: &str) -> anyhow::Result<String> {
     Ok(nkeys::KeyPair::from_seed(&Credentials::load(&home.credentials(identity))?.seed)?.public_key())
 }
 
-/// Each apiserver takes its own host's bus server first; the others are spread.
+/// Index of the preferred NATS server: an API server's own, and round-robin for other identities.
 fn nearest(identity: &str, position: usize, spec: &ClusterSpec) -> usize {
     let own = identity.strip_prefix("apiserver-").and_then(|id| id.parse::<usize>().ok()).map(|id| id - 1);
     own.unwrap_or(position % spec.control_planes.len())
@@ -147,7 +147,7 @@ fn name(text: &str) -> DistinguishedName {
     name
 }
 
-/// The certificate in the kubeconfig: the user and the group that kubeadm gives.
+/// Issues the kubeconfig's client certificate, with kubeadm's user and group.
 fn make_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<()> {
     let ca_key = KeyPair::from_pem(&std::fs::read_to_string(home.pki("ca.key"))?)?;
     let issuer = Issuer::from_ca_cert_pem(authority, ca_key)?;
@@ -173,7 +173,7 @@ fn make_authority(home: &Home) -> anyhow::Result<()> {
     expire_after(&mut ca, CA_LIFETIME);
     let ca_certificate = ca.self_signed(&ca_key)?;
     write_private(&home.pki("ca.key"), ca_key.serialize_pem().as_bytes())?;
-    // Last, since its presence says that both are there.
+    // Written last, because its presence means that both files exist.
     write_private(&home.pki("ca.crt"), ca_certificate.pem().as_bytes())?;
     Ok(())
 }
@@ -190,7 +190,7 @@ fn make_server(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     server.distinguished_name = name("kubus-bus");
     server.use_authority_key_identifier_extension = true;
     server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    // Routes between bus servers are mutual: the same certificate serves both sides.
+    // Routes between NATS servers use mutual TLS, with the same certificate on both sides.
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     expire_after(&mut server, spec.settings.lifetime());
     let certificate = server.signed_by(&key, &issuer)?;

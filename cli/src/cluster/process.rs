@@ -1,4 +1,4 @@
-//! Processes of a cluster: started detached, found again by their pid files, stopped in order.
+//! Cluster processes: started detached, tracked by PID files and stopped gracefully.
 
 use super::Home;
 use anyhow::{Context, anyhow, bail};
@@ -12,25 +12,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long the pods of a node that is powered off in order may take; agents give them 30 s and some for themselves.
+/// Timeout of a graceful node shutdown. Node agents give pods 30 s and need some time themselves.
 const POWER_OFF_LIMIT: Duration = Duration::from_secs(45);
-/// How often a process that should end is looked at.
+/// Polling interval while waiting for a process to exit.
 const POLL: Duration = Duration::from_millis(10);
-/// How much of a dead process' log is shown.
+/// Number of log lines shown for a process that exited.
 const LOG_TAIL_LINES: usize = 5;
 
-/// Size of an allocation that goes back to the system when it is freed, in bytes: less than one of sled's buffers.
+/// Allocations of at least this many bytes are returned to the OS when freed. It is smaller than one of sled's buffers.
 const LARGE_BYTES: &str = "1048576";
-/// How many heaps the threads of a process share. By default the C library makes eight for each core, and keeps in each what the
-/// busiest moment took: a third of a busy apiserver's memory.
+/// Number of malloc arenas. By default glibc creates eight per core and each keeps its peak size, which adds up to a
+/// third of a busy API server's memory.
 const HEAPS: &str = "4";
 
 /// How to start one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// Names its log and pid file.
+    /// Name of its log and PID files.
     pub name: String,
-    /// What to run.
+    /// The binary.
     pub program: PathBuf,
     /// Its arguments.
     pub arguments: Vec<String>,
@@ -62,31 +62,30 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// The id of a running process, `None` where it does not run.
+/// The PID of a process, if it is running.
 pub fn running(home: &Home, name: &str) -> Option<i32> {
     noted(home, name).or_else(|| unnoted(home, name))
 }
 
-/// The same where its id was written down, which is the last step of a start. A file beside the pid file names the moment the
-/// process started, since ids are used again.
+/// The PID from the PID file, which is written last at startup. The recorded start time guards against PID reuse.
 pub fn noted(home: &Home, name: &str) -> Option<i32> {
     let id = std::fs::read_to_string(home.pid(name)).ok()?.trim().parse().ok()?;
     let started = std::fs::read_to_string(home.started(name)).ok()?;
     (start_time(id)? == started.trim()).then_some(id)
 }
 
-/// The same where whoever started it was killed before writing the id down: the command line stands in a file since before
-/// the start. Otherwise nobody would end it, and it would hold its port and its data for ever.
+/// Finds a process whose parent was killed before writing the PID file, by the command line saved before the spawn.
+/// Otherwise it could never be stopped, and would hold its port and data forever.
 fn unnoted(home: &Home, name: &str) -> Option<i32> {
     let wanted = std::fs::read(home.starting(name)).ok().filter(|line| !line.is_empty())?;
     let all = std::fs::read_dir("/proc").ok()?.flatten();
     all.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()).find(|id| {
-        // A script's line begins with its interpreter.
+        // A script's command line starts with its interpreter.
         std::fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line.ends_with(&wanted))
     })
 }
 
-/// Names of all processes that were started and not forgotten.
+/// Names of all processes that have PID files or are starting.
 pub fn known(home: &Home) -> Vec<String> {
     let folder = std::fs::read_dir(home.run_folder()).into_iter().flatten().flatten();
     let name = |file: std::fs::DirEntry| {
@@ -100,20 +99,20 @@ pub fn known(home: &Home) -> Vec<String> {
     names
 }
 
-/// Whoever starts or forgets a process has this.
+/// Takes the lock that serializes changes to the PID files.
 fn turn(home: &Home) -> anyhow::Result<Flock<File>> {
     lock(&home.run_folder().join("lock"))
 }
 
 fn forget(home: &Home, name: &str) {
     for file in [home.pid(name), home.started(name), home.starting(name)] {
-        // Usually one of them is not there.
+        // Usually one of them does not exist.
         let _ = std::fs::remove_file(file);
     }
 }
 
-/// Forgets what ran before the host was started last. After a power failure its ids are other processes', which at a start
-/// like the one before may even have begun at the same moment.
+/// Removes the PID files of a previous boot. After a power failure their PIDs belong to other processes, which in a
+/// similar boot may even have the same start time.
 pub fn forget_earlier(home: &Home) -> anyhow::Result<()> {
     let Ok(boot) = std::fs::read_to_string("/proc/sys/kernel/random/boot_id") else { return Ok(()) };
     let path = home.run_folder().join("boot");
@@ -121,7 +120,7 @@ pub fn forget_earlier(home: &Home) -> anyhow::Result<()> {
     if before.as_ref() == Some(&boot) {
         return Ok(());
     }
-    // A home of an earlier release does not tell: its processes may run.
+    // A home of an earlier release has no boot ID, and its processes may still be running.
     if before.is_some() {
         let _turn = turn(home)?;
         for name in known(home) {
@@ -131,9 +130,9 @@ pub fn forget_earlier(home: &Home) -> anyhow::Result<()> {
     super::home::write_private(&path, boot.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Starts a process unless it runs; `true` where it was started now.
+/// Starts a process unless it is running, and returns whether it was started.
 pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
-    // Commands and whoever watches over the processes may find at the same moment that it does not run.
+    // A command and the supervisor may both find that it is not running.
     let _turn = turn(home)?;
     if noted(home, &process.name).is_some() {
         return Ok(false);
@@ -148,7 +147,7 @@ pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
     launched.map(|()| true)
 }
 
-/// Starts a process and writes down which it is.
+/// Spawns a process and records its PID.
 fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
     let log = std::fs::OpenOptions::new()
         .create(true)
@@ -163,15 +162,15 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
     }
     line.push(0);
     std::fs::write(&starting, line).with_context(|| format!("cannot write {}", starting.display()))?;
-    // A process group of its own: Ctrl-C in the terminal that ran `up` is not meant for the cluster.
+    // Use a separate process group, so that Ctrl-C in the terminal that ran `up` does not reach the cluster.
     let mut child = super::settings::VARIABLES
         .iter()
         .fold(&mut command(&process.program), |command, name| command.env_remove(name))
         .args(&process.arguments)
-        // Why a process ended must stand at the end of its log, not above a list of functions. Panics keep theirs.
+        // A fatal error must be the end of the log, not be followed by a backtrace. Panics keep their backtraces.
         .env("RUST_LIB_BACKTRACE", "0")
-        // Whole states are put together in memory now and then. The C library would keep that memory for ever once it has
-        // seen such a size; with a fixed limit it gives it back.
+        // Snapshots briefly need large buffers. glibc raises its mmap threshold after seeing one and then keeps such
+        // memory forever; a fixed threshold prevents that.
         .env("MALLOC_MMAP_THRESHOLD_", LARGE_BYTES)
         .env("MALLOC_ARENA_MAX", HEAPS)
         .stdin(Stdio::null())
@@ -182,37 +181,37 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         .with_context(|| format!("cannot start {}", process.program.display()))?;
     let noted = i32::try_from(child.id()).map_err(anyhow::Error::from).and_then(|id| note(home, &process.name, id));
     if noted.is_err() {
-        // Nobody would find it again, and each further attempt would leave one more. It may have ended by itself.
+        // The process could not be tracked, and each retry would leak another. It may have exited already.
         let _ = child.kill();
         let _ = child.wait();
     }
     noted
 }
 
-/// Writes down which process it is.
+/// Writes the start time and PID files.
 fn note(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
     let Some(started) = start_time(id) else { bail!("{name} exited immediately\n{}", log_tail(home, name)) };
     for (path, text) in [(home.started(name), started), (home.pid(name), id.to_string())] {
         super::home::write_private(&path, format!("{text}\n").as_bytes())
             .with_context(|| format!("cannot write {}, which is needed to track {name}", path.display()))?;
     }
-    // It has served its purpose.
+    // The PID file supersedes it.
     let _ = std::fs::remove_file(home.starting(name));
     Ok(())
 }
 
-/// Waits until nobody else has the lock of a file, and has it then.
+/// Locks a file exclusively, blocking until it is available.
 pub fn lock(path: &Path) -> anyhow::Result<Flock<File>> {
     let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| anyhow!("cannot lock {}: {error}", path.display()))
 }
 
-/// The same without waiting.
+/// Locks a file exclusively, unless it is already locked.
 pub fn try_lock(path: &Path) -> Option<Flock<File>> {
     Flock::lock(File::open(path).or_else(|_| File::create(path)).ok()?, FlockArg::LockExclusiveNonblock).ok()
 }
 
-/// An error with the end of its log, where a process that should run does not.
+/// Fails with the tail of the log if the process is not running.
 pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
     match running(home, name) {
         Some(_) => Ok(()),
@@ -220,7 +219,7 @@ pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Sends a signal; nothing where it does not run.
+/// Signals a process if it is running.
 pub fn signal(home: &Home, name: &str, signal: Signal) -> anyhow::Result<()> {
     if let Some(id) = running(home, name) {
         send(id, signal).with_context(|| format!("cannot signal {name} (process {id})"))?;
@@ -236,8 +235,7 @@ pub fn send(id: i32, signal: Signal) -> nix::Result<()> {
     }
 }
 
-/// Tells node agents that their host goes down and waits until their pods and they themselves have ended, as long as that may
-/// take.
+/// Signals a host shutdown to node agents, and waits up to a limit for them to terminate their pods and exit.
 pub fn power_off(home: &Home, agents: &[String]) -> anyhow::Result<()> {
     for name in agents {
         signal(home, name, Signal::SIGPWR)?;
@@ -246,14 +244,14 @@ pub fn power_off(home: &Home, agents: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks processes to end, kills those that do not within `grace`, and forgets them.
+/// Sends SIGTERM, then SIGKILL after `grace`, and removes the PID files.
 pub fn stop(home: &Home, names: &[String], grace: Duration) -> anyhow::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
     for name in names {
         signal(home, name, Signal::SIGTERM)?;
-        // A stopped process takes its SIGTERM only when it goes on.
+        // A stopped process handles SIGTERM only once it continues.
         signal(home, name, Signal::SIGCONT)?;
     }
     let alive = || names.iter().filter(|name| running(home, name).is_some()).collect::<Vec<_>>();
@@ -264,7 +262,7 @@ pub fn stop(home: &Home, names: &[String], grace: Duration) -> anyhow::Result<()
     if !wait_until(grace, || alive().is_empty()) {
         bail!("these processes survived SIGKILL: {:?}", alive());
     }
-    // Somebody may have started one again by now, which must be found.
+    // One may have been restarted meanwhile, and must keep its PID file.
     let _turn = turn(home)?;
     for name in names.iter().filter(|name| running(home, name).is_none()) {
         forget(home, name);
@@ -283,10 +281,10 @@ fn wait_until(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// When the process started, in the kernel's ticks, as text; `None` where there is none or only its remains.
+/// The start time of a process in clock ticks; `None` if it does not exist or is a zombie.
 fn start_time(id: i32) -> Option<String> {
     let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    // The program's name may hold blanks and parentheses: the fields start after the last one.
+    // The command name may contain spaces and parentheses, so the fields start after the last `) `.
     let (_, fields) = stat.rsplit_once(") ")?;
     let mut fields = fields.split(' ');
     if matches!(fields.next()?, "Z" | "X") {

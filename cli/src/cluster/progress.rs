@@ -1,10 +1,10 @@
-//! What `up`, `down` and `node` show while they work: a spinner on a terminal, plain lines elsewhere.
+//! Progress output of the lifecycle commands: a spinner on a terminal, plain lines otherwise.
 
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// One step under way.
+/// A step in progress.
 pub struct Step {
     bar: Option<ProgressBar>,
     text: String,
@@ -26,14 +26,14 @@ pub fn step(text: impl Into<String>) -> Step {
 }
 
 impl Step {
-    /// Says how far it is.
+    /// Shows a detail next to the spinner.
     pub fn update(&self, detail: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(format!("{} ({detail})", self.text));
         }
     }
 
-    /// Says that it is done.
+    /// Finishes the step and prints its result.
     pub fn done(mut self, text: impl AsRef<str>) {
         match self.bar.take() {
             Some(bar) => {

@@ -1,5 +1,5 @@
-//! What is left to do once the processes of a machine run: others take in a new apiserver, everything comes up, and a new
-//! cluster gets what it lacks.
+//! Finishes startup once the processes run: promotes new Raft members, waits for the components, and bootstraps a new
+//! cluster.
 
 use super::process;
 use super::progress::step;
@@ -16,31 +16,32 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long a new cluster may take to elect a leader.
+/// Timeout for electing a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long gateways may take to listen.
+/// Timeout for the gateways to listen.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long nodes may take to become Ready.
+/// Timeout for the nodes to become Ready.
 const NODES_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an apiserver may take to say how it is, before it is looked at again.
+/// Timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a new cluster may take to have its default roles.
+/// Timeout for a new cluster to create its default roles.
 const ROLES_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the cluster is asked how far it is.
+/// Initial polling interval.
 const POLL: Duration = Duration::from_millis(25);
-/// How often at least.
+/// Maximum polling interval.
 const SLOWEST_POLL: Duration = Duration::from_secs(1);
-/// Pause before another attempt where somebody watches over the processes.
+/// Delay between attempts under the foreground supervisor.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// Does what is left, or says what is missing. The caller may hold the lock of the home; `started` is when the processes were.
+/// Finishes startup, or fails with what is not ready. `is_locked` tells whether the caller holds the home's lock, and
+/// `started` is when the processes were started.
 pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Instant) -> anyhow::Result<()> {
     let mut spec = ClusterSpec::existing(home)?;
     if spec.awaits_vote {
         for one in spec.local() {
             members::add(home, one.id).await?;
         }
-        // At once: an apiserver whose vote is taken away later must not get it back by itself.
+        // Save immediately: a member that is removed later must not add itself again.
         spec = amend(home, is_locked, |spec| spec.awaits_vote = false).await?;
         up::start_all(home, &up::processes(&spec, home)?)?;
     }
@@ -68,7 +69,7 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
     Ok(())
 }
 
-/// The same, however long it takes: somebody watches over the processes meanwhile and starts again what ends.
+/// Retries [`complete`] until it succeeds, while the supervisor restarts processes that exit.
 pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
     let mut said = String::new();
     while let Err(error) = complete(args, home, false, started).await {
@@ -81,7 +82,7 @@ pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
     }
 }
 
-/// Changes the cluster's file as it is now: other commands change it too.
+/// Reloads, changes and saves the spec, since other commands may have changed it too.
 async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpec)) -> anyhow::Result<ClusterSpec> {
     let _lock = match is_locked {
         true => None,
@@ -93,7 +94,7 @@ async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpe
     Ok(spec)
 }
 
-/// Takes over the Service CIDR of a restored backup: its Services have their addresses already.
+/// Adopts the Service CIDR of a restored backup, whose Services already have their addresses.
 async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) -> anyhow::Result<()> {
     let path = format!("/apis/networking.k8s.io/v1/servicecidrs/{}", kubus_proto::network::SERVICE_CIDR);
     let stored: Value = codec::decode(&connect(home).await?.request_ok(ApiRequest::new(Method::Get, path)).await?)?;
@@ -107,7 +108,7 @@ async fn adopt_service_cidr(spec: &ClusterSpec, home: &Home, is_locked: bool) ->
     control_plane(&UpArgs::default(), &adopted, home).await
 }
 
-/// Says that the cluster is up, and what can be done next.
+/// Prints that the cluster is up, and suggests next steps.
 fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
     let root = home.root().display();
     eprintln!("Cluster {:?} is up after {:.1} s. Home directory: {root}", spec.name, started.elapsed().as_secs_f64());
@@ -127,16 +128,16 @@ fn announce(spec: &ClusterSpec, home: &Home, started: Instant) {
     }
 }
 
-/// Identity of the node that a host without a control plane is.
+/// The node identity of a worker host.
 pub fn own_node(spec: &ClusterSpec) -> anyhow::Result<String> {
     let node = spec.nodes.first().context("this host is neither a control plane nor a node")?;
     Ok(subject::node_identity(&node.name))
 }
 
-/// Waits until a cluster with a control plane on this machine is up, and completes it.
+/// Waits for this machine's control plane and nodes, and bootstraps the cluster.
 async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let bus = wait_for_leader(spec, home).await?;
-    // The others may have a leader before one has found its store damaged.
+    // The others may elect a leader before one member finds its store damaged.
     apiserver::wait_for_all(spec, home, &bus).await?;
     if args.rotate_encryption_key {
         apiserver::rotate_encryption_key(spec, home, &bus).await?;
@@ -144,7 +145,7 @@ async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow
     wait_for_gateways(spec, home).await?;
     hosts::register(spec, &bus).await.context("cannot register the control plane addresses")?;
     wait_for_nodes(spec, home, &bus).await?;
-    // Before a new cluster has its default roles, users may not even ask what they may do. The bus asks again until then.
+    // Until the default roles exist, users cannot even check their own permissions. The client retries until then.
     let has_roles = ApiRequest::new(Method::Get, BOOTSTRAP_ROLES_PATH);
     if bus.with_deadline(ROLES_TIMEOUT).request_ok(has_roles).await.is_err() {
         eprintln!("Some default roles are missing; they are recreated at the next leader election");
@@ -204,7 +205,8 @@ async fn wait_for_gateways(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
     Ok(())
 }
 
-/// What one of the apiservers knows of itself. Whoever waits for one looks meanwhile whether it still runs.
+/// The status of any one API server. The timeout is short, so that callers can check in between that it is still
+/// running.
 pub async fn status(bus: &Bus) -> anyhow::Result<ServerStatus> {
     let response = bus.request(ApiRequest::new(Method::Get, STATUS_PATH));
     let response = tokio::time::timeout(STATUS_TIMEOUT, response).await.context("no API server responds")??;
@@ -240,7 +242,7 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::R
             progress.update(&format!("{} of {} Ready", wanted.len() - missing.len(), wanted.len()));
         }
         tokio::time::sleep(pause).await;
-        // A node that does not come is asked for less and less often: whoever watches over processes waits for ever.
+        // Back off, because under the supervisor this is retried forever.
         pause = (pause * 11 / 10).min(SLOWEST_POLL);
     }
     let name = missing.first().copied().unwrap_or_default();
@@ -252,7 +254,7 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::R
     )
 }
 
-/// Marks the first node as the control plane's, which no node may do for itself.
+/// Sets the control-plane role label on the first node; a node may not set it itself.
 async fn mark_control_plane(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     let Some(first) = spec.nodes.first().filter(|node| !node.stopped) else { return Ok(()) };
     let mut request = ApiRequest::new(Method::Patch, format!("/api/v1/nodes/{}", first.name));
@@ -262,14 +264,14 @@ async fn mark_control_plane(spec: &ClusterSpec, bus: &Bus) -> anyhow::Result<()>
     bus.request(request).await.with_context(|| format!("cannot label node {}", first.name)).map(drop)
 }
 
-/// Names of the nodes that are Ready now.
+/// Names of the nodes that are Ready.
 pub async fn ready_nodes(bus: &Bus) -> anyhow::Result<Vec<String>> {
     let response = bus.request(ApiRequest::new(Method::Get, "/api/v1/nodes")).await?;
     let list: Value = codec::decode(&response.body)?;
     Ok(ready_names(list["items"].as_array().into_iter().flatten()))
 }
 
-/// The same of one node, which may ask for itself alone.
+/// Like [`ready_nodes`] for a worker, which may read only its own Node.
 async fn is_ready(bus: &Bus, node: &str) -> anyhow::Result<Vec<String>> {
     let response = bus.request(ApiRequest::new(Method::Get, format!("/api/v1/nodes/{node}"))).await?;
     Ok(ready_names([&codec::decode(&response.body)?].into_iter()))

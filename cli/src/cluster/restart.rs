@@ -1,5 +1,5 @@
-//! `kubus restart`: every process of this machine starts anew, one after another, with the programs that are there now. The
-//! cluster goes on where it has another apiserver.
+//! `kubus restart`: restarts this machine's processes one at a time with the installed binaries. The cluster stays
+//! available if it has other API servers.
 
 use super::process::{self, Process};
 use super::progress::step;
@@ -9,27 +9,27 @@ use anyhow::bail;
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
-/// How long a process may take to end, and to be there again.
+/// Timeout for a process to exit and start again.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long it may take to end before it is killed, which each of them survives.
+/// Grace period before SIGKILL, which every component tolerates.
 const GRACE: Duration = Duration::from_secs(10);
-/// How often it is looked at.
+/// Polling interval.
 const POLL: Duration = Duration::from_millis(20);
 
-/// Restarts everything.
+/// Restarts all processes.
 pub async fn run(home: &Home) -> anyhow::Result<()> {
-    // Where there is no cluster, there is nothing to lock either.
+    // Checked first, because a missing home cannot be locked.
     ClusterSpec::existing(home)?;
-    // First of all: whoever watches over the processes writes the bus server's routes when it begins anew.
+    // This comes first, because the supervisor writes the NATS routes when it re-executes.
     learn(home).await?;
-    // While nothing is locked: whoever begins anew looks after everything first.
+    // No lock may be held here, because the new supervisor starts by running `kubus up`.
     let is_watched = supervise::renew(home)?;
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
     spec.settings.read_environment()?;
     spec.save(home)?;
     home.create()?;
-    // New programs may want other files.
+    // New binaries may need different files.
     up::write_configuration(&spec, home)?;
     let all = up::processes(&spec, home)?;
     supervise::stop_background(home)?;
@@ -47,7 +47,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Takes over where all control planes are, as far as anybody tells.
+/// Refreshes the control planes' addresses if the cluster responds.
 async fn learn(home: &Home) -> anyhow::Result<()> {
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
@@ -65,7 +65,7 @@ async fn one(home: &Home, process: &Process, is_watched: bool) -> anyhow::Result
     let before = process::running(home, &process.name);
     process::signal(home, &process.name, Signal::SIGTERM)?;
     let (told, mut is_killed) = (Instant::now(), false);
-    // Whoever watches over it starts it again.
+    // The supervisor starts it again.
     while process::noted(home, &process.name).is_none_or(|id| Some(id) == before) {
         if !is_killed && told.elapsed() > GRACE && process::running(home, &process.name) == before {
             process::signal(home, &process.name, Signal::SIGKILL)?;

@@ -69,7 +69,7 @@ impl RotateArgs {
 }
 
 fn replace_authorities(spec: &ClusterSpec, home: &Home, from: Option<&Path>) -> anyhow::Result<()> {
-    // Issuing everything once in a scratch home proves the new keys before the old ones are given up.
+    // Issuing everything in a scratch home first validates the new keys before the old ones are deleted.
     let directory = tempfile::tempdir_in(home.root())?;
     let scratch = Home::at(directory.path().to_owned());
     scratch.create()?;
@@ -83,7 +83,7 @@ fn replace_authorities(spec: &ClusterSpec, home: &Home, from: Option<&Path>) -> 
     down::processes(home)?;
     pki::forget_admin(home)?;
     pki::stored_identities(home)?.iter().try_for_each(|identity| home::remove(&home.credentials(identity)))?;
-    // A serving certificate from another CA is the operator's.
+    // A serving certificate from another CA was installed by the administrator, so it is kept.
     let gateways = spec.gateway_names().into_iter().map(|(name, _)| home.pki(&format!("{name}.crt")));
     let gateways =
         gateways.filter(|file| certificate::read(file).is_some_and(|found| found.issuer.ends_with(pki::CA_NAME)));

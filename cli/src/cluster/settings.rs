@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-/// More arguments for each node agent.
+/// Extra arguments for each node agent.
 pub const NODE_ARGUMENTS: &str = "KUBUS_NODE_ARGUMENTS";
 pub const SCHEDULER_CONFIG: &str = "KUBUS_SCHEDULER_CONFIG";
 pub const LOAD_BALANCER_POOL: &str = "KUBUS_LOAD_BALANCER_POOL";
 pub const EVICTION_HARD: &str = "KUBUS_EVICTION_HARD";
-/// Variables for the places that node agents use on the host, and their flags.
+/// Environment variables for the host paths that node agents use, and their flags.
 const HOST_PATHS: [(&str, &str); 3] = [
     ("KUBUS_KUBELET_DIR", "--kubelet-dir"),
     ("KUBUS_POD_LOGS_DIR", "--pod-logs-dir"),
@@ -121,7 +121,7 @@ impl Settings {
         self.variables.get(variable).map(|value| format!("{flag}={value}"))
     }
 
-    /// The arguments that tell a node agent its places on the host.
+    /// The node agent arguments for the saved host paths.
     pub fn host_path_arguments(&self) -> impl Iterator<Item = String> {
         HOST_PATHS.iter().filter_map(|(variable, flag)| self.argument(flag, variable))
     }

@@ -1,4 +1,4 @@
-//! What cluster was asked for: kept in `cluster.json`, changed by `up` and `node`, read by everything.
+//! The cluster's configuration, saved in `cluster.json`. `up` and `node` change it, and all lifecycle commands read it.
 
 use super::ingress::IngressPorts;
 use super::network::NetworkSpec;
@@ -10,22 +10,22 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The format of the home directory. Format 2 added watermarks, epochs and saved settings.
 const FORMAT: u32 = 2;
-/// Replicas of scheduler and controller manager on one machine: one works, one waits. On several hosts each control plane
-/// has one of each.
+/// Scheduler and controller manager replicas of a single-machine cluster: a leader and a standby. In a multi-host
+/// cluster each control plane runs one of each.
 const STANDBY_REPLICAS: u8 = 2;
-/// Port of the bus server for clients; the first one's on one machine.
+/// NATS client port; on a single machine, that of the first server.
 const BUS_PORT: u16 = 4222;
-/// The same for the other bus servers.
+/// NATS route port, likewise.
 const ROUTE_PORT: u16 = 6222;
-/// Apiservers a cluster can have: odd, since an even group survives no more losses than the odd one below it.
+/// Supported numbers of API servers. An even number tolerates no more failures than the odd number below it.
 const CONTROL_PLANES: [u8; 3] = [1, 3, 5];
-/// Silence after which a node counts as lost, in milliseconds.
+/// Default time without a heartbeat after which a node is unreachable, in milliseconds.
 const NODE_GRACE_MS: u64 = 10_000;
-/// Port of the first gateway, as every Kubernetes has it.
+/// Default port of the first gateway, as in Kubernetes.
 const GATEWAY_PORT: u16 = 6443;
-/// Most gateways one machine starts.
+/// Maximum number of gateways on one machine.
 const GATEWAY_LIMIT: u8 = 9;
-/// Most nodes one machine starts.
+/// Maximum number of nodes on one machine.
 const NODE_LIMIT: u16 = 1_000;
 
 /// One node of the cluster.
@@ -36,71 +36,71 @@ pub struct NodeSpec {
     /// Powered off by `node stop`: `up` leaves it off.
     #[serde(default)]
     pub stopped: bool,
-    /// It has an address and a host network of its own, not the machine's.
+    /// Whether it has its own address and host network namespace instead of the machine's.
     #[serde(default)]
     pub own_address: bool,
 }
 
 impl NodeSpec {
-    /// A node that is on and has the machine's address.
+    /// A running node with the machine's address.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), stopped: false, own_address: false }
     }
 }
 
-/// One apiserver with its bus server.
+/// One API server and its NATS server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControlPlane {
-    /// Raft id of the apiserver.
+    /// Raft ID of the API server.
     pub id: u64,
-    /// Where both are.
+    /// Address of their host.
     pub address: IpAddr,
-    /// Port of the bus server for clients.
+    /// NATS client port.
     pub client: u16,
-    /// Port for the other bus servers.
+    /// NATS route port.
     pub route: u16,
 }
 
 impl ControlPlane {
-    /// One on a host of its own.
+    /// A control plane with its own host and the default ports.
     pub fn on_host(id: u64, address: IpAddr) -> Self {
         Self { id, address, client: BUS_PORT, route: ROUTE_PORT }
     }
 }
 
-/// A cluster.
+/// The configuration of a cluster, as this host sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSpec {
-    /// Distinguishes the containers of several clusters on one engine.
+    /// Distinguishes the containers of clusters that share a Docker daemon.
     pub id: String,
     /// Name of the first node and prefix of the others.
     pub name: String,
-    /// What runs containers.
+    /// The container runtime.
     pub runtime: Runtime,
-    /// Where this machine's processes listen: loopback, unless other hosts are to join.
+    /// Listen address of this machine's processes: loopback, unless other hosts may join.
     pub address: IpAddr,
-    /// Every control plane that is known; those at `address` are this machine's.
+    /// All known control planes; those at `address` are on this machine.
     pub control_planes: Vec<ControlPlane>,
-    /// Whether this host joined a cluster that others had begun.
+    /// Whether this host joined an existing cluster.
     #[serde(default)]
     pub joined: bool,
     /// The nodes of this machine.
     pub nodes: Vec<NodeSpec>,
-    /// Silence after which a node counts as lost, in milliseconds.
+    /// Time without a heartbeat after which a node is unreachable, in milliseconds.
     pub node_grace_ms: u64,
     /// Ports of this machine's gateways.
     #[serde(default)]
     pub gateways: Vec<u16>,
-    /// Ports of this machine's Ingress controller; none where it has none.
+    /// Ports of this machine's Ingress controller, if it has one.
     #[serde(default)]
     pub ingress: Option<IngressPorts>,
-    /// Whether services and pods have addresses of IPv6 too, in a cluster that began on this host.
+    /// Whether Services and pods also get IPv6 addresses. Set only on the host that created the cluster.
     #[serde(default)]
     pub is_dual_stack: bool,
-    /// Backup that the apiservers begin with; kept until they have, or a second attempt would begin with nothing.
+    /// Backup that the API servers start from. It is kept until they have, or a retry would start with an empty store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<std::path::PathBuf>,
-    /// Whether this host's apiserver has yet to be taken into the group of the others.
+    /// Whether this host's API server has yet to be added to the Raft cluster.
     #[serde(default)]
     pub awaits_vote: bool,
     /// API servers of this host that have an empty store and wait to become voters.
@@ -121,7 +121,7 @@ pub struct ClusterSpec {
 }
 
 impl ClusterSpec {
-    /// Reads the spec of a home; `None` where no cluster was made.
+    /// Reads the spec of a home; `None` if it has no cluster.
     pub fn load(home: &Home) -> anyhow::Result<Option<Self>> {
         let path = home.spec();
         match std::fs::read(&path) {
@@ -137,7 +137,7 @@ impl ClusterSpec {
         }
     }
 
-    /// The same where there must be one.
+    /// Reads the spec, and fails if there is no cluster.
     pub fn existing(home: &Home) -> anyhow::Result<Self> {
         Self::load(home)?.with_context(|| format!("no cluster in {}; start one with: kubus up", home.root().display()))
     }
@@ -151,7 +151,7 @@ impl ClusterSpec {
             .with_context(|| format!("cannot write {}", home.spec().display()))
     }
 
-    /// A new cluster with nothing in it.
+    /// A spec without control planes or nodes.
     pub fn new(id: String) -> Self {
         Self {
             id,
@@ -175,8 +175,8 @@ impl ClusterSpec {
         }
     }
 
-    /// Changes what `args` ask for and nothing else. `free_port` gives ports nobody listens on. Says what cannot be
-    /// changed on a cluster that exists.
+    /// Applies the flags in `args`, and rejects changes that an existing cluster does not allow. `free_port` returns
+    /// its argument or another free port.
     pub fn change(&mut self, args: &UpArgs, mut free_port: impl FnMut(u16) -> u16) -> anyhow::Result<()> {
         let exists = !self.control_planes.is_empty();
         self.change_address(args)?;
@@ -277,7 +277,7 @@ impl ClusterSpec {
         self.local().next().is_some()
     }
 
-    /// What tells this machine's scheduler and controller manager from the others'.
+    /// Name suffixes of this machine's scheduler and controller manager replicas.
     pub fn replicas(&self) -> Vec<String> {
         match self.is_on_one_machine() {
             true => (1..=STANDBY_REPLICAS).map(|i| i.to_string()).collect(),
@@ -331,8 +331,8 @@ impl ClusterSpec {
         Ok(())
     }
 
-    /// Adds a node under the next free name (`kubus`, `kubus-m02`, …) and gives its name. Only the host that began the cluster
-    /// may: another one does not know which names are taken elsewhere.
+    /// Adds a node under the next free name (`kubus`, `kubus-m02`, …) and returns that name. Only the host that created
+    /// the cluster may do so, since others do not know which names are taken.
     pub fn add_node(&mut self) -> anyhow::Result<String> {
         if self.joined {
             bail!(
@@ -351,7 +351,7 @@ impl ClusterSpec {
         Ok(name)
     }
 
-    /// The node of that name, or an error that lists the names there are.
+    /// The node with this name, or an error that lists the existing names.
     pub fn node_mut(&mut self, name: &str) -> anyhow::Result<&mut NodeSpec> {
         let names: Vec<String> = self.nodes.iter().map(|n| n.name.clone()).collect();
         match self.nodes.iter_mut().find(|n| n.name == name) {
@@ -360,13 +360,13 @@ impl ClusterSpec {
         }
     }
 
-    /// Raft ids of the apiservers that began the cluster, as `1,2,3`; none on a host that joined.
+    /// Raft IDs of the initial members, as `1,2,3`; `None` on a host that joined.
     pub fn founders(&self) -> Option<String> {
         let ids: Vec<String> = self.local().map(|one| one.id.to_string()).collect();
         (!self.joined).then(|| ids.join(","))
     }
 
-    /// Gateways that this machine's pods can reach: its own, or those that control planes elsewhere usually have.
+    /// Gateways that this machine's pods can reach: its own, and the default port on other control planes.
     pub fn gateway_addresses(&self) -> Vec<SocketAddr> {
         let own = self.gateways.iter().map(|port| SocketAddr::new(self.address, *port));
         let others = self.control_planes.iter().filter(|one| one.address != self.address);
@@ -378,13 +378,13 @@ impl ClusterSpec {
         all
     }
 
-    /// Bus servers as clients name them, the one at `nearest` (a position from 0) first.
+    /// NATS URLs for clients, starting at index `nearest`.
     pub fn servers(&self, nearest: usize) -> Vec<String> {
         let count = self.control_planes.len();
         let all = (0..count).map(|i| &self.control_planes[(nearest + i) % count]);
         let mut all: Vec<&ControlPlane> = all.collect();
         if !self.is_on_one_machine() {
-            // This host's own first.
+            // Prefer this host's own server.
             all.sort_by_key(|one| one.address != self.address);
         }
         all.iter().map(|one| format!("tls://{}", std::net::SocketAddr::new(one.address, one.client))).collect()

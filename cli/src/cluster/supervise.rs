@@ -1,5 +1,5 @@
-//! The supervisor restarts processes that exit and runs `upkeep`. systemd and containers run it in the foreground with
-//! `kubus up --supervise`; a plain `kubus up` leaves one in the background.
+//! The supervisor restarts processes that exit and runs `upkeep`. systemd and containers run it in the foreground
+//! with `kubus up --supervise`; a plain `kubus up` leaves one in the background.
 
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
@@ -19,41 +19,41 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Process name of the background supervisor.
 pub const BACKGROUND: &str = "supervisor";
-/// How often it is looked whether everything runs.
+/// Interval between checks of the processes.
 const POLL: Duration = Duration::from_millis(100);
-/// First pause before a process that ended is started again; it doubles …
+/// Initial restart backoff, which doubles with each restart.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// … up to this.
+/// Maximum restart backoff.
 const LAST_PAUSE: Duration = Duration::from_secs(10);
-/// How long it may take to end everything.
+/// Timeout for the supervisor to stop everything and exit.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it may take to go on as another program.
+/// Timeout for the supervisor to re-execute as a new binary.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long systemd may take to start somebody in the place of one who has ended.
+/// Time allowed for systemd to replace a supervisor that exited.
 const SUCCESSOR_PAUSE: Duration = Duration::from_secs(5);
-/// A process that ran for so long begins with the first pause again.
+/// Uptime after which a process's backoff is reset.
 const STEADY: Duration = Duration::from_secs(30);
 
-/// When a process was started, and how long to wait after it ends.
+/// The restart state of one process.
 struct Course {
     started: Instant,
     pause: Duration,
     ended: Option<Instant>,
 }
 
-/// What is to run. Other commands change that: they write the cluster's file before they stop or start anything.
+/// The processes that should run. Other commands save `cluster.json` before they stop or start anything.
 #[derive(Default)]
 struct Wanted {
-    /// The file as it was read.
+    /// The content of `cluster.json` when it was last read.
     file: Vec<u8>,
     processes: Vec<Process>,
     auto_restart: bool,
 }
 
 impl Wanted {
-    /// Reads the cluster's file again where it has changed.
+    /// Reloads `cluster.json` if it changed.
     fn refresh(&mut self, home: &Home) -> anyhow::Result<()> {
-        // There is none any more where the cluster is being removed.
+        // The file is missing while the cluster is being deleted.
         let Ok(file) = std::fs::read(home.spec()) else { return Ok(()) };
         if file != self.file {
             let spec = ClusterSpec::existing(home)?;
@@ -64,19 +64,18 @@ impl Wanted {
     }
 }
 
-/// Who holds its lock watches over a machine's processes.
+/// The foreground supervisor locks this file and writes its PID into it.
 fn lock_file(home: &Home) -> std::path::PathBuf {
     home.root().join("supervisor")
 }
 
-/// Whether somebody watches over the processes of this machine.
+/// Whether a foreground supervisor is running.
 pub fn is_there(home: &Home) -> bool {
     let file = File::open(lock_file(home));
     file.is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
 }
 
-/// Ends whoever watches over the processes, and with it all of them; nothing where nobody does. Otherwise they would be
-/// started again as soon as they end.
+/// Stops the foreground supervisor, if there is one, and with it all processes. It would otherwise restart them.
 pub fn end(home: &Home) -> anyhow::Result<()> {
     if !is_there(home) {
         return Ok(());
@@ -98,8 +97,8 @@ fn who(home: &Home) -> anyhow::Result<i32> {
     text.trim().parse().with_context(|| format!("{} is damaged", lock_file(home).display()))
 }
 
-/// Has whoever watches over the processes go on as the program that is installed now, where that is another one: it starts
-/// processes in the way of its own release. Gives whether there is anybody.
+/// Makes the foreground supervisor re-execute if its binary was replaced, because each release starts processes with
+/// its own arguments. Returns whether there is a supervisor.
 pub fn renew(home: &Home) -> anyhow::Result<bool> {
     if !is_there(home) {
         return Ok(false);
@@ -112,13 +111,13 @@ pub fn renew(home: &Home) -> anyhow::Result<bool> {
     let before = written();
     process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot signal the supervisor (process {id})"))?;
     let (told, mut is_begun) = (Instant::now(), false);
-    // Whoever ends or becomes another program still has the lock for a moment. Who has it anew has written so, and needs nothing
-    // any more that the caller may lock.
+    // The old supervisor holds the lock for a moment longer. Once the new one has rewritten the file, it needs no lock
+    // that the caller may take.
     while written() == before || !is_there(home) || !who(home).is_ok_and(is_current) {
         if told.elapsed() > RENEWAL_TIMEOUT {
             bail!("timed out waiting for the supervisor (process {id}) to switch to the new binary");
         }
-        // Earlier releases do not know the signal and end by it; their processes run on.
+        // Earlier releases do not handle the signal and die from it; their processes keep running.
         let is_gone = || std::fs::read_link(format!("/proc/{id}/exe")).is_err() && !is_there(home);
         if !is_begun && told.elapsed() > SUCCESSOR_PAUSE && is_gone() {
             begin_apart(home).context("the supervisor exited and cannot be restarted")?;
@@ -129,7 +128,7 @@ pub fn renew(home: &Home) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Starts one who watches over the processes, as `host.sh` does where there is no systemd, with the same log.
+/// Starts a detached supervisor, as `host.sh` does without systemd, with the same log file.
 fn begin_apart(home: &Home) -> anyhow::Result<()> {
     let mut log = home.root().as_os_str().to_owned();
     log.push(".log");
@@ -140,25 +139,26 @@ fn begin_apart(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a process runs, and its program is the file that has its name now.
+/// Whether a process is running and its binary has not been replaced.
 fn is_current(id: i32) -> bool {
     let program = std::fs::read_link(format!("/proc/{id}/exe"));
     program.is_ok_and(|path| !path.as_os_str().as_bytes().ends_with(b" (deleted)"))
 }
 
-/// Becomes the program that is installed now. Comes back only where that cannot be.
+/// Re-executes as the installed binary. Returns only on failure.
 fn become_new(home: &Home) -> std::io::Error {
     Command::new(process::program("kubus")).args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).exec()
 }
 
-/// Becomes the one who watches over the processes. Where there is one already, its file stays as it is: `down` ends it by that.
+/// Takes the supervisor lock and writes this PID. If another supervisor holds it, the file is left intact, because
+/// `down` needs that PID.
 fn take_over(home: &Home) -> anyhow::Result<Flock<File>> {
     let mut file = File::options().write(true).create(true).truncate(false).open(lock_file(home))?;
     let deadline = Instant::now() + POLL;
     let mut lock = loop {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => break lock,
-            // Whoever only looks whether anybody is there has it for a moment.
+            // `is_there` holds the lock for a moment.
             Err((back, _)) if Instant::now() < deadline => file = back,
             Err(_) => bail!("a supervisor is already running for {}", home.root().display()),
         }
@@ -169,7 +169,7 @@ fn take_over(home: &Home) -> anyhow::Result<Flock<File>> {
     Ok(lock)
 }
 
-/// The place of the one who watches over the processes, from when it can be told to end until everything has ended.
+/// The supervisor lock and signal handlers, held until all processes have stopped.
 pub struct Watch {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
@@ -177,7 +177,7 @@ pub struct Watch {
     _lock: Flock<File>,
 }
 
-/// Takes the place. Signals are heard before anybody can find out whom to send them to.
+/// Becomes the supervisor. Signal handlers are installed before the PID is published.
 pub fn begin(home: &Home) -> anyhow::Result<Watch> {
     Ok(Watch {
         terminate: signal(SignalKind::terminate())?,
@@ -187,8 +187,8 @@ pub fn begin(home: &Home) -> anyhow::Result<Watch> {
     })
 }
 
-/// Keeps the cluster's processes running until SIGTERM or Ctrl-C, then ends them in order. Containers run on, but for those of
-/// a host that goes down: their pods end first.
+/// Keeps the processes running until SIGTERM or Ctrl-C, then stops them gracefully. Containers keep running, unless the
+/// host is shutting down; then pods are terminated first.
 pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
     let (mut restarter, upkeep) = (Restarter::default(), tokio::spawn(upkeep::run(home.clone())));
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
@@ -274,11 +274,11 @@ impl Restarter {
         let now = Instant::now();
         for process in &wanted.processes {
             let is_running = process::running(home, &process.name).is_some();
-            // Whoever has just added one is about to start it.
+            // The command that just added this process is about to start it.
             let fresh = || Course { started: now, pause: FIRST_PAUSE, ended: (!is_running).then_some(now) };
             let course = courses.entry(process.name.clone()).or_insert_with(fresh);
             if is_running {
-                // Somebody else may have started it again.
+                // Another command may have restarted it.
                 course.ended = None;
                 continue;
             }
@@ -300,13 +300,13 @@ impl Restarter {
     }
 }
 
-/// Whether systemd is about to shut the host down; elsewhere nobody knows, and containers run on to their end.
+/// Whether systemd is shutting the host down. Without systemd this is unknown, and containers are left running.
 fn host_goes_down() -> bool {
     let state = Command::new("systemctl").arg("is-system-running").output();
     state.is_ok_and(|state| state.stdout.starts_with(b"stopping"))
 }
 
-/// Takes note of children that ended, whose remains would stay otherwise.
+/// Reaps exited children, which would otherwise stay zombies.
 fn reap() {
     while let Ok(status) = waitpid(None, Some(WaitPidFlag::WNOHANG)) {
         if status == WaitStatus::StillAlive {

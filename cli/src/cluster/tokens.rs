@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What stands in a join token.
+/// The content of a join token.
 #[derive(Serialize, Deserialize)]
 pub struct JoinToken {
     /// Id and name of the cluster.
@@ -43,7 +43,7 @@ impl JoinToken {
     }
 }
 
-/// What an argument stands for: itself, the content of `@FILE`, or with `-` what comes on standard input.
+/// Resolves a token argument: the text itself, the content of `@FILE`, or stdin for `-`.
 pub fn content(argument: &str) -> anyhow::Result<String> {
     match argument.strip_prefix('@') {
         Some(file) => std::fs::read_to_string(file).with_context(|| format!("cannot read the token in {file}")),
@@ -105,7 +105,7 @@ async fn create(
     control_plane: bool,
     ttl_minutes: u64,
 ) -> anyhow::Result<()> {
-    // `up` may be about to make the list of control planes, without which nobody can join.
+    // `up` may not have created the list of control planes yet, and hosts cannot join without it.
     hosts::register(&spec, bus).await.context("cannot register the control plane addresses")?;
     let kind = if control_plane { JOIN_CONTROL_PLANE } else { JOIN_NODE };
     let identity = format!("{kind}-{}", &uuid::Uuid::new_v4().simple().to_string()[..8]);

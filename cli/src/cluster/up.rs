@@ -1,4 +1,4 @@
-//! `kubus up`: from a spec to running processes.
+//! `kubus up`: turns the spec into configuration files and running processes.
 
 use super::process::{self, Process, program};
 use super::progress::step;
@@ -20,11 +20,11 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// How long a process may take to end before it is started as it is wanted now.
+/// Grace period for a process that is restarted with new arguments.
 const RESTART_GRACE: Duration = Duration::from_secs(5);
-/// How often it is looked whether another command is done.
+/// Polling interval while another command holds the lock.
 const LOCK_POLL: Duration = Duration::from_millis(100);
-/// Process that holds all simulated nodes.
+/// The process that runs all simulated nodes.
 pub const SIM_PROCESS: &str = "nodeagent-sim";
 
 pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
@@ -46,12 +46,12 @@ pub async fn start(args: UpArgs, home: Home) -> anyhow::Result<()> {
     launch(args, home, held).await
 }
 
-/// The same for a command that holds the lock already.
+/// Like [`start`], for a caller that already holds the lock.
 pub async fn launch(args: UpArgs, home: Home, held: Flock<File>) -> anyhow::Result<()> {
     let paused = supervise::pause(&home)?;
     let all = prepare(&args, &home)?;
     drop(paused);
-    // It may be another release's or another user's.
+    // The running supervisor may belong to another release or user.
     supervise::stop_background(&home)?;
     let started = Instant::now();
     let begun = start_all(&home, &all);
@@ -60,11 +60,11 @@ pub async fn launch(args: UpArgs, home: Home, held: Flock<File>) -> anyhow::Resu
         supervise::start_background(&home)?;
         return ready::complete(&args, &home, true, started).await;
     }
-    // Whoever stays gives up over nothing: what runs already would end with it.
+    // The foreground supervisor must not fail here, or the running processes would stop with it.
     if let Err(error) = begun {
         eprintln!("{error:#}");
     }
-    // First: a `down` that waits for the others' lock must find whom it has to end.
+    // Register before releasing the lock, so that a waiting `down` finds the supervisor to stop.
     let watch = supervise::begin(&home)?;
     drop(held);
     let complete = async {
@@ -77,7 +77,8 @@ pub async fn launch(args: UpArgs, home: Home, held: Flock<File>) -> anyhow::Resu
     }
 }
 
-/// Changes the cluster as `args` ask, writes its files, and ends what must begin anew. Gives what is to run.
+/// Applies `args` to the spec, writes the configuration and stops outdated processes. Returns the processes that should
+/// run.
 fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     let mut spec = match ClusterSpec::load(home)? {
         Some(_) if home.root().join(purge::MARKER).exists() => {
@@ -86,7 +87,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
         Some(spec) => spec,
         None => {
             home::remove(&home.root().join(purge::MARKER))?;
-            // Keys that were saved may be another host's.
+            // The keys may have been copied from another host.
             pki::forget_address(home)?;
             ClusterSpec::new(uuid::Uuid::new_v4().simple().to_string()[..8].to_owned())
         }
@@ -116,7 +117,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     spec.save(home)?;
     write_configuration(&spec, home)?;
     if spec.runtime == Runtime::Sim && spec.nodes.len() != nodes_before {
-        // One process stands for all simulated nodes; it reads who they are when it starts.
+        // One process runs all simulated nodes, and reads their list only at startup.
         process::stop(home, &[SIM_PROCESS.to_owned()], RESTART_GRACE)?;
     }
     stop_outdated(home, &before, &all)?;
@@ -129,7 +130,7 @@ pub fn stop_outdated(home: &Home, before: &[Process], wanted: &[Process]) -> any
     process::stop(home, &outdated.collect::<Vec<_>>(), RESTART_GRACE)
 }
 
-/// Starts what does not run yet.
+/// Starts the processes that are not running.
 pub fn start_all(home: &Home, all: &[Process]) -> anyhow::Result<()> {
     let progress = step("Starting processes");
     let mut fresh = 0;
@@ -144,12 +145,13 @@ pub fn start_all(home: &Home, all: &[Process]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Holds other `up`, `down` and `node` commands of the same home off.
+/// Takes the home's lock, which serializes the lifecycle commands.
 pub fn lock(home: &Home) -> anyhow::Result<Flock<File>> {
     process::lock(&lock_file(home))
 }
 
-/// The same for who watches over the processes, which others may be waiting for while they hold it.
+/// Like [`lock`], without blocking the runtime. The supervisor must keep handling signals, because the lock's holder
+/// may be waiting for it to exit.
 pub async fn lock_patiently(home: &Home) -> anyhow::Result<Flock<File>> {
     let path = lock_file(home);
     let mut file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
@@ -163,7 +165,7 @@ pub async fn lock_patiently(home: &Home) -> anyhow::Result<Flock<File>> {
     }
 }
 
-/// The same without waiting.
+/// Takes the home's lock, unless it is held.
 pub fn try_lock(home: &Home) -> Option<Flock<File>> {
     process::try_lock(&lock_file(home))
 }
@@ -172,10 +174,10 @@ fn lock_file(home: &Home) -> PathBuf {
     home.root().join("lock")
 }
 
-/// Writes keys and configuration, the kubeconfig among them; a bus server that runs takes a changed one at once.
+/// Writes keys, configuration and the kubeconfig. Running NATS servers reload their configuration if it changed.
 pub fn write_configuration(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if !spec.is_control_plane() {
-        // A node has nothing but its own credentials.
+        // A worker has only its own credentials.
         return Ok(());
     }
     let serving = || std::fs::read(home.pki("server.crt")).ok();
@@ -203,9 +205,9 @@ fn write_if_changed(path: &std::path::Path, text: &str) -> std::io::Result<bool>
     if is_changed { home::write_private(path, text.as_bytes()).map(|()| true) } else { Ok(false) }
 }
 
-/// Every process of the cluster, in the order of starting.
+/// All processes of this machine, in start order.
 pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>> {
-    // A host without a control plane needs no bus server.
+    // A worker needs no NATS server.
     let nats_server = if spec.is_control_plane() { nats::find_server()? } else { PathBuf::new() };
     let text = |path: PathBuf| path.display().to_string();
     let ours = |name: &str, binary: &str, identity: &str, more: Vec<String>| {
@@ -217,7 +219,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
     all.extend(spec.local().map(|one| bus_process(home, one.id, nats_server.clone())));
     all.extend(spec.local().map(|one| apiserver::process(spec, home, one.id)));
     if spec.awaits_vote {
-        // The others would ask an apiserver that knows nothing yet.
+        // The other components would query an API server that has no data yet.
         return Ok(all);
     }
     for (name, port) in spec.gateway_names() {
@@ -248,11 +250,11 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         ];
         let more = more.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
         let ranges = spec.network.controller_arguments(spec.address);
-        // A process with hundreds of nodes may be late for a moment, and loses connections then.
+        // A process with hundreds of nodes can stall briefly and lose its connections.
         let stands_for_many = spec.runtime == Runtime::Sim && (spec.is_on_one_machine() || spec.nodes.len() > 1);
         let silence = stands_for_many.then(|| "--node-silence-only".to_owned());
         let ingress = spec.ingress.map(|ports| format!("--ingress-ports={},{}", ports.http, ports.https));
-        // Elsewhere each agent knows all gateways.
+        // On a single machine, each node agent knows all gateways instead.
         let gateway = spec.gateways.first().filter(|_| !spec.is_on_one_machine());
         let gateway = gateway.map(|port| format!("--gateway-port={port}"));
         let more = more
@@ -274,13 +276,13 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
     Ok(all)
 }
 
-/// One bus server.
+/// The process of one NATS server.
 fn bus_process(home: &Home, id: u64, program: PathBuf) -> Process {
     let arguments = vec!["-c".to_owned(), home.nats_config(id).display().to_string()];
     Process { name: format!("nats-{id}"), program, arguments }
 }
 
-/// The agent of one node. Words of `$KUBUS_NODE_ARGUMENTS` come last, which count where something is said twice.
+/// The node agent of one node. `$KUBUS_NODE_ARGUMENTS` comes last, so that it overrides other flags.
 pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     let name = format!("nodeagent-{node}");
     let text = |path: std::path::PathBuf| path.display().to_string();
@@ -292,7 +294,7 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
         ("--data-dir", text(home.data(&name))),
     ]
     .into_iter()
-    // A machine that is somebody's own may well have a disk that is nearly full. Its pods stay all the same.
+    // A workstation's disk may well be nearly full, so do not evict pods on disk pressure.
     .chain(spec.is_on_one_machine().then(|| ("--eviction-hard", "memory.available<100Mi".to_owned())))
     .chain((!spec.is_on_one_machine()).then(|| ("--node-ip", spec.address.to_string())))
     .chain(spec.gateway_addresses().into_iter().map(|address| ("--gateway", address.to_string())))
@@ -310,7 +312,7 @@ fn saved_node_arguments(spec: &ClusterSpec) -> impl Iterator<Item = String> {
     spec.settings.argument("--eviction-hard", EVICTION_HARD).into_iter().chain(words.map(str::to_owned))
 }
 
-/// All simulated nodes: the process takes each node's credentials from the folder they are all in.
+/// The node agent for all simulated nodes, which finds their credentials in one directory.
 fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
     let text = |path: std::path::PathBuf| path.display().to_string();
     let arguments = [
@@ -327,18 +329,18 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
     Process { name: SIM_PROCESS.to_owned(), program: program("kubus-nodeagent"), arguments }
 }
 
-/// A port nobody listens on: `preferred`, or one the system gives.
+/// Returns `preferred` if it is free, or else an ephemeral port.
 pub fn free_port(preferred: u16) -> u16 {
     let bind = |port| TcpListener::bind(("127.0.0.1", port)).and_then(|l| l.local_addr()).map(|a| a.port());
     bind(preferred).or_else(|_| bind(0)).unwrap_or(preferred)
 }
 
-/// A connection of the admin user.
+/// Connects as the admin user.
 pub async fn connect(home: &Home) -> anyhow::Result<Bus> {
     Ok(Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?)
 }
 
-/// The same, for as long as `limit` where the bus is not there yet.
+/// Connects as the admin user, retrying for up to `limit` while NATS is down.
 pub async fn connect_within(home: &Home, limit: Duration) -> anyhow::Result<Bus> {
     let credentials = Credentials::load(&home.credentials("admin"))?;
     tokio::time::timeout(limit, Bus::connect_patiently(&credentials)).await.context("timed out connecting to NATS")

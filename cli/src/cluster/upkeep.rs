@@ -57,7 +57,7 @@ async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>)
     if spec.is_on_one_machine() || !spec.is_control_plane() || spec.restore.is_some() {
         return Ok(());
     }
-    // After a failure the connection is made anew, since the CA or the address may have changed.
+    // Reconnect after a failure, since the CA or the address may have changed.
     let bus = match kept.take().filter(Bus::is_connected) {
         Some(bus) => bus,
         None => Bus::connect(&Credentials::load(&home.credentials("admin"))?).await?.with_deadline(TIMEOUT / 4),

@@ -1,4 +1,4 @@
-//! Claims that have no volume.
+//! Diagnoses PersistentVolumeClaims.
 
 use super::{Answer, last_of};
 use crate::describe::text;

@@ -1,4 +1,5 @@
-//! Why things are as they are: one sentence, what shows it, and what to do next. One file a kind, each of them pure.
+//! Diagnoses for `kubus why`: a one-line summary, its evidence and the next step. Each kind has a module with a pure
+//! `explain` function.
 
 mod claim;
 mod node;
@@ -17,19 +18,19 @@ use kubus_proto::kinds::pod as pod_kind;
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 
-/// Most pods of a workload whose events are read.
+/// Maximum number of a workload's pods whose events are fetched.
 const PODS_LIMIT: usize = 8;
 
-/// An answer about one object.
+/// The diagnosis of one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// What the object does or does not, and why: `waits for a node: …`.
+    /// The state and its cause, as a predicate of the object's name: `is unschedulable: …`.
     pub because: String,
-    /// What shows it, a line each.
+    /// Supporting details, one per line.
     pub evidence: Vec<String>,
-    /// A command that shows more or mends it.
+    /// A command that shows more or fixes the problem.
     pub next: Option<String>,
-    /// It is as it should be.
+    /// Whether the object is healthy.
     pub is_well: bool,
 }
 
@@ -51,7 +52,7 @@ impl Answer {
         Self { next: Some(next.into()), ..self }
     }
 
-    /// The whole text; the answer itself stands out where somebody looks.
+    /// Formats the diagnosis. On a terminal the summary is bold.
     pub fn told_of(&self, subject: &str, is_terminal: bool) -> String {
         let (bold, plain) = if is_terminal { ("\x1b[1m", "\x1b[0m") } else { ("", "") };
         let mut told = format!("{bold}{subject} {}{plain}\n", self.because);
@@ -63,7 +64,7 @@ impl Answer {
     }
 }
 
-/// Explains any object, with what belongs to it read from the cluster.
+/// Diagnoses any object, fetching the related objects that this needs.
 pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result<Answer> {
     let answer = match (row.group, row.kind) {
         ("", "Pod") => explain_pod(object, context).await?,
@@ -93,14 +94,14 @@ async fn explain_pod(pod: &Value, context: &Context) -> Result<Answer> {
     Ok(pod::explain(pod, &events(pod, context).await?))
 }
 
-/// The events of an object, the oldest first.
+/// The events of an object, oldest first.
 async fn events(object: &Value, context: &Context) -> Result<Vec<Value>> {
     let mut events = events_of(object, context).await?;
     sort_events(&mut events);
     Ok(events)
 }
 
-/// The pods with these labels, each with its answer; those that are well need no events.
+/// Diagnoses the pods that match `selector`. Events are fetched only for unhealthy pods.
 async fn pods(object: &Value, selector: &str, context: &Context) -> Result<Vec<(String, Answer)>> {
     let namespace = text(&object["metadata"]["namespace"]);
     let query = Query::new().with("labelSelector", selector);
@@ -117,18 +118,18 @@ async fn pods(object: &Value, selector: &str, context: &Context) -> Result<Vec<(
     Ok(answers)
 }
 
-/// What the last event with one of these reasons said.
+/// The message of the last event with one of these reasons.
 fn last_of(events: &[Value], reasons: &[&str]) -> Option<String> {
     let event = events.iter().rev().find(|event| reasons.iter().any(|reason| event["reason"] == *reason))?;
     Some(text(&event["message"]).trim().to_owned()).filter(|message| !message.is_empty())
 }
 
-/// A condition by its type.
+/// Finds a status condition by type.
 fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     list(&object["status"]["conditions"]).iter().find(|condition| condition["type"] == kind)
 }
 
-/// What is known of an object of a kind without a file here.
+/// The fallback for other kinds: the last warning event.
 fn anything(events: &[Value]) -> Answer {
     match events.iter().rev().find(|event| event["type"] == "Warning") {
         Some(event) => Answer::new(format!("has a warning event: {}", text(&event["message"]).trim())),

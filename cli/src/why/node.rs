@@ -1,10 +1,10 @@
-//! Nodes that take no pods, or lose them.
+//! Diagnoses nodes.
 
 use super::{Answer, condition};
 use crate::describe::{list, text};
 use serde_json::Value;
 
-/// Explains a node by its conditions and whether it takes pods.
+/// Explains a node by its conditions and whether it is cordoned.
 pub(super) fn explain(node: &Value) -> Answer {
     let name = text(&node["metadata"]["name"]);
     let ready = condition(node, "Ready");

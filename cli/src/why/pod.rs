@@ -1,10 +1,10 @@
-//! Pods that have a node, or had one.
+//! Diagnoses pods, except those that the scheduler rejected.
 
 use super::{Answer, condition, last_of};
 use crate::describe::{list, number, text};
 use serde_json::Value;
 
-/// Explains a pod by its status and its events, the oldest first.
+/// Explains a pod by its status and its events, which are sorted oldest first.
 pub(super) fn explain(pod: &Value, events: &[Value]) -> Answer {
     let (name, status) = (text(&pod["metadata"]["name"]), &pod["status"]);
     if pod["metadata"]["deletionTimestamp"].is_string() {
@@ -61,7 +61,7 @@ fn ending(pod: &Value) -> Answer {
         .then(format!("kubus why node/{node}    # if it takes longer; then: kubus delete pod {name} --force"))
 }
 
-/// What a container waits for, where it does.
+/// Explains a container in the waiting state; `None` for other states.
 fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
     let waiting = &container["state"]["waiting"];
     let reason = waiting["reason"].as_str()?;
@@ -76,7 +76,7 @@ fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
                 .then(format!("kubus logs {pod_name} -c {name} --previous"))
         }
         "ImagePullBackOff" | "ErrImagePull" | "ErrImageNeverPull" | "InvalidImageName" => {
-            // While it is being waited, the last error stands in an event.
+            // During the backoff, only an event has the last pull error.
             let failed = events.iter().rev().find(|event| text(&event["message"]).starts_with("Failed to pull image"));
             let shown = failed.map_or(message, |event| text(&event["message"]));
             Answer::new(format!("cannot start: the image of container {name} cannot be pulled")).shown_by([shown])
@@ -95,7 +95,7 @@ fn waiting(pod: &Value, container: &Value, events: &[Value]) -> Option<Answer> {
     })
 }
 
-/// How a container ended: `ended with exit code 1`.
+/// Describes how a container terminated: `exited with code 1`.
 fn ended(pod: &Value, container: &Value, state: &str) -> String {
     let ended = &container[state]["terminated"];
     let name = &container["name"];

@@ -1,4 +1,4 @@
-//! Pods that have no node: what every node says about them.
+//! Diagnoses unscheduled pods by running the scheduler's filters against every node.
 
 use super::{Answer, condition};
 use crate::context::{Context, Query};
@@ -11,17 +11,17 @@ use kubus_scheduler::why::{Cluster, Said};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Most nodes that are told of.
+/// Maximum number of nodes listed.
 const NODES_LIMIT: usize = 10;
 
-/// The condition that says that a pod has no node; none where it has one or nobody looked yet.
+/// The `PodScheduled=False` condition of a pod that is neither bound nor terminating.
 pub(super) fn refusal(pod: &Value) -> Option<&Value> {
     let has_node = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let ends = pod["metadata"]["deletionTimestamp"].is_string();
     condition(pod, "PodScheduled").filter(|refusal| refusal["status"] == "False" && !has_node && !ends)
 }
 
-/// Asks every node, as the scheduler would. Nobody is asked where this user may not read everything that matters.
+/// Runs the scheduler's filters for each node. Returns nothing if the user may not list all the objects that they need.
 pub(super) async fn ask(pod: &Value, context: &Context) -> Vec<Said> {
     let read = async {
         let (nodes, pods, claims, volumes, classes, namespaces) = futures::try_join!(
@@ -45,7 +45,7 @@ async fn all<K: DeserializeOwned>(row: &KindRow, context: &Context) -> Result<Ve
     Ok(items.into_iter().filter_map(|item| kubus_client::stored::from_value(&item).ok()).collect())
 }
 
-/// Explains a pod by what the scheduler and the nodes said.
+/// Explains a pod by the scheduler's condition and the per-node filter results.
 pub(super) fn explain(pod: &Value, refusal: &Value, said: &[Said]) -> Answer {
     let message = text(&refusal["message"]);
     if refusal["reason"] == "SchedulingGated" {

@@ -1,10 +1,10 @@
-//! Services: whether anybody is behind them, and if not, who should be.
+//! Diagnoses Services: whether they have ready endpoints, and if not, why.
 
 use super::Answer;
 use crate::describe::{list, map, text};
 use serde_json::Value;
 
-/// Explains a service by its slices and the answers about the pods that it selects.
+/// Explains a Service by its EndpointSlices and the diagnoses of the pods that it selects.
 pub(super) fn explain(service: &Value, slices: &[Value], pods: &[(String, Answer)]) -> Answer {
     let spec = &service["spec"];
     if spec["type"] == "ExternalName" {

@@ -1,4 +1,4 @@
-//! What `kubus why` says, on a fake cluster.
+//! The output of `kubus why`, on a fake API server.
 
 use crate::fake::FakeServer;
 use serde_json::{Value, json};

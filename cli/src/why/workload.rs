@@ -1,14 +1,14 @@
-//! Whatever has pods made: how many it lacks, and why those are not what they should be.
+//! Diagnoses workloads: how many pods are missing, and what is wrong with them.
 
 use super::{Answer, condition, last_of};
 use crate::describe::{number, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Conditions that say what stands in the way, with the value that does.
+/// Conditions that indicate a problem, each with the status that does.
 const OBSTACLES: [(&str, &str); 3] = [("ReplicaFailure", "True"), ("Progressing", "False"), ("Failed", "True")];
 
-/// Explains a workload by its status, its events and the answers about its pods.
+/// Explains a workload by its status, its events and the diagnoses of its pods.
 pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answer)]) -> Answer {
     let (spec, status) = (&workload["spec"], &workload["status"]);
     let (have, wanted, what) = match workload["kind"].as_str() {
@@ -32,7 +32,7 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
     if workload["kind"] == "Deployment" && outdated > 0 {
         evidence.push(format!("{outdated} pod(s) are not updated to the current template yet"));
     }
-    // Pods that suffer from the same are told of together.
+    // Group pods that have the same problem.
     let mut alike: BTreeMap<&str, Vec<&(String, Answer)>> = BTreeMap::new();
     for pod in pods.iter().filter(|(_, answer)| !answer.is_well) {
         alike.entry(&pod.1.because).or_default().push(pod);

@@ -1,4 +1,4 @@
-//! Judges the facts of a host against what a cluster needs. Pure.
+//! Evaluates the preflight checks from the facts of a host. Performs no I/O.
 
 use super::facts::Facts;
 use crate::cluster::network::overlap;
