@@ -19,6 +19,7 @@ mod identity;
 mod ingress;
 mod kubeconfig;
 mod logs;
+mod maintenance;
 mod members;
 mod nats;
 mod network;
@@ -38,7 +39,6 @@ mod status;
 mod supervise;
 mod tokens;
 mod up;
-mod upkeep;
 
 pub use home::Home;
 pub(crate) use home::write_private;

@@ -1,9 +1,9 @@
-//! The supervisor restarts processes that exit and runs `upkeep`. systemd and containers run it in the foreground
+//! The supervisor restarts processes that exit and runs `maintenance`. systemd and containers run it in the foreground
 //! with `kubus up --supervise`; a plain `kubus up` leaves one in the background.
 
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
-use super::{Home, down, up, upkeep};
+use super::{Home, down, maintenance, up};
 use anyhow::{Context, bail};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
@@ -190,7 +190,7 @@ pub fn begin(home: &Home) -> anyhow::Result<Watch> {
 /// Keeps the processes running until SIGTERM or Ctrl-C, then stops them gracefully. Containers keep running, unless the
 /// host is shutting down; then pods are terminated first.
 pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
-    let (mut restarter, upkeep) = (Restarter::default(), tokio::spawn(upkeep::run(home.clone())));
+    let (mut restarter, maintenance) = (Restarter::default(), tokio::spawn(maintenance::run(home.clone())));
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
     loop {
         tokio::select! {
@@ -204,7 +204,7 @@ pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
             restarter.step(home, true);
         }
     }
-    upkeep.abort();
+    maintenance.abort();
     if host_goes_down() {
         let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
         process::power_off(home, &agents)?;
@@ -229,7 +229,7 @@ pub fn stop_background(home: &Home) -> anyhow::Result<()> {
 /// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
 pub async fn run_background(home: &Home) {
     let mut restarter = Restarter::default();
-    tokio::spawn(upkeep::run(home.clone()));
+    tokio::spawn(maintenance::run(home.clone()));
     while home.spec().exists() {
         if let Some(_lock) = up::try_lock(home) {
             restarter.step(home, false);

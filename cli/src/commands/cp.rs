@@ -1,8 +1,8 @@
 //! `kubus cp`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_cp/>. Files travel as a tar archive between
 //! this program and the `tar` of the container.
 
+mod location;
 mod pack;
-mod place;
 mod unpack;
 
 use super::pod_of;
@@ -18,7 +18,7 @@ use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::stream::channel;
-use place::{Place, Remote};
+use location::{Place, Remote};
 use std::path::Path;
 use tokio::sync::mpsc;
 
@@ -137,9 +137,9 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
     }
     let mut to = to.to_owned();
     if container.succeeds(&["test", "-d", &to]).await? {
-        to = place::join(&to, &place::base_name(&from.to_string_lossy()));
+        to = location::join(&to, &location::base_name(&from.to_string_lossy()));
     }
-    let (folder, name) = place::split(&to);
+    let (folder, name) = location::split(&to);
     let mut command = vec!["tar", "-xmf", "-"];
     if no_preserve {
         command.splice(1..2, ["--no-same-permissions", "--no-same-owner", "-xmf"]);

@@ -1,6 +1,6 @@
 //! `kubus diff`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_diff/>.
 
-mod folders;
+mod directories;
 mod mask;
 
 use super::apply::client_side::difference;
@@ -13,7 +13,7 @@ use crate::fail;
 use crate::manifest::{self, FileArgs, Manifest};
 use crate::merge;
 use clap::Args;
-use folders::Folders;
+use directories::Folders;
 use futures::{StreamExt, TryStreamExt};
 use kubus_proto::selector::Selector;
 use kubus_proto::{KindRow, Reason};

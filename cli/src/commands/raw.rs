@@ -1,6 +1,6 @@
 //! `--raw`: an address of the API as it is, and its answer as it comes.
 
-mod behind;
+mod streams;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -67,7 +67,7 @@ pub async fn send_file(
 pub async fn send(method: Method, address: &str, body: Option<Value>, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
     if let Some(cut) = ProxyPath::cut(path) {
-        return behind::page(method, &cut, query, body.as_ref(), context).await;
+        return streams::page(method, &cut, query, body.as_ref(), context).await;
     }
     let mut request = ApiRequest::new(method, path);
     request.query = query.to_owned();
@@ -77,7 +77,7 @@ pub async fn send(method: Method, address: &str, body: Option<Value>, context: &
         request.body = codec::encode(&body).map_err(|error| CliError::message(error.to_string()))?.into();
     }
     if method == Method::Get && ResourcePath::parse(path).is_some_and(|found| found.subresource == "log") {
-        return behind::log(request, context).await;
+        return streams::log(request, context).await;
     }
     let answer = context.send(request).await?;
     if !answer.content_type.is_empty() {

@@ -1,7 +1,7 @@
 //! Config maps and secrets that a kustomization makes of files and texts.
 
+use super::directory::Folder;
 use super::file::{Behavior, Generator, GeneratorOptions, Kustomization, Texts};
-use super::folder::Folder;
 use super::resource::Resource;
 use super::{KustomizeError, layer, path};
 use base64::Engine;

@@ -1,7 +1,7 @@
 //! One kustomization on top of those it names.
 
+use super::directory::{Entry, Folder};
 use super::file::Kustomization;
-use super::folder::{Entry, Folder};
 use super::resource::Resource;
 use super::{KustomizeError, generate, images, labels, names, patches, replicas};
 use crate::yaml::parse_documents_1_2;

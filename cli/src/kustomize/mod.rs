@@ -2,11 +2,11 @@
 //! <https://kubernetes.io/docs/tasks/manage-kubernetes-objects/kustomization/>
 //!
 //! Each kustomization is a layer: what it names (files and other kustomizations), then what it generates, then what it
-//! changes. A name that changes is followed in everything that refers to it. Only `folder` reads files; all else is pure.
+//! changes. A name that changes is followed in everything that refers to it. Only `directory` reads files; all else is pure.
 
 mod digest;
+mod directory;
 mod file;
-mod folder;
 mod generate;
 mod images;
 mod labels;
@@ -21,7 +21,7 @@ mod resource;
 #[cfg(test)]
 mod tests;
 
-use folder::Folder;
+use directory::Folder;
 use serde_json::Value;
 use std::path::Path;
 

@@ -1,8 +1,8 @@
 //! Patches of a kustomization: pieces of objects, and lists of JSON patch operations (RFC 6902).
 
 use super::KustomizeError;
+use super::directory::Folder;
 use super::file::{Patch, PatchOptions, Target};
-use super::folder::Folder;
 use super::path;
 use super::resource::Resource;
 use crate::merge::{self, NewItems};

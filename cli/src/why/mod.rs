@@ -4,7 +4,7 @@
 mod claim;
 mod node;
 mod pod;
-mod room;
+mod scheduling;
 mod service;
 mod workload;
 
@@ -88,8 +88,8 @@ pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result
 }
 
 async fn explain_pod(pod: &Value, context: &Context) -> Result<Answer> {
-    if let Some(refusal) = room::refusal(pod) {
-        return Ok(room::explain(pod, refusal, &room::ask(pod, context).await));
+    if let Some(refusal) = scheduling::refusal(pod) {
+        return Ok(scheduling::explain(pod, refusal, &scheduling::ask(pod, context).await));
     }
     Ok(pod::explain(pod, &events(pod, context).await?))
 }
