@@ -13,12 +13,15 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::context::*;
+
 /// `Accept` header that requests a server-rendered Table.
 pub const TABLE_ACCEPT: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 /// Error message for an empty object name, which usually comes from an unset shell variable.
-pub const NAMELESS: &str = "resource name may not be empty";
+pub const EMPTY_NAME: &str = "resource name may not be empty";
 /// Level of `-v` from which every request is logged, as in kubectl.
-const REQUESTS_TOLD: u8 = 6;
+const REQUEST_LOG_LEVEL: u8 = 6;
 /// Field manager of client-side apply.
 pub const APPLY_MANAGER: &str = "kubectl-client-side-apply";
 
@@ -115,10 +118,10 @@ impl Context {
     /// Sends a request and prints its warnings. A status code of 400 or above becomes an error.
     pub async fn send(&self, mut request: ApiRequest) -> Result<ApiResponse> {
         request.user_agent = user_agent();
-        let told = (self.verbosity >= REQUESTS_TOLD).then(|| (told(&request), Instant::now()));
+        let logged = (self.verbosity >= REQUEST_LOG_LEVEL).then(|| (request_line(&request), Instant::now()));
         let response = self.server.request(request).await?;
-        if let Some((request, begun)) = told {
-            let (code, milliseconds) = (response.code, begun.elapsed().as_millis());
+        if let Some((request, started)) = logged {
+            let (code, milliseconds) = (response.code, started.elapsed().as_millis());
             self.console.error_line(&format!("{request} {code} in {milliseconds} milliseconds"));
         }
         for warning in &response.warnings {
@@ -131,7 +134,7 @@ impl Context {
         Ok(response)
     }
 
-    async fn ask(&self, request: ApiRequest) -> Result<Value> {
+    async fn send_and_decode(&self, request: ApiRequest) -> Result<Value> {
         let response = self.send(request).await?;
         if response.content_type.is_empty() {
             return decode(&response.body);
@@ -145,7 +148,7 @@ impl Context {
         let mut request = ApiRequest::new(Method::Get, path);
         request.query = query.into_string();
         request.accept = accept.to_owned();
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 
     /// Gets one object.
@@ -170,15 +173,15 @@ impl Context {
         request.query = query.into_string();
         request.content_type = codec::JSON.to_owned();
         request.body = encode_body(object)?;
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 
     /// Posts to a subresource, such as a ServiceAccount's token or a pod's eviction.
-    pub async fn create_part(&self, target: &Target<'_>, part: &Value) -> Result<Value> {
+    pub async fn create_subresource(&self, target: &Target<'_>, part: &Value) -> Result<Value> {
         let mut request = ApiRequest::new(Method::Post, target.path()?);
         request.content_type = codec::JSON.to_owned();
         request.body = encode_body(part)?;
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 
     /// Patches an object or subresource.
@@ -187,7 +190,7 @@ impl Context {
         request.query = query.into_string();
         request.content_type = kind.content_type().to_owned();
         request.body = encode_body(patch)?;
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 
     /// Replaces an object or subresource.
@@ -201,7 +204,7 @@ impl Context {
         request.query = query.into_string();
         request.content_type = codec::JSON.to_owned();
         request.body = encode_body(object)?;
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 
     /// Deletes an object.
@@ -210,7 +213,7 @@ impl Context {
         request.query = query.into_string();
         request.content_type = codec::JSON.to_owned();
         request.body = encode_body(options)?;
-        self.ask(request).await
+        self.send_and_decode(request).await
     }
 }
 
@@ -242,19 +245,19 @@ impl<'a> Target<'a> {
     }
 
     /// Addresses a subresource of the same object.
-    pub fn part(self, subresource: &'a str) -> Self {
+    pub fn subresource(self, subresource: &'a str) -> Self {
         Self { subresource, ..self }
     }
 
     /// Uses the API version that a manifest declares.
-    pub fn as_in(self, manifest: &'a Value) -> Self {
+    pub fn in_version_of(self, manifest: &'a Value) -> Self {
         Self { api_version: manifest["apiVersion"].as_str().unwrap_or_default(), ..self }
     }
 
     /// Rejects an empty name, which would address the whole collection.
     fn path(&self) -> Result<String> {
         if self.name.is_empty() {
-            fail!("{NAMELESS}");
+            fail!("{EMPTY_NAME}");
         }
         if self.api_version.is_empty() {
             return Ok(ResourcePath::of(self.row, self.namespace, self.name, self.subresource));
@@ -264,7 +267,7 @@ impl<'a> Target<'a> {
 }
 
 /// A request as `-v` logs it. The body is omitted because it may contain secrets.
-fn told(request: &ApiRequest) -> String {
+fn request_line(request: &ApiRequest) -> String {
     let separator = if request.query.is_empty() { "" } else { "?" };
     format!("{} {}{separator}{}", request.method.verb().to_uppercase(), request.path, request.query)
 }

@@ -49,7 +49,7 @@ impl Resource {
     }
 
     /// Whether `name` refers to this resource: `pods`, `po`, `pod`, `Pod`, `deployments.apps` or `deploy.v1.apps`.
-    pub fn is_called(&self, name: &str) -> bool {
+    pub fn matches_name(&self, name: &str) -> bool {
         let name = name.to_lowercase();
         let (head, tail) = name.split_once('.').map_or((name.as_str(), None), |(head, tail)| (head, Some(tail)));
         let named = self.plural == head
@@ -155,7 +155,7 @@ mod tests {
         let mut resources = Vec::new();
         read_group(&group, &mut resources);
         assert_eq!(resources.iter().map(|r| r.preferred).collect::<Vec<_>>(), [true, false]);
-        let found = |name: &str| resources.iter().find(|r| r.is_called(name)).map(|r| r.version.as_str());
+        let found = |name: &str| resources.iter().find(|r| r.matches_name(name)).map(|r| r.version.as_str());
         for (name, version) in [
             ("crontabs", Some("v2")),
             ("CronTab", Some("v2")),

@@ -3,6 +3,9 @@
 use kubus_client::BusError;
 use kubus_proto::{ApiError, Reason};
 
+#[doc(hidden)]
+pub use crate::compat::error::*;
+
 /// The failure of a command. Its `Display` output is printed to stderr.
 #[derive(Debug)]
 pub enum CliError {
@@ -76,7 +79,7 @@ impl CliError {
 }
 
 /// Formats an I/O error as Go does: `no such file or directory`.
-pub fn go_words(error: &std::io::Error) -> String {
+pub fn go_error_text(error: &std::io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();

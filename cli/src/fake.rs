@@ -30,9 +30,9 @@ pub(crate) struct FakeServer {
     /// Requests as `METHOD path?query body`.
     pub(crate) requests: Mutex<Vec<String>>,
     /// Errors to return instead of consulting the store, by method and path.
-    pub(crate) refusals: Mutex<HashMap<(Method2, String), ApiError>>,
+    pub(crate) errors: Mutex<HashMap<(MethodName, String), ApiError>>,
     /// Canned responses that bypass the store, by method and path.
-    pub(crate) answers: Mutex<HashMap<(Method2, String), Value>>,
+    pub(crate) responses: Mutex<HashMap<(MethodName, String), Value>>,
     /// Frames that the next stream delivers.
     pub(crate) received: Mutex<Vec<Received>>,
     /// Number of streams that fail before one delivers them.
@@ -42,9 +42,9 @@ pub(crate) struct FakeServer {
 }
 
 /// The name of a `Method`, which does not implement `Hash`.
-type Method2 = &'static str;
+type MethodName = &'static str;
 
-fn method_name(method: Method) -> Method2 {
+fn method_name(method: Method) -> MethodName {
     match method {
         Method::Get => "GET",
         Method::Post => "POST",
@@ -141,18 +141,18 @@ impl FakeServer {
         self.run_with_input(&line.split_whitespace().collect::<Vec<_>>(), "").await
     }
 
-    fn answer(&self, request: &ApiRequest) -> std::result::Result<Value, ApiError> {
+    fn respond(&self, request: &ApiRequest) -> std::result::Result<Value, ApiError> {
         let method = method_name(request.method);
         let body: Value =
             if request.body.is_empty() { Value::Null } else { codec::decode(&request.body).expect("body") };
         let query = if request.query.is_empty() { String::new() } else { format!("?{}", request.query) };
         let shown = if body.is_null() { String::new() } else { format!(" {body}") };
         self.requests.lock().expect("requests").push(format!("{method} {}{query}{shown}", request.path));
-        if let Some(error) = self.refusals.lock().expect("refusals").get(&(method, request.path.clone())) {
+        if let Some(error) = self.errors.lock().expect("refusals").get(&(method, request.path.clone())) {
             return Err(error.clone());
         }
-        if let Some(answer) = self.answers.lock().expect("answers").get(&(method, request.path.clone())) {
-            return Ok(answer.clone());
+        if let Some(response) = self.responses.lock().expect("answers").get(&(method, request.path.clone())) {
+            return Ok(response.clone());
         }
         let mut objects = self.objects.lock().expect("objects");
         if request.accept == STREAM_ACCEPT {
@@ -257,7 +257,7 @@ impl FakeServer {
 
 impl Server for FakeServer {
     fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse>> {
-        let (code, value) = match self.answer(&request) {
+        let (code, value) = match self.respond(&request) {
             Ok(value) => (200, value),
             Err(error) => (error.reason.code(), error.to_status()),
         };
@@ -270,7 +270,7 @@ impl Server for FakeServer {
         let changes: Vec<WatchedChange> = std::mem::take(&mut *self.changes.lock().expect("changes"));
         let defined = |group: &str, version: &str, plural: &str| {
             let at = ("GET", format!("{DEFINITIONS_PATH}/{group}/{version}/{plural}"));
-            let definition = self.answers.lock().expect("answers").get(&at)?.clone();
+            let definition = self.responses.lock().expect("answers").get(&at)?.clone();
             custom::intern(&serde_json::from_value(definition).expect("a definition")).ok()
         };
         let row = ResourcePath::parse_with(&path, defined).expect("a kind").row;
@@ -283,18 +283,18 @@ impl Server for FakeServer {
         let mut broken = self.broken_streams.lock().expect("broken");
         if *broken > 0 {
             *broken -= 1;
-            return Box::pin(async { Ok((Box::new(Nowhere) as Box<dyn StreamWriter>, Box::new(Broken) as _)) });
+            return Box::pin(async { Ok((Box::new(Sink) as Box<dyn StreamWriter>, Box::new(Broken) as _)) });
         }
         let mut received = std::mem::take(&mut *self.received.lock().expect("received"));
         received.reverse();
-        Box::pin(async move { Ok((Box::new(Nowhere) as Box<dyn StreamWriter>, Box::new(Script(received)) as _)) })
+        Box::pin(async move { Ok((Box::new(Sink) as Box<dyn StreamWriter>, Box::new(Script(received)) as _)) })
     }
 }
 
 /// A stream writer that discards everything.
-struct Nowhere;
+struct Sink;
 
-impl StreamWriter for Nowhere {
+impl StreamWriter for Sink {
     fn send(&mut self, _channel: u8, _data: Bytes) -> BoxFuture<'_, Result<()>> {
         Box::pin(async { Ok(()) })
     }

@@ -5,7 +5,7 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{ADMIN, Kubeconfig};
-use crate::server::Speaker;
+use crate::server::Caller;
 use kubus_client::Credentials;
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ impl GlobalArgs {
 
     /// Whether the flags select a different cluster than the home directory's, whose discovery cache and kubeconfig
     /// then do not apply.
-    pub fn is_elsewhere(&self) -> bool {
+    pub fn targets_other_cluster(&self) -> bool {
         self.credentials.is_some() || !self.server.is_empty()
     }
 
@@ -53,7 +53,7 @@ impl GlobalArgs {
 
     /// Namespace of the current context. Errors in the kubeconfig are reported later, by the first request.
     pub fn configured_namespace(&self) -> Option<String> {
-        if self.is_elsewhere() {
+        if self.targets_other_cluster() {
             return None;
         }
         let config = self.kubeconfig().ok()?;
@@ -62,27 +62,27 @@ impl GlobalArgs {
     }
 
     /// The NATS credentials to connect with, and the user to authenticate as or impersonate.
-    pub fn speaker(&self) -> Result<Speaker> {
+    pub fn caller(&self) -> Result<Caller> {
         let mut on_behalf = OnBehalf::default();
-        if !self.is_elsewhere() {
+        if !self.targets_other_cluster() {
             let config = self.kubeconfig()?;
             if let Some(context) = config.context(self.context.as_deref())? {
                 // `--token` overrides the context's user.
-                on_behalf = if self.token.is_some() { on_behalf } else { config.speaks_for(context)? };
+                on_behalf = if self.token.is_some() { on_behalf } else { config.identity_of(context)? };
             }
         }
         if let Some(token) = &self.token {
             on_behalf.credential = Credential::Bearer(token.clone());
         }
-        if let Some(user) = self.acted_as()? {
+        if let Some(user) = self.impersonated_user()? {
             on_behalf.impersonate = Some(user);
         }
         let on_behalf = (on_behalf != OnBehalf::default()).then_some(on_behalf);
-        Ok(Speaker { credentials: self.credentials()?, on_behalf })
+        Ok(Caller { credentials: self.credentials()?, on_behalf })
     }
 
     /// The user to impersonate, from `--as` and the `--as-*` flags.
-    fn acted_as(&self) -> Result<Option<UserInfo>> {
+    fn impersonated_user(&self) -> Result<Option<UserInfo>> {
         let mut user = UserInfo {
             name: self.as_user.clone().unwrap_or_default(),
             uid: self.as_uid.clone().unwrap_or_default(),
@@ -111,19 +111,19 @@ mod tests {
     use crate::grammar::{self, Cli};
     use clap::FromArgMatches;
 
-    fn acted_as(line: &str) -> Result<Option<UserInfo>> {
+    fn impersonated_user(line: &str) -> Result<Option<UserInfo>> {
         let matches = grammar::command().try_get_matches_from(line.split(' ')).expect(line);
-        Cli::from_arg_matches(&matches).expect(line).global.acted_as()
+        Cli::from_arg_matches(&matches).expect(line).global.impersonated_user()
     }
 
     #[test]
     fn flags_name_the_user_to_act_as() {
-        assert_eq!(acted_as("kubus get po").expect("nobody"), None);
+        assert_eq!(impersonated_user("kubus get po").expect("nobody"), None);
         let line = "kubus get po --as=jane --as-group=a --as-group b --as-uid=7 --as-user-extra=scopes=x";
-        let user = acted_as(line).expect(line).expect("a user");
+        let user = impersonated_user(line).expect(line).expect("a user");
         assert_eq!((user.name.as_str(), user.uid.as_str(), user.groups.join(",")), ("jane", "7", "a,b".to_owned()));
         assert_eq!(user.extra["scopes"], ["x"]);
-        assert!(acted_as("kubus get po --as-group=a").is_err());
-        assert!(acted_as("kubus get po --as=jane --as-user-extra=a").is_err());
+        assert!(impersonated_user("kubus get po --as-group=a").is_err());
+        assert!(impersonated_user("kubus get po --as=jane --as-user-extra=a").is_err());
     }
 }

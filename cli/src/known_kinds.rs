@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use tokio::sync::Mutex;
 
 /// Lifetime of the discovery cache, in milliseconds.
-const KEPT_MS: i64 = 60_000;
+const CACHE_TTL_MS: i64 = 60_000;
 
 /// Resolver for the kinds that commands accept.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub struct KnownKinds {
 struct Custom {
     resources: Vec<Resource>,
     /// Whether this process fetched them, as opposed to reading the cache file.
-    just_asked: bool,
+    is_fresh: bool,
 }
 
 /// The names of one kind.
@@ -40,14 +40,14 @@ pub struct KindNames {
 
 /// Content of the cache file.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct Cache {
     at_ms: i64,
     resources: Vec<Resource>,
 }
 
 impl KnownKinds {
     /// A resolver that caches discovery results in `file` between commands.
-    pub fn kept_in(file: PathBuf) -> Self {
+    pub fn cached_in(file: PathBuf) -> Self {
         Self { file: Some(file), ..Self::default() }
     }
 
@@ -56,7 +56,7 @@ impl KnownKinds {
         if let Some(row) = kinds::by_name(name) {
             return Ok(Some(row));
         }
-        self.find(context, |resource| resource.is_called(name)).await
+        self.find(context, |resource| resource.matches_name(name)).await
     }
 
     /// Looks up a kind by an object's apiVersion and kind.
@@ -101,17 +101,17 @@ impl KnownKinds {
     }
 
     /// Plural names of the built-in and cached kinds. Accepts a stale cache and sends no request.
-    pub fn plurals_known_here(&self) -> Vec<String> {
+    pub fn cached_plurals(&self) -> Vec<String> {
         let mut plurals: Vec<String> = KIND_TABLE.iter().map(|row| row.plural.to_owned()).collect();
-        plurals.extend(self.kept().into_iter().flat_map(|kept| kept.resources).map(|resource| resource.plural));
+        plurals.extend(self.cache().into_iter().flat_map(|cache| cache.resources).map(|resource| resource.plural));
         plurals.sort();
         plurals.dedup();
         plurals
     }
 
     async fn find(&self, context: &Context, wanted: impl Fn(&Resource) -> bool) -> Result<Option<&'static KindRow>> {
-        for again in [false, true] {
-            let custom = self.custom(context, again).await?;
+        for refresh in [false, true] {
+            let custom = self.custom(context, refresh).await?;
             if let Some(resource) = custom.iter().find(|resource| wanted(resource)) {
                 return Ok(Some(resource.row().map_err(|error| CliError::message(error.to_string()))?));
             }
@@ -120,38 +120,38 @@ impl KnownKinds {
     }
 
     /// Resources that are not built in. `again` bypasses the cache file.
-    async fn custom(&self, context: &Context, again: bool) -> Result<Vec<Resource>> {
+    async fn custom(&self, context: &Context, refresh: bool) -> Result<Vec<Resource>> {
         let mut custom = self.custom.lock().await;
-        if custom.is_none() && !again {
-            let kept = self.read(context.now().as_millisecond());
-            *custom = kept.map(|resources| Custom { resources, just_asked: false });
+        if custom.is_none() && !refresh {
+            let cache = self.read(context.now().as_millisecond());
+            *custom = cache.map(|resources| Custom { resources, is_fresh: false });
         }
-        if let Some(known) = custom.as_ref().filter(|known| known.just_asked || !again) {
+        if let Some(known) = custom.as_ref().filter(|known| known.is_fresh || !refresh) {
             return Ok(known.resources.clone());
         }
         let mut resources = discovery::fetch(context).await?;
         resources.retain(|resource| kinds::by_kind(&resource.api_version(), &resource.kind).is_none());
         self.write(context.now().as_millisecond(), &resources);
-        Ok(custom.insert(Custom { resources, just_asked: true }).resources.clone())
+        Ok(custom.insert(Custom { resources, is_fresh: true }).resources.clone())
     }
 
-    fn kept(&self) -> Option<Kept> {
+    fn cache(&self) -> Option<Cache> {
         serde_json::from_slice(&std::fs::read(self.file.as_ref()?).ok()?).ok()
     }
 
     fn read(&self, now_ms: i64) -> Option<Vec<Resource>> {
-        let kept = self.kept()?;
-        (kept.at_ms..kept.at_ms + KEPT_MS).contains(&now_ms).then_some(kept.resources)
+        let cache = self.cache()?;
+        (cache.at_ms..cache.at_ms + CACHE_TTL_MS).contains(&now_ms).then_some(cache.resources)
     }
 
     /// Ignores write errors, since a missing cache only costs time.
     fn write(&self, at_ms: i64, resources: &[Resource]) {
         let Some(file) = &self.file else { return };
-        let kept = Kept { at_ms, resources: resources.to_vec() };
+        let cache = Cache { at_ms, resources: resources.to_vec() };
         let written = file
             .parent()
             .map_or(Ok(()), std::fs::create_dir_all)
-            .and_then(|()| std::fs::write(file, serde_json::to_vec(&kept).unwrap_or_default()));
+            .and_then(|()| std::fs::write(file, serde_json::to_vec(&cache).unwrap_or_default()));
         if let Err(error) = written {
             tracing::debug!(%error, "failed to write the discovery cache");
         }

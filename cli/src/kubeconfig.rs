@@ -133,7 +133,7 @@ impl Kubeconfig {
 
     /// The identity of requests in this context: the owner of the NATS credentials, unless the user entry has a token
     /// or impersonation fields.
-    pub fn speaks_for(&self, context: &Value) -> Result<OnBehalf> {
+    pub fn identity_of(&self, context: &Value) -> Result<OnBehalf> {
         let name = context["user"].as_str().unwrap_or_default();
         if name.is_empty() {
             return Ok(OnBehalf::default());
@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn entries_are_kept_by_name() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("kubeconfig");
+        let directory = tempfile::tempdir().expect("folder");
+        let path = directory.path().join("kubeconfig");
         let mut config = Kubeconfig::load(&path).expect("an empty one");
         for name in ["b", "c", "a"] {
             config.set(Section::Contexts, name, json!({"cluster": "k", "user": name}));
@@ -179,13 +179,13 @@ mod tests {
         assert_eq!(config.names(Section::Contexts), ["a", "b", "c"]);
         assert_eq!(config.context(None).expect("current").expect("there")["user"], "b");
         assert!(config.context(Some("z")).is_err());
-        let speaks = config.speaks_for(config.context(Some("c")).expect("named").expect("there")).expect("a token");
+        let speaks = config.identity_of(config.context(Some("c")).expect("named").expect("there")).expect("a token");
         assert_eq!(speaks.credential, Credential::Bearer("t".into()));
         assert_eq!(speaks.impersonate.map(|user| (user.name, user.groups)), Some(("jane".into(), vec!["dev".into()])));
         config.set(Section::Users, "b", json!({"client-certificate": "f"}));
         for (name, expected) in [("a", "auth info \"a\" does not exist"), ("b", "user \"b\" has no token")] {
             let context = config.context(Some(name)).expect("named").expect("there");
-            assert!(config.speaks_for(context).expect_err(name).to_string().contains(expected), "{name}");
+            assert!(config.identity_of(context).expect_err(name).to_string().contains(expected), "{name}");
         }
         assert!(config.remove(Section::Contexts, "a") && !config.remove(Section::Contexts, "a"));
         std::fs::write(&path, "- 1\n").expect("file");

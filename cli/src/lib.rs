@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod commands;
+mod compat;
 pub mod console;
 pub mod context;
 pub mod describe;

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::kustomize;
-use crate::resource_args::most_alike;
+use crate::resource_args::closest_match;
 use crate::yaml::parse_documents;
 use clap::Args;
 use kubus_client::page;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 /// Maximum directory depth for `-R`.
-const FOLDER_DEPTH_LIMIT: usize = 32;
+const DIRECTORY_DEPTH_LIMIT: usize = 32;
 
 /// The `-f`, `-R` and `-k` flags.
 #[derive(Args, Clone, Debug, Default)]
@@ -84,12 +84,12 @@ impl Manifest {
 pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>, Vec<CliError>)> {
     files.check()?;
     let mut found = Vec::new();
-    if let Some(folder) = &files.kustomize {
-        let built = kustomize::build(Path::new(folder)).map_err(|error| CliError::message(error.to_string()))?;
+    if let Some(directory) = &files.kustomize {
+        let built = kustomize::build(Path::new(directory)).map_err(|error| CliError::message(error.to_string()))?;
         for warning in &built.warnings {
             context.console.error_line(&format!("# Warning: {warning}"));
         }
-        found.extend(built.objects.into_iter().map(|object| Ok((folder.clone(), object))));
+        found.extend(built.objects.into_iter().map(|object| Ok((directory.clone(), object))));
     }
     for name in &files.filename {
         if name == "-" {
@@ -133,16 +133,16 @@ fn files_of(path: &Path, recursive: bool) -> Result<Vec<PathBuf>> {
         return Ok(vec![path.to_owned()]);
     }
     let mut files = Vec::new();
-    walk(path, if recursive { FOLDER_DEPTH_LIMIT } else { 0 }, &mut files)?;
+    walk(path, if recursive { DIRECTORY_DEPTH_LIMIT } else { 0 }, &mut files)?;
     if files.is_empty() {
         fail!("error reading [{}]: recognized file extensions are [.json .yaml .yml]", path.display());
     }
     Ok(files)
 }
 
-fn walk(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
+fn walk(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
     let mut entries: Vec<PathBuf> =
-        std::fs::read_dir(folder)?.map(|e| e.map(|e| e.path())).collect::<std::io::Result<_>>()?;
+        std::fs::read_dir(directory)?.map(|e| e.map(|e| e.path())).collect::<std::io::Result<_>>()?;
     entries.sort();
     for entry in entries {
         if entry.is_dir() {
@@ -183,7 +183,7 @@ async fn recognize(source: String, object: Value, context: &Context) -> Result<M
     };
     for (key, shown) in [("kind", "Kind"), ("apiVersion", "apiVersion")] {
         if object[key].as_str().is_none_or(str::is_empty) {
-            let typo = most_alike(key, map.keys().map(String::as_str).filter(|k| !KNOWN_KEYS.contains(k)));
+            let typo = closest_match(key, map.keys().map(String::as_str).filter(|k| !KNOWN_KEYS.contains(k)));
             let hint = typo.map(|typo| format!("\ndid you mean {key:?} instead of {typo:?}?")).unwrap_or_default();
             fail!("unable to decode {source:?}: Object '{shown}' is missing in '{object}'{hint}");
         }
@@ -216,8 +216,8 @@ async fn suggestion(api_version: &str, kind: &str, context: &Context) -> Option<
     }
     let group = |api_version: &str| api_version.split_once('/').map_or(String::new(), |(group, _)| group.to_owned());
     let of_group = all.iter().filter(|other| group(&other.api_version) == group(api_version));
-    let alike = most_alike(kind, of_group.map(|other| other.kind.as_str()))
-        .or_else(|| most_alike(kind, all.iter().map(|other| other.kind.as_str())))?;
+    let alike = closest_match(kind, of_group.map(|other| other.kind.as_str()))
+        .or_else(|| closest_match(kind, all.iter().map(|other| other.kind.as_str())))?;
     Some(format!("did you mean {alike:?}?"))
 }
 
@@ -292,16 +292,16 @@ mod tests {
 
     #[test]
     fn folders_are_read_in_order() {
-        let folder = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("folder");
         let pod = |name: &str| format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\n");
-        std::fs::create_dir(folder.path().join("inner")).expect("inner");
+        std::fs::create_dir(directory.path().join("inner")).expect("inner");
         for (file, name) in [("b.yml", "b"), ("a.yaml", "a"), ("inner/c.json", "c")] {
-            std::fs::write(folder.path().join(file), pod(name)).expect("file");
+            std::fs::write(directory.path().join(file), pod(name)).expect("file");
         }
-        std::fs::write(folder.path().join("readme.txt"), "no").expect("file");
+        std::fs::write(directory.path().join("readme.txt"), "no").expect("file");
         let context = FakeServer::with(&[]).context();
         for (recursive, expected) in [(false, vec!["a", "b"]), (true, vec!["a", "b", "c"])] {
-            let files = FileArgs { filename: vec![folder.path().display().to_string()], recursive, kustomize: None };
+            let files = FileArgs { filename: vec![directory.path().display().to_string()], recursive, kustomize: None };
             let (manifests, errors) = futures::executor::block_on(read(&files, &context)).expect("manifests");
             assert!(errors.is_empty(), "{errors:?}");
             assert_eq!(manifests.iter().map(Manifest::name).collect::<Vec<_>>(), expected);

@@ -1,9 +1,12 @@
 //! Parses the `TYPE[,TYPE] [NAME…]` and `TYPE/NAME…` arguments that most commands share.
 
-use crate::context::{Context, NAMELESS};
+use crate::context::{Context, EMPTY_NAME};
 use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_proto::KindRow;
+
+#[doc(hidden)]
+pub use crate::compat::resource_args::*;
 
 /// A kind, with an optional object name.
 #[derive(Clone, Debug)]
@@ -33,7 +36,7 @@ impl ResourceArgs {
             return Ok(Self { args });
         }
         if words[1..].iter().any(String::is_empty) {
-            fail!("{NAMELESS}");
+            fail!("{EMPTY_NAME}");
         }
         let rows = rows(first, context).await?;
         let mut args = Vec::new();
@@ -104,19 +107,19 @@ pub async fn row(name: &str, context: &Context) -> Result<&'static KindRow> {
         return Ok(row);
     }
     let names: Vec<String> = context.kinds.all(context).await.into_iter().flat_map(|kind| kind.names).collect();
-    let alike = most_alike(&name.to_lowercase(), names.iter().map(String::as_str));
-    let hint = alike.map(|other| format!("\nDid you mean {other:?}?")).unwrap_or_default();
+    let similar = closest_match(&name.to_lowercase(), names.iter().map(String::as_str));
+    let hint = similar.map(|other| format!("\nDid you mean {other:?}?")).unwrap_or_default();
     Err(CliError::message(format!("the server doesn't have a resource type {name:?}{hint}")))
 }
 
 /// Minimum Jaro-Winkler similarity of a suggestion.
-const LIKENESS: f64 = 0.75;
+const MIN_SIMILARITY: f64 = 0.75;
 
 /// The candidate most similar to `word`, if any is similar enough.
-pub fn most_alike<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     candidates
         .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
-        .filter(|(likeness, _)| *likeness >= LIKENESS)
+        .filter(|(similarity, _)| *similarity >= MIN_SIMILARITY)
         .max_by(|a, b| a.0.total_cmp(&b.0))
         .map(|(_, candidate)| candidate)
 }

@@ -29,15 +29,15 @@ pub fn main() -> i32 {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
         match parse(&words) {
-            Ok(cli) => run_here(cli, console).await,
+            Ok(cli) => run_with_cluster(cli, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
                 match commands::plugin::replace(&words[1..]) {
                     Some(failure) => fail_with(&failure, &console),
-                    None => explain(&error, &words, &console),
+                    None => report_usage(&error, &words, &console),
                 }
             }
-            Err(error) => explain(&error, &words, &console),
+            Err(error) => report_usage(&error, &words, &console),
         }
     });
     // A thread may still be blocked on stdin; it must not keep the process alive.
@@ -46,15 +46,15 @@ pub fn main() -> i32 {
 }
 
 /// Runs a command against the cluster that the global flags select.
-async fn run_here(cli: Cli, console: Arc<Console>) -> i32 {
+async fn run_with_cluster(cli: Cli, console: Arc<Console>) -> i32 {
     let global = cli.global.clone();
     let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
     let kinds = match global.home() {
-        Ok(home) if !global.is_elsewhere() => KnownKinds::kept_in(home.join("cache").join("kinds.json")),
+        Ok(home) if !global.targets_other_cluster() => KnownKinds::cached_in(home.join("cache").join("kinds.json")),
         _ => KnownKinds::default(),
     };
     let configured_namespace = global.configured_namespace();
-    let server = BusServer::new(move || global.speaker(), timeout);
+    let server = BusServer::new(move || global.caller(), timeout);
     let context = Context {
         server: Arc::new(server),
         console,
@@ -74,7 +74,7 @@ pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context:
     let words: Vec<OsString> = words.map(Into::into).collect();
     match parse(&words) {
         Ok(cli) => run(cli, context).await,
-        Err(error) => explain(&error, &words, &context.console),
+        Err(error) => report_usage(&error, &words, &context.console),
     }
 }
 
@@ -94,7 +94,7 @@ fn missing_flags(error: &clap::Error) -> Option<String> {
 }
 
 /// Prints a usage error, the help or the version, and returns the exit code.
-fn explain(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
+fn report_usage(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
     // `diff` reserves exit code 1 for differences.
     let mut commands = words.iter().skip(1).filter(|word| !word.to_string_lossy().starts_with('-'));
     let failure = if commands.next().is_some_and(|command| command == "diff") { 2 } else { 1 };
@@ -159,7 +159,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Edit(args) => commands::edit::run(args, context).await,
         Command::Events(args) => commands::events::run(args, context).await,
         Command::Exec(args) => commands::exec::run(args, context).await,
-        Command::Explain(args) => commands::explain::run(args, context).await,
+        Command::Explain(args) => commands::report_usage::run(args, context).await,
         Command::Expose(args) => commands::expose::run(args, context).await,
         Command::Get(args) => commands::get::run(args, context).await,
         Command::Join(args) => process(cluster::run_join(args, global.home()?).await),

@@ -16,6 +16,9 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
+#[doc(hidden)]
+pub use crate::compat::server::*;
+
 /// Default request timeout. It covers a leader election, which takes under two seconds.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(4_500);
 
@@ -70,7 +73,7 @@ pub trait Server: Send + Sync {
 
 /// The identity that requests are sent with.
 #[derive(Clone, Debug)]
-pub struct Speaker {
+pub struct Caller {
     /// Credentials of the NATS connection.
     pub credentials: Credentials,
     /// The user to authenticate as or impersonate, if it is not the owner of the credentials.
@@ -78,27 +81,27 @@ pub struct Speaker {
 }
 
 /// Resolves the caller lazily, so that errors surface only at the first request.
-type SpeakerSource = Box<dyn Fn() -> Result<Speaker> + Send + Sync>;
+type CallerSource = Box<dyn Fn() -> Result<Caller> + Send + Sync>;
 
 /// The API server, over NATS. It connects on the first request, so that `completion` and `--help` need no cluster.
 pub struct BusServer {
-    speaker: SpeakerSource,
+    caller: CallerSource,
     timeout: Duration,
     connection: OnceCell<(Bus, Option<OnBehalf>)>,
 }
 
 impl BusServer {
     /// Creates a client that connects on demand. `timeout` applies to each request.
-    pub fn new(speaker: impl Fn() -> Result<Speaker> + Send + Sync + 'static, timeout: Option<Duration>) -> Self {
-        Self { speaker: Box::new(speaker), timeout: timeout.unwrap_or(REQUEST_TIMEOUT), connection: OnceCell::new() }
+    pub fn new(caller: impl Fn() -> Result<Caller> + Send + Sync + 'static, timeout: Option<Duration>) -> Self {
+        Self { caller: Box::new(caller), timeout: timeout.unwrap_or(REQUEST_TIMEOUT), connection: OnceCell::new() }
     }
 
     async fn connection(&self) -> Result<&(Bus, Option<OnBehalf>)> {
         self.connection
             .get_or_try_init(|| async {
-                let speaker = (self.speaker)()?;
-                let bus = Bus::connect(&speaker.credentials).await?.with_deadline(self.timeout);
-                Ok((bus, speaker.on_behalf))
+                let caller = (self.caller)()?;
+                let bus = Bus::connect(&caller.credentials).await?.with_deadline(self.timeout);
+                Ok((bus, caller.on_behalf))
             })
             .await
     }

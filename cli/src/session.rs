@@ -14,24 +14,27 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+#[doc(hidden)]
+pub use crate::compat::session::*;
+
 /// Capacity of the queue of stdin chunks.
 const INPUT_QUEUE: usize = 16;
 /// Shells report death by a signal as this plus the signal number.
 const SIGNALLED: i32 = 128;
 /// Timeout for closing a stream, in milliseconds.
-const GOODBYE_MS: u64 = 1_000;
+const CLOSE_TIMEOUT_MS: u64 = 1_000;
 
 /// Requests a stream ticket and connects to the stream.
 pub async fn open(mut request: ApiRequest, context: &Context) -> Result<Duplex> {
     request.accept = STREAM_ACCEPT.to_owned();
-    let answer = context.send(request).await?;
-    let ticket: StreamTicket = codec::decode(&answer.body)
+    let response = context.send(request).await?;
+    let ticket: StreamTicket = codec::decode(&response.body)
         .map_err(|error| CliError::message(format!("the API server did not open a stream: {error}")))?;
     context.server.stream(ticket).await
 }
 
 /// Whether a TTY was requested and stdin is one. Warns if it was requested but is unavailable.
-pub fn terminal_wanted(tty: bool, stdin: bool, context: &Context) -> bool {
+pub fn use_tty(tty: bool, stdin: bool, context: &Context) -> bool {
     let real = tty && stdin && std::io::stdin().is_terminal();
     if tty && !real {
         context.console.error_line("Unable to use a TTY - input is not a terminal or the right kind of file");
@@ -43,13 +46,13 @@ pub fn terminal_wanted(tty: bool, stdin: bool, context: &Context) -> bool {
 /// returns a silent [`CliError::Exit`].
 pub async fn run(stdin: bool, tty: bool, duplex: Duplex, context: &Context) -> Result<i32> {
     // An unhandled signal would kill this process with the terminal still in raw mode.
-    let leaving = leaving()?;
+    let interrupt = interrupt()?;
     let _raw = if tty { Some(RawTerminal::enter()?) } else { None };
-    converse(stdin, tty, duplex, leaving, context).await
+    relay(stdin, tty, duplex, interrupt, context).await
 }
 
 /// Waits for SIGINT, SIGTERM or SIGHUP, and returns the matching exit code.
-fn leaving() -> Result<impl Future<Output = i32>> {
+fn interrupt() -> Result<impl Future<Output = i32>> {
     let kinds = (SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup());
     let (mut interrupted, mut ended, mut hung_up) = (signal(kinds.0)?, signal(kinds.1)?, signal(kinds.2)?);
     Ok(async move {
@@ -64,11 +67,11 @@ fn leaving() -> Result<impl Future<Output = i32>> {
 
 /// Runs `work` until it finishes or a signal arrives. This is needed after a session, because once signal handlers are
 /// installed, signals no longer terminate the process.
-pub async fn unless_left<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let leaving = leaving()?;
+pub async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let interrupt = interrupt()?;
     tokio::select! {
         done = work => done,
-        code = leaving => Err(CliError::Exit(code)),
+        code = interrupt => Err(CliError::Exit(code)),
     }
 }
 
@@ -97,11 +100,11 @@ enum Outgoing {
 }
 
 /// Relays input and output until the process exits or the user interrupts, and returns the exit code.
-async fn converse(
+async fn relay(
     stdin: bool,
     tty: bool,
     (mut writer, mut reader): Duplex,
-    leaving: impl Future<Output = i32>,
+    interrupt: impl Future<Output = i32>,
     context: &Context,
 ) -> Result<i32> {
     let (outgoing, mut queue) = mpsc::channel(INPUT_QUEUE);
@@ -152,16 +155,16 @@ async fn converse(
             Err(error) => return Err(error),
         },
         () = sending => Ok(0),
-        code = leaving => Err(CliError::Exit(code)),
+        code = interrupt => Err(CliError::Exit(code)),
     };
-    leave(writer).await;
+    close(writer).await;
     ended
 }
 
 /// Closes a stream before the peer does.
-pub async fn leave(writer: Box<dyn StreamWriter>) {
+pub async fn close(writer: Box<dyn StreamWriter>) {
     // If this fails, the peer times the stream out.
-    let _ = tokio::time::timeout(Duration::from_millis(GOODBYE_MS), writer.end()).await;
+    let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), writer.end()).await;
 }
 
 /// Reads stdin on its own thread, because a terminal read cannot be cancelled.
@@ -261,7 +264,7 @@ mod tests {
             let console = Console::new(Box::new(Failing(kind)), Box::new(sink()), Box::new(empty()), false);
             let context = Context { console: Arc::new(console), ..FakeServer::with(&[]).context() };
             let duplex: Duplex = (Box::new(Silent), Box::new(Talker));
-            let ended = converse(false, false, duplex, std::future::pending(), &context).await;
+            let ended = relay(false, false, duplex, std::future::pending(), &context).await;
             let error = ended.expect_err("it does not end by itself");
             assert_eq!((error.exit_code(), error.to_string().as_str()), (code, text));
         }
@@ -272,7 +275,7 @@ mod tests {
         let context = FakeServer::with(&[]).context();
         for code in [129, 130, 143] {
             let duplex: Duplex = (Box::new(Silent), Box::new(Silent));
-            let ended = converse(false, false, duplex, std::future::ready(code), &context).await;
+            let ended = relay(false, false, duplex, std::future::ready(code), &context).await;
             assert!(matches!(ended, Err(CliError::Exit(left)) if left == code), "{ended:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! The API server processes: their arguments, and encryption key rotation by rolling restart.
 
 use super::home::{Home, write_private};
-use super::process::{self, Process, program};
+use super::process::{self, Process, binary_path};
 use super::progress;
 use super::spec::ClusterSpec;
 use super::{encryption, pki, ready};
@@ -47,19 +47,19 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
         ("--backup-retention", spec.settings.backup_retention.to_string()),
         ("--credential-lifetime", spec.settings.credential_lifetime_s.to_string()),
         ("--epoch", spec.epoch.to_string()),
-        ("--bus-authority", text(pki::bus_file(home))),
+        ("--bus-authority", text(pki::operator_file(home))),
         ("--service-account-key", text(home.pki("service-account.key"))),
         ("--encryption-provider-config", text(encryption::file(home))),
         ("--audit-policy-file", text(home.audit_policy())),
         ("--audit-log-path", text(home.log(&format!("{name}-audit")))),
     ];
-    let founders = spec.founders().filter(|_| !spec.learners.contains(&id)).map(|ids| ("--members", ids));
+    let initial_members = spec.initial_members().filter(|_| !spec.learners.contains(&id)).map(|ids| ("--members", ids));
     let restore = spec.restore.as_ref().map(|file| ("--restore", file.display().to_string()));
     let ipv6 = spec.is_dual_stack.then(|| ("--service-ipv6-cidr", SERVICE_IPV6_RANGE.to_owned()));
     let ipv4 = spec.network.service_cidr.map(|cidr| ("--service-cidr", cidr.to_string()));
-    let arguments = arguments.into_iter().chain(ipv4).chain(founders).chain(restore).chain(ipv6);
+    let arguments = arguments.into_iter().chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-    Process { name, program: program("kubus-apiserver"), arguments }
+    Process { name, program: binary_path("kubus-apiserver"), arguments }
 }
 
 /// Rotates the encryption key. The API servers restart one at a time, so a replicated cluster stays available.
@@ -72,7 +72,7 @@ pub async fn rotate_encryption_key(spec: &ClusterSpec, home: &Home, bus: &Bus) -
     }
     let progress = progress::step("Rotating the encryption key");
     for step in [Step::Add, Step::Promote] {
-        encryption::take(step, home)?;
+        encryption::apply(step, home)?;
         for id in spec.local().map(|one| one.id) {
             let process = process(spec, home, id);
             progress.update(&format!("restarting {}", process.name));

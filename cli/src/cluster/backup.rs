@@ -62,7 +62,7 @@ pub fn verify(home: &Home, file: &Path) -> anyhow::Result<String> {
 }
 
 fn offline(home: &Home, file: &Path) -> anyhow::Result<Command> {
-    let mut command = process::command(&process::program("kubus-apiserver"));
+    let mut command = process::command(&process::binary_path("kubus-apiserver"));
     command.arg("backup").arg(std::path::absolute(file)?);
     if encryption::file(home).exists() {
         command.arg("--encryption-provider-config").arg(encryption::file(home));

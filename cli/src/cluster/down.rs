@@ -16,12 +16,12 @@ pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
     if let Some(spec) = ClusterSpec::load(&home)?.filter(|_| args.purge) {
         purge::confirm(&spec, &home)?;
     }
-    end(args.purge, false, &home)
+    stop(args.purge, false, &home)
 }
 
 /// Stops this machine's part of the cluster, and deletes it with `purge`. With `force`, it continues even if the
 /// containers cannot be removed, e.g. because the Docker daemon is down.
-pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
+pub fn stop(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     let Some(spec) = ClusterSpec::load(home)? else {
         eprintln!("No cluster in {}; nothing to stop", home.root().display());
         return Ok(());
@@ -34,8 +34,8 @@ pub fn end(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
     if !purge && spec.runs_containers() {
         stop_pods(home)?;
     }
-    supervise::end(home)?;
-    processes(home)?;
+    supervise::stop(home)?;
+    stop_processes(home)?;
     // A host without nodes needs no Docker daemon.
     if spec.runtime == Runtime::Docker && !spec.nodes.is_empty() {
         let progress = step("Removing containers");
@@ -68,7 +68,7 @@ pub fn remove_node_data(home: &Home, node: &str) -> anyhow::Result<()> {
 }
 
 /// Stops all processes of this machine gracefully.
-pub fn processes(home: &Home) -> anyhow::Result<()> {
+pub fn stop_processes(home: &Home) -> anyhow::Result<()> {
     let progress = step("Stopping processes");
     // Stop the controllers first, so that they do not react to the shutdown as to a failure, and NATS last.
     let count = process::known(home).len();
@@ -106,5 +106,5 @@ pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Re
 }
 
 fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {
-    process::output(process::command(&process::program("kubus-nodeagent")).args(arguments)).map(drop)
+    process::output(process::command(&process::binary_path("kubus-nodeagent")).args(arguments)).map(drop)
 }

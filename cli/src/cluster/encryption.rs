@@ -41,7 +41,7 @@ pub enum Step {
 }
 
 /// Applies a step to the file.
-pub fn take(step: Step, home: &Home) -> anyhow::Result<()> {
+pub fn apply(step: Step, home: &Home) -> anyhow::Result<()> {
     let path = file(home);
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut configuration: Value =
@@ -96,15 +96,15 @@ mod tests {
 
     #[test]
     fn the_file_is_made_once_and_for_its_owner_alone() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         ensure(&home).expect("made");
         let first = std::fs::read_to_string(file(&home)).expect("reads");
         ensure(&home).expect("kept");
         assert_eq!(std::fs::read_to_string(file(&home)).expect("reads"), first);
         assert_eq!(std::fs::metadata(file(&home)).expect("there").permissions().mode() & 0o777, 0o600);
-        take(Step::Add, &home).expect("adds");
+        apply(Step::Add, &home).expect("adds");
         let text = std::fs::read_to_string(file(&home)).expect("reads");
         assert!(text.contains("key1") && text.contains("key2"), "{text}");
     }

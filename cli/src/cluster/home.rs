@@ -30,11 +30,11 @@ impl Home {
 
     /// Credentials of one identity. A `:` in the identity is kept, since it is valid in Linux file names.
     pub fn credentials(&self, identity: &str) -> PathBuf {
-        self.credentials_folder().join(format!("{identity}.json"))
+        self.credentials_directory().join(format!("{identity}.json"))
     }
 
     /// The directory of all credentials files.
-    pub fn credentials_folder(&self) -> PathBuf {
+    pub fn credentials_directory(&self) -> PathBuf {
         self.root.join("credentials")
     }
 
@@ -86,29 +86,29 @@ impl Home {
 
     /// PID file of one process.
     pub fn pid(&self, process: &str) -> PathBuf {
-        self.run_folder().join(format!("{process}.pid"))
+        self.run_directory().join(format!("{process}.pid"))
     }
 
     /// Start time of one process, in clock ticks since boot.
     pub fn started(&self, process: &str) -> PathBuf {
-        self.run_folder().join(format!("{process}.started"))
+        self.run_directory().join(format!("{process}.started"))
     }
 
     /// Command line of one process. It exists from just before the spawn until the PID file is written.
     pub fn starting(&self, process: &str) -> PathBuf {
-        self.run_folder().join(format!("{process}.starting"))
+        self.run_directory().join(format!("{process}.starting"))
     }
 
     /// The directory of PID files.
-    pub fn run_folder(&self) -> PathBuf {
+    pub fn run_directory(&self) -> PathBuf {
         self.root.join("run")
     }
 
     /// Creates the directories with owner-only permissions, because they hold keys.
     pub fn create(&self) -> std::io::Result<()> {
         use std::os::unix::fs::DirBuilderExt;
-        for folder in ["", "credentials", "pki", "nats", "data", "logs", "run", "backups"] {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join(folder))?;
+        for directory in ["", "credentials", "pki", "nats", "data", "logs", "run", "backups"] {
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(self.root.join(directory))?;
         }
         Ok(())
     }

@@ -81,16 +81,16 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     };
     let bus = Bus::connect(&token.credentials).await.context("the token may have expired or been revoked")?;
     let body = codec::encode(&request)?.into();
-    let answer = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
-    let answer: JoinAnswer = codec::decode(&answer)?;
+    let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
+    let response: JoinAnswer = codec::decode(&response)?;
 
     home.create()?;
-    for (name, text) in &answer.files {
+    for (name, text) in &response.files {
         home::write_private(&home.pki(name), text.as_bytes())?;
     }
     // Drop any earlier control plane at this address: it is gone, even if it is still listed.
-    let is_there = |(id, at): &(&u64, &IpAddr)| **at != address || Some(**id) == answer.id;
-    let control_planes = answer.control_planes.iter().filter(is_there);
+    let is_current = |(id, at): &(&u64, &IpAddr)| **at != address || Some(**id) == response.id;
+    let control_planes = response.control_planes.iter().filter(is_current);
     spec.control_planes = control_planes.map(|(id, at)| ControlPlane::on_host(*id, *at)).collect();
     if let Some(name) = &node {
         let credentials = Credentials {
@@ -98,18 +98,18 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
             servers: spec.servers(0),
             certificate_authority: token.credentials.certificate_authority,
             seed: pair.seed()?,
-            token: answer.node_token,
+            token: response.node_token,
         };
-        pki::keep(home, &credentials)?;
+        pki::save_credentials(home, &credentials)?;
     }
     spec.change(&UpArgs::default(), up::free_port)?;
     spec.save(home)?;
     if existing.is_some() {
-        down::processes(home)?;
+        down::stop_processes(home)?;
     }
     progress.done(format!(
         "Joined as {}",
-        answer.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
+        response.id.map_or("a worker node".to_owned(), |id| format!("control plane {id}"))
     ));
     up::start(UpArgs { supervise: args.supervise, ..UpArgs::default() }, home.clone()).await
 }
@@ -169,17 +169,17 @@ pub async fn list(bus: &Bus, query: &str) -> anyhow::Result<Value> {
 /// Updates the saved control planes from the cluster's list. NATS servers connect to the routes in their configuration
 /// and reject peers without the cluster password. If the peers run a release that sends none, only these routes connect
 /// them.
-pub async fn learn(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
+pub async fn refresh_control_planes(spec: &mut ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if spec.is_on_one_machine() || !spec.is_control_plane() {
         return Ok(());
     }
     let bus = up::connect(home).await?.with_deadline(LIST_TIMEOUT);
-    learn_from(spec, &bus).await?;
+    refresh_control_planes_from(spec, &bus).await?;
     spec.save(home)
 }
 
-/// Like [`learn`], over an open connection and without saving.
-pub async fn learn_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
+/// Like [`refresh_control_planes`], over an open connection and without saving.
+pub async fn refresh_control_planes_from(spec: &mut ClusterSpec, bus: &Bus) -> anyhow::Result<()> {
     let mut known = control_planes(&list(bus, "").await?);
     // Any earlier control plane at this address is gone.
     known.retain(|one| one.address != spec.address || spec.control_planes.contains(one));
@@ -216,7 +216,7 @@ pub async fn leave(args: &LeaveArgs, home: &Home) -> anyhow::Result<()> {
     for node in &spec.nodes {
         eprintln!("Next:  kubus delete node {}    # on a control plane", node.name);
     }
-    down::end(true, args.force, home)
+    down::stop(true, args.force, home)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! This machine's Ingress controller: its ports and its process.
 
 use super::Home;
-use super::process::{Process, program};
+use super::process::{Process, binary_path};
 use super::spec::ClusterSpec;
 use super::{Runtime, UpArgs};
 use anyhow::bail;
@@ -91,7 +91,7 @@ pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
     ];
     let address = spec.network.ingress_address.map(|address| ("--address", address.to_string()));
     let arguments = arguments.into_iter().chain(address).flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-    Some(Process { name, program: program("kubus-ingress"), arguments })
+    Some(Process { name, program: binary_path("kubus-ingress"), arguments })
 }
 
 #[cfg(test)]

@@ -25,8 +25,8 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fill(config: &mut Kubeconfig, name: &str, server: &str, [authority, certificate, key]: [&str; 3]) {
-    config.set(Section::Clusters, name, json!({"certificate-authority-data": authority, "server": server}));
+fn fill(config: &mut Kubeconfig, name: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
+    config.set(Section::Clusters, name, json!({"certificate-authority-data": ca, "server": server}));
     config.set(Section::Users, ADMIN, json!({"client-certificate-data": certificate, "client-key-data": key}));
     if config.entry(Section::Contexts, name).is_none() {
         config.set(Section::Contexts, name, json!({"cluster": name, "user": ADMIN}));
@@ -42,8 +42,8 @@ mod tests {
 
     #[test]
     fn it_is_a_kubeconfig_and_keeps_what_users_add() {
-        let folder = tempfile::tempdir().expect("folder");
-        let mut config = Kubeconfig::load(&folder.path().join("kubeconfig")).expect("an empty one");
+        let directory = tempfile::tempdir().expect("folder");
+        let mut config = Kubeconfig::load(&directory.path().join("kubeconfig")).expect("an empty one");
         fill(&mut config, "kubus", "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
         let expected = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "kubus",

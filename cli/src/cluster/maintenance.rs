@@ -69,7 +69,7 @@ async fn follow_cluster(spec: &ClusterSpec, home: &Home, kept: &mut Option<Bus>)
     next.revoked.dedup();
     // Both need a quorum, which the revocations must not wait for.
     let registered = credentials::register_host(spec, home, &bus, &registry).await;
-    let learned = hosts::learn_from(&mut next, &bus).await;
+    let learned = hosts::refresh_control_planes_from(&mut next, &bus).await;
     if next != *spec
         && let Some(_lock) = up::try_lock(home)
         && ClusterSpec::existing(home)? == *spec

@@ -10,10 +10,10 @@ use std::path::PathBuf;
 
 /// The oldest supported version. Older ones defer pings while they send into a dead route, so they never detect a lost
 /// host.
-const OLDEST: (u32, u32) = (2, 10);
+const MIN_VERSION: (u32, u32) = (2, 10);
 
 /// User name that NATS servers authenticate their routes with.
-const SERVERS: &str = "kubus";
+const ROUTE_USER: &str = "kubus";
 
 /// Unanswered pings after which a route is dropped. With one every 250 ms, a dead host is noticed within a second.
 const PING_MAX: u8 = 2;
@@ -51,7 +51,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
         let password =
             &if spec.epoch == 0 { trust.password.clone() } else { format!("{}-{}", trust.password, spec.epoch) };
         let route = |one: &ControlPlane| {
-            format!("\"nats-route://{SERVERS}:{password}@{}\"", SocketAddr::new(one.address, one.route))
+            format!("\"nats-route://{ROUTE_USER}:{password}@{}\"", SocketAddr::new(one.address, one.route))
         };
         let ping_max = if spec.runtime == Runtime::Sim || spec.is_on_one_machine() { BUSY_PING_MAX } else { PING_MAX };
         let routes: Vec<String> = spec.control_planes.iter().map(route).collect();
@@ -60,7 +60,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
             "cluster {{\n  name: \"{}\"\n  listen: \"{}\"\n  routes: [{}]\n  \
              ping_interval: \"250ms\"\n  ping_max: {ping_max}\n  \
              # Users have certificates too. Routes to discovered servers use these credentials as well.\n  \
-             authorization {{ user: \"{SERVERS}\", password: \"{password}\" }}\n  \
+             authorization {{ user: \"{ROUTE_USER}\", password: \"{password}\" }}\n  \
              tls {{\n  {tls}\n  verify: true\n  }}\n}}\n\n",
             spec.id,
             SocketAddr::new(own.address, own.route),
@@ -95,7 +95,7 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
     let output = output.with_context(|| format!("cannot run {}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     match version(&text) {
-        Some(found) if found >= OLDEST => Ok(program),
+        Some(found) if found >= MIN_VERSION => Ok(program),
         Some((major, minor)) => {
             bail!("{} is version {major}.{minor}, which does not detect dead routes; {INSTALL}", program.display())
         }

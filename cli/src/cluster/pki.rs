@@ -16,7 +16,7 @@ use rcgen::{
 use std::time::Duration;
 
 /// File with the NATS operator and account keys.
-const BUS: &str = "bus.json";
+const OPERATOR_FILE: &str = "bus.json";
 
 /// The CA's common name.
 pub const CA_NAME: &str = "kubus-ca";
@@ -43,42 +43,45 @@ fn key(home: &Home, file: &str) -> anyhow::Result<KeyPair> {
 /// Creates the credentials that a control plane lacks, and renews those that are due.
 pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     if !home.pki("ca.crt").exists() {
-        make_authority(home).context("cannot create the cluster CA")?;
+        create_ca(home).context("cannot create the cluster CA")?;
     }
     let life = spec.settings.lifetime();
     let needs = |file: &str| is_due(certificate::read(&home.pki(file)).map(|found| found.not_after), life);
     if needs("server.crt") {
-        make_server(spec, home).context("cannot issue the NATS server certificate")?;
+        issue_server(spec, home).context("cannot issue the NATS server certificate")?;
     }
     if !home.pki("service-account.key").exists() {
         write_private(&home.pki("service-account.key"), KeyPair::generate()?.serialize_pem().as_bytes())?;
     }
     let authority = std::fs::read_to_string(home.pki("ca.crt"))?;
     if needs("admin.crt") {
-        make_admin(home, &authority, life).context("cannot issue the admin certificate")?;
+        issue_admin(home, &authority, life).context("cannot issue the admin certificate")?;
     }
-    let bus = bus(home)?;
+    let bus = operator(home)?;
     for (position, (identity, role)) in identities(spec).into_iter().enumerate() {
-        let servers = spec.servers(nearest(&identity, position, spec));
+        let servers = spec.servers(preferred_server(&identity, position, spec));
         let (seed, servers) = match Credentials::load(&home.credentials(&identity)) {
-            Ok(existing) if !knows(&existing, &servers) => (existing.seed, servers),
+            Ok(existing) if !lists_servers(&existing, &servers) => (existing.seed, servers),
             Ok(existing) if is_due(bus_token::expiry(&existing.token), life) => (existing.seed, existing.servers),
             Ok(_) => continue,
             Err(_) => (nkeys::KeyPair::new_user().seed()?, servers),
         };
         let token = bus.vouch(&identity, &role, &nkeys::KeyPair::from_seed(&seed)?.public_key(), Some(life))?;
-        keep(home, &Credentials { identity, servers, certificate_authority: authority.clone(), seed, token })?;
+        save_credentials(
+            home,
+            &Credentials { identity, servers, certificate_authority: authority.clone(), seed, token },
+        )?;
     }
     Ok(())
 }
 
 /// Deletes the NATS server certificate, the only one that names the host's address, so that [`ensure`] reissues it.
-pub fn forget_address(home: &Home) -> anyhow::Result<()> {
+pub fn remove_server_certificate(home: &Home) -> anyhow::Result<()> {
     super::home::remove(&home.pki("server.crt"))
 }
 
 /// Deletes the admin credentials, so that [`ensure`] issues them with new keys.
-pub fn forget_admin(home: &Home) -> anyhow::Result<()> {
+pub fn remove_admin_credentials(home: &Home) -> anyhow::Result<()> {
     [home.pki("admin.crt"), home.pki("admin.key"), home.credentials("admin")]
         .iter()
         .try_for_each(|file| super::home::remove(file))
@@ -91,7 +94,7 @@ pub fn admin_key_id(home: &Home) -> anyhow::Result<String> {
 
 /// The identities that have a credentials file here, in use or not.
 pub fn stored_identities(home: &Home) -> anyhow::Result<Vec<String>> {
-    let names = super::home::names(&home.credentials_folder())?;
+    let names = super::home::names(&home.credentials_directory())?;
     Ok(names
         .iter()
         .filter_map(|name| name.strip_suffix(".json"))
@@ -101,24 +104,24 @@ pub fn stored_identities(home: &Home) -> anyhow::Result<Vec<String>> {
 }
 
 /// Whether the credentials list all of `servers`, with the same one first. Node agents add servers that they discover.
-fn knows(credentials: &Credentials, servers: &[String]) -> bool {
+fn lists_servers(credentials: &Credentials, servers: &[String]) -> bool {
     let known = &credentials.servers;
     known.first() == servers.first() && servers.iter().all(|server| known.contains(server))
 }
 
 /// Writes an identity's credentials file.
-pub fn keep(home: &Home, credentials: &Credentials) -> anyhow::Result<()> {
+pub fn save_credentials(home: &Home, credentials: &Credentials) -> anyhow::Result<()> {
     Ok(credentials.save(&home.credentials(&credentials.identity))?)
 }
 
 /// Path of the NATS operator's keys.
-pub fn bus_file(home: &Home) -> std::path::PathBuf {
-    home.pki(BUS)
+pub fn operator_file(home: &Home) -> std::path::PathBuf {
+    home.pki(OPERATOR_FILE)
 }
 
 /// Loads the NATS operator, creating it if it is missing.
-pub fn bus(home: &Home) -> anyhow::Result<Authority> {
-    let path = bus_file(home);
+pub fn operator(home: &Home) -> anyhow::Result<Authority> {
+    let path = operator_file(home);
     match std::fs::read(&path) {
         Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -136,7 +139,7 @@ pub fn public_key(home: &Home, identity: &str) -> anyhow::Result<String> {
 }
 
 /// Index of the preferred NATS server: an API server's own, and round-robin for other identities.
-fn nearest(identity: &str, position: usize, spec: &ClusterSpec) -> usize {
+fn preferred_server(identity: &str, position: usize, spec: &ClusterSpec) -> usize {
     let own = identity.strip_prefix("apiserver-").and_then(|id| id.parse::<usize>().ok()).map(|id| id - 1);
     own.unwrap_or(position % spec.control_planes.len())
 }
@@ -148,7 +151,7 @@ fn name(text: &str) -> DistinguishedName {
 }
 
 /// Issues the kubeconfig's client certificate, with kubeadm's user and group.
-fn make_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<()> {
+fn issue_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<()> {
     let ca_key = KeyPair::from_pem(&std::fs::read_to_string(home.pki("ca.key"))?)?;
     let issuer = Issuer::from_ca_cert_pem(authority, ca_key)?;
     let key = key(home, "admin.key")?;
@@ -164,7 +167,7 @@ fn make_admin(home: &Home, authority: &str, life: Duration) -> anyhow::Result<()
     Ok(())
 }
 
-fn make_authority(home: &Home) -> anyhow::Result<()> {
+fn create_ca(home: &Home) -> anyhow::Result<()> {
     let ca_key = KeyPair::generate()?;
     let mut ca = CertificateParams::new(Vec::<String>::new())?;
     ca.distinguished_name = name(CA_NAME);
@@ -178,7 +181,7 @@ fn make_authority(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn make_server(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+fn issue_server(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let ca_key = KeyPair::from_pem(&std::fs::read_to_string(home.pki("ca.key"))?)?;
     let issuer = Issuer::from_ca_cert_pem(&std::fs::read_to_string(home.pki("ca.crt"))?, ca_key)?;
     let key = key(home, "server.key")?;
@@ -204,13 +207,13 @@ mod tests {
 
     #[test]
     fn a_cluster_that_begins_with_saved_keys_names_its_own_address() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let home = Home::at(folder.path().to_owned());
+        let directory = tempfile::tempdir().expect("a folder");
+        let home = Home::at(directory.path().to_owned());
         home.create().expect("folders");
         let made = |address: [u8; 4]| {
             let mut spec = ClusterSpec::new("a".to_owned());
             spec.address = address.into();
-            forget_address(&home).and_then(|()| ensure(&spec, &home)).expect("makes keys");
+            remove_server_certificate(&home).and_then(|()| ensure(&spec, &home)).expect("makes keys");
             ["ca.crt", "server.crt"].map(|file| std::fs::read(home.pki(file)).expect("a certificate"))
         };
         let [[authority, server], [same_authority, other_server]] = [made([10, 0, 0, 1]), made([10, 0, 0, 2])];
@@ -230,7 +233,7 @@ mod tests {
                 seed: String::new(),
                 token: String::new(),
             };
-            assert_eq!(knows(&credentials, &all(wanted)), expected, "{kept:?} {wanted:?}");
+            assert_eq!(lists_servers(&credentials, &all(wanted)), expected, "{kept:?} {wanted:?}");
         }
     }
 }

@@ -20,10 +20,10 @@ const POLL: Duration = Duration::from_millis(10);
 const LOG_TAIL_LINES: usize = 5;
 
 /// Allocations of at least this many bytes are returned to the OS when freed. It is smaller than one of sled's buffers.
-const LARGE_BYTES: &str = "1048576";
+const MMAP_THRESHOLD_BYTES: &str = "1048576";
 /// Number of malloc arenas. By default glibc creates eight per core and each keeps its peak size, which adds up to a
 /// third of a busy API server's memory.
-const HEAPS: &str = "4";
+const MALLOC_ARENAS: &str = "4";
 
 /// How to start one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Process {
 }
 
 /// The path of one of our binaries beside this one, or its bare name if it is not there.
-pub fn program(name: &str) -> PathBuf {
+pub fn binary_path(name: &str) -> PathBuf {
     let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(name)));
     beside.filter(|path| path.is_file()).unwrap_or_else(|| PathBuf::from(name))
 }
@@ -64,11 +64,11 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
 
 /// The PID of a process, if it is running.
 pub fn running(home: &Home, name: &str) -> Option<i32> {
-    noted(home, name).or_else(|| unnoted(home, name))
+    recorded_pid(home, name).or_else(|| unrecorded_pid(home, name))
 }
 
 /// The PID from the PID file, which is written last at startup. The recorded start time guards against PID reuse.
-pub fn noted(home: &Home, name: &str) -> Option<i32> {
+pub fn recorded_pid(home: &Home, name: &str) -> Option<i32> {
     let id = std::fs::read_to_string(home.pid(name)).ok()?.trim().parse().ok()?;
     let started = std::fs::read_to_string(home.started(name)).ok()?;
     (start_time(id)? == started.trim()).then_some(id)
@@ -76,7 +76,7 @@ pub fn noted(home: &Home, name: &str) -> Option<i32> {
 
 /// Finds a process whose parent was killed before writing the PID file, by the command line saved before the spawn.
 /// Otherwise it could never be stopped, and would hold its port and data forever.
-fn unnoted(home: &Home, name: &str) -> Option<i32> {
+fn unrecorded_pid(home: &Home, name: &str) -> Option<i32> {
     let wanted = std::fs::read(home.starting(name)).ok().filter(|line| !line.is_empty())?;
     let all = std::fs::read_dir("/proc").ok()?.flatten();
     all.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()).find(|id| {
@@ -87,21 +87,21 @@ fn unnoted(home: &Home, name: &str) -> Option<i32> {
 
 /// Names of all processes that have PID files or are starting.
 pub fn known(home: &Home) -> Vec<String> {
-    let folder = std::fs::read_dir(home.run_folder()).into_iter().flatten().flatten();
+    let directory = std::fs::read_dir(home.run_directory()).into_iter().flatten().flatten();
     let name = |file: std::fs::DirEntry| {
         let file = file.file_name();
         let file = file.to_str()?;
         Some(file.strip_suffix(".pid").or_else(|| file.strip_suffix(".starting"))?.to_owned())
     };
-    let mut names: Vec<String> = folder.filter_map(name).collect();
+    let mut names: Vec<String> = directory.filter_map(name).collect();
     names.sort();
     names.dedup();
     names
 }
 
 /// Takes the lock that serializes changes to the PID files.
-fn turn(home: &Home) -> anyhow::Result<Flock<File>> {
-    lock(&home.run_folder().join("lock"))
+fn lock_pid_files(home: &Home) -> anyhow::Result<Flock<File>> {
+    lock(&home.run_directory().join("lock"))
 }
 
 fn forget(home: &Home, name: &str) {
@@ -113,16 +113,16 @@ fn forget(home: &Home, name: &str) {
 
 /// Removes the PID files of a previous boot. After a power failure their PIDs belong to other processes, which in a
 /// similar boot may even have the same start time.
-pub fn forget_earlier(home: &Home) -> anyhow::Result<()> {
+pub fn forget_previous_boot(home: &Home) -> anyhow::Result<()> {
     let Ok(boot) = std::fs::read_to_string("/proc/sys/kernel/random/boot_id") else { return Ok(()) };
-    let path = home.run_folder().join("boot");
+    let path = home.run_directory().join("boot");
     let before = std::fs::read_to_string(&path).ok();
     if before.as_ref() == Some(&boot) {
         return Ok(());
     }
     // A home of an earlier release has no boot ID, and its processes may still be running.
     if before.is_some() {
-        let _turn = turn(home)?;
+        let _lock = lock_pid_files(home)?;
         for name in known(home) {
             forget(home, &name);
         }
@@ -133,12 +133,12 @@ pub fn forget_earlier(home: &Home) -> anyhow::Result<()> {
 /// Starts a process unless it is running, and returns whether it was started.
 pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
     // A command and the supervisor may both find that it is not running.
-    let _turn = turn(home)?;
-    if noted(home, &process.name).is_some() {
+    let _lock = lock_pid_files(home)?;
+    if recorded_pid(home, &process.name).is_some() {
         return Ok(false);
     }
-    if let Some(id) = unnoted(home, &process.name) {
-        return note(home, &process.name, id).map(|()| false);
+    if let Some(id) = unrecorded_pid(home, &process.name) {
+        return record_pid(home, &process.name, id).map(|()| false);
     }
     let launched = launch(home, process);
     if launched.is_err() {
@@ -171,25 +171,26 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         .env("RUST_LIB_BACKTRACE", "0")
         // Snapshots briefly need large buffers. glibc raises its mmap threshold after seeing one and then keeps such
         // memory forever; a fixed threshold prevents that.
-        .env("MALLOC_MMAP_THRESHOLD_", LARGE_BYTES)
-        .env("MALLOC_ARENA_MAX", HEAPS)
+        .env("MALLOC_MMAP_THRESHOLD_", MMAP_THRESHOLD_BYTES)
+        .env("MALLOC_ARENA_MAX", MALLOC_ARENAS)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
         .process_group(0)
         .spawn()
         .with_context(|| format!("cannot start {}", process.program.display()))?;
-    let noted = i32::try_from(child.id()).map_err(anyhow::Error::from).and_then(|id| note(home, &process.name, id));
-    if noted.is_err() {
+    let recorded =
+        i32::try_from(child.id()).map_err(anyhow::Error::from).and_then(|id| record_pid(home, &process.name, id));
+    if recorded.is_err() {
         // The process could not be tracked, and each retry would leak another. It may have exited already.
         let _ = child.kill();
         let _ = child.wait();
     }
-    noted
+    recorded
 }
 
 /// Writes the start time and PID files.
-fn note(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
+fn record_pid(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
     let Some(started) = start_time(id) else { bail!("{name} exited immediately\n{}", log_tail(home, name)) };
     for (path, text) in [(home.started(name), started), (home.pid(name), id.to_string())] {
         super::home::write_private(&path, format!("{text}\n").as_bytes())
@@ -263,7 +264,7 @@ pub fn stop(home: &Home, names: &[String], grace: Duration) -> anyhow::Result<()
         bail!("these processes survived SIGKILL: {:?}", alive());
     }
     // One may have been restarted meanwhile, and must keep its PID file.
-    let _turn = turn(home)?;
+    let _lock = lock_pid_files(home)?;
     for name in names.iter().filter(|name| running(home, name).is_none()) {
         forget(home, name);
     }
@@ -312,8 +313,8 @@ mod tests {
 
     #[test]
     fn processes_are_started_once_found_again_and_stopped() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let process = Process { name: "sleeper".into(), program: "sleep".into(), arguments: vec!["600".into()] };
         assert!(start(&home, &process).expect("starts"));
@@ -328,8 +329,8 @@ mod tests {
 
     #[test]
     fn a_process_that_nobody_would_find_again_is_ended() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         // No file can take the place of a folder with something in it, as none can be written on a full disk.
         std::fs::create_dir_all(home.pid("sleeper").join("full")).expect("a folder");
@@ -346,8 +347,8 @@ mod tests {
 
     #[test]
     fn a_process_whose_starter_was_killed_is_found_again() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let seconds = format!("601.{}", std::process::id());
         let process = Process { name: "sleeper".into(), program: "sleep".into(), arguments: vec![seconds.clone()] };
@@ -355,9 +356,9 @@ mod tests {
         std::fs::write(home.starting("sleeper"), format!("sleep\0{seconds}\0")).expect("a file");
         assert_eq!(known(&home), ["sleeper"]);
         // A new program has no command line for a moment.
-        assert!(wait_until(Duration::from_secs(5), || unnoted(&home, "sleeper").is_some()));
+        assert!(wait_until(Duration::from_secs(5), || unrecorded_pid(&home, "sleeper").is_some()));
         assert!(!start(&home, &process).expect("runs already"));
-        assert_eq!(noted(&home, "sleeper"), i32::try_from(child.id()).ok());
+        assert_eq!(recorded_pid(&home, "sleeper"), i32::try_from(child.id()).ok());
         assert!(!home.starting("sleeper").exists());
         stop(&home, &["sleeper".into()], Duration::from_secs(5)).expect("ends");
         child.wait().expect("its end");
@@ -366,24 +367,24 @@ mod tests {
 
     #[test]
     fn what_ran_before_the_host_started_is_forgotten() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let id = i32::try_from(std::process::id()).expect("an id");
-        note(&home, "old", id).expect("noted");
+        record_pid(&home, "old", id).expect("noted");
         for _ in 0..2 {
-            forget_earlier(&home).expect("a look");
+            forget_previous_boot(&home).expect("a look");
             assert_eq!(running(&home, "old"), Some(id), "the host was not started again");
         }
-        std::fs::write(home.run_folder().join("boot"), "another\n").expect("a file");
-        forget_earlier(&home).expect("a look");
+        std::fs::write(home.run_directory().join("boot"), "another\n").expect("a file");
+        forget_previous_boot(&home).expect("a look");
         assert!(known(&home).is_empty());
     }
 
     #[test]
     fn a_pid_used_by_another_process_is_not_ours() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         std::fs::write(home.pid("old"), format!("{}\n", std::process::id())).expect("pid file");
         std::fs::write(home.started("old"), "1\n").expect("start file");

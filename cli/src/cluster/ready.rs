@@ -31,7 +31,7 @@ const POLL: Duration = Duration::from_millis(25);
 /// Maximum polling interval.
 const SLOWEST_POLL: Duration = Duration::from_secs(1);
 /// Delay between attempts under the foreground supervisor.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Finishes startup, or fails with what is not ready. `is_locked` tells whether the caller holds the home's lock, and
 /// `started` is when the processes were started.
@@ -70,15 +70,15 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
 }
 
 /// Retries [`complete`] until it succeeds, while the supervisor restarts processes that exit.
-pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
-    let mut said = String::new();
+pub async fn complete_with_retry(args: &UpArgs, home: &Home, started: Instant) {
+    let mut printed = String::new();
     while let Err(error) = complete(args, home, false, started).await {
         let text = format!("{error:#}");
-        if text != said {
+        if text != printed {
             eprintln!("The cluster is not ready yet, retrying: {text}");
-            said = text;
+            printed = text;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -86,7 +86,7 @@ pub async fn complete_patiently(args: &UpArgs, home: &Home, started: Instant) {
 async fn amend(home: &Home, is_locked: bool, change: impl FnOnce(&mut ClusterSpec)) -> anyhow::Result<ClusterSpec> {
     let _lock = match is_locked {
         true => None,
-        false => Some(up::lock_patiently(home).await?),
+        false => Some(up::lock_async(home).await?),
     };
     let mut spec = ClusterSpec::existing(home)?;
     change(&mut spec);

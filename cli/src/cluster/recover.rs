@@ -34,7 +34,7 @@ impl RecoverArgs {
         progress.done("The cluster has no quorum");
         let mut spec = ClusterSpec::existing(&home)?;
         let given = self.backup.as_ref().map(|file| backup::verify(&home, file)).transpose()?;
-        down::processes(&home)?;
+        down::stop_processes(&home)?;
         let progress = step("Reading the objects");
         let own = home.backups().join(format!("recovered-{}.backup", jiff::Timestamp::now().as_second()));
         let summary = match given {
@@ -86,7 +86,10 @@ pub fn begin_epoch(spec: &mut ClusterSpec, home: &Home, file: &Path) -> anyhow::
     spec.epoch = (spec.epoch + 1).max(jiff::Timestamp::now().as_second().unsigned_abs());
     spec.restore = Some(std::path::absolute(file)?);
     for identity in pki::stored_identities(home)? {
-        pki::keep(home, &Credentials { servers: spec.servers(0), ..Credentials::load(&home.credentials(&identity))? })?;
+        pki::save_credentials(
+            home,
+            &Credentials { servers: spec.servers(0), ..Credentials::load(&home.credentials(&identity))? },
+        )?;
     }
     discard_stores(spec, home, &spec.local().map(|one| one.id).collect::<Vec<_>>())
 }

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
 /// Timeout for a process to exit and start again.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Grace period before SIGKILL, which every component tolerates.
 const GRACE: Duration = Duration::from_secs(10);
 /// Polling interval.
@@ -21,9 +21,9 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     // Checked first, because a missing home cannot be locked.
     ClusterSpec::existing(home)?;
     // This comes first, because the supervisor writes the NATS routes when it re-executes.
-    learn(home).await?;
+    refresh_control_planes(home).await?;
     // No lock may be held here, because the new supervisor starts by running `kubus up`.
-    let is_watched = supervise::renew(home)?;
+    let is_supervised = supervise::upgrade(home)?;
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
     spec.settings.read_environment()?;
@@ -37,9 +37,9 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     let progress = step("Restarting processes");
     for process in &all {
         progress.update(&process.name);
-        one(home, process, is_watched).await?;
+        restart(home, process, is_supervised).await?;
         if let Some(id) = process.name.strip_prefix("apiserver-").and_then(|id| id.parse().ok()) {
-            let bus = up::connect_within(home, PATIENCE).await?;
+            let bus = up::connect_within(home, RESTART_TIMEOUT).await?;
             apiserver::wait_for(home, &bus, id).await?;
         }
     }
@@ -48,34 +48,34 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
 }
 
 /// Refreshes the control planes' addresses if the cluster responds.
-async fn learn(home: &Home) -> anyhow::Result<()> {
+async fn refresh_control_planes(home: &Home) -> anyhow::Result<()> {
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
-    if let Err(error) = hosts::learn(&mut spec, home).await {
+    if let Err(error) = hosts::refresh_control_planes(&mut spec, home).await {
         eprintln!("Cannot refresh the control plane addresses; using the saved ones: {error:#}");
     }
     Ok(())
 }
 
-async fn one(home: &Home, process: &Process, is_watched: bool) -> anyhow::Result<()> {
-    if !is_watched {
-        process::stop(home, std::slice::from_ref(&process.name), PATIENCE)?;
+async fn restart(home: &Home, process: &Process, is_supervised: bool) -> anyhow::Result<()> {
+    if !is_supervised {
+        process::stop(home, std::slice::from_ref(&process.name), RESTART_TIMEOUT)?;
         return process::start(home, process).map(drop);
     }
     let before = process::running(home, &process.name);
     process::signal(home, &process.name, Signal::SIGTERM)?;
-    let (told, mut is_killed) = (Instant::now(), false);
+    let (signalled, mut is_killed) = (Instant::now(), false);
     // The supervisor starts it again.
-    while process::noted(home, &process.name).is_none_or(|id| Some(id) == before) {
-        if !is_killed && told.elapsed() > GRACE && process::running(home, &process.name) == before {
+    while process::recorded_pid(home, &process.name).is_none_or(|id| Some(id) == before) {
+        if !is_killed && signalled.elapsed() > GRACE && process::running(home, &process.name) == before {
             process::signal(home, &process.name, Signal::SIGKILL)?;
             is_killed = true;
         }
-        if told.elapsed() > PATIENCE {
+        if signalled.elapsed() > RESTART_TIMEOUT {
             bail!(
                 "{} did not restart within {} s; see {}",
                 process.name,
-                PATIENCE.as_secs(),
+                RESTART_TIMEOUT.as_secs(),
                 home.log(&process.name).display()
             );
         }

@@ -41,7 +41,7 @@ impl RotateArgs {
             Target::Admin => {
                 spec.revoked.extend([pki::admin_key_id(&home)?, pki::public_key(&home, "admin")?]);
                 spec.save(&home)?;
-                pki::forget_admin(&home)?;
+                pki::remove_admin_credentials(&home)?;
                 up::write_configuration(&spec, &home)?;
             }
             Target::Ca { from } => {
@@ -80,8 +80,8 @@ fn replace_authorities(spec: &ClusterSpec, home: &Home, from: Option<&Path>) -> 
     pki::ensure(spec, &scratch).context("the new keys cannot be used")?;
 
     let _paused = supervise::pause(home)?;
-    down::processes(home)?;
-    pki::forget_admin(home)?;
+    down::stop_processes(home)?;
+    pki::remove_admin_credentials(home)?;
     pki::stored_identities(home)?.iter().try_for_each(|identity| home::remove(&home.credentials(identity)))?;
     // A serving certificate from another CA was installed by the administrator, so it is kept.
     let gateways = spec.gateway_names().into_iter().map(|(name, _)| home.pki(&format!("{name}.crt")));

@@ -14,7 +14,7 @@ const FORMAT: u32 = 2;
 /// cluster each control plane runs one of each.
 const STANDBY_REPLICAS: u8 = 2;
 /// NATS client port; on a single machine, that of the first server.
-const BUS_PORT: u16 = 4222;
+const NATS_PORT: u16 = 4222;
 /// NATS route port, likewise.
 const ROUTE_PORT: u16 = 6222;
 /// Supported numbers of API servers. An even number tolerates no more failures than the odd number below it.
@@ -64,7 +64,7 @@ pub struct ControlPlane {
 impl ControlPlane {
     /// A control plane with its own host and the default ports.
     pub fn on_host(id: u64, address: IpAddr) -> Self {
-        Self { id, address, client: BUS_PORT, route: ROUTE_PORT }
+        Self { id, address, client: NATS_PORT, route: ROUTE_PORT }
     }
 }
 
@@ -233,7 +233,7 @@ impl ClusterSpec {
             let mut new = ControlPlane::on_host(last + 1, self.address);
             if self.is_on_one_machine() {
                 let offset = u16::try_from(last)?;
-                (new.client, new.route) = (free_port(BUS_PORT + offset), free_port(ROUTE_PORT + offset));
+                (new.client, new.route) = (free_port(NATS_PORT + offset), free_port(ROUTE_PORT + offset));
             }
             self.learners.extend((present > 0).then_some(new.id));
             self.control_planes.push(new);
@@ -361,7 +361,7 @@ impl ClusterSpec {
     }
 
     /// Raft IDs of the initial members, as `1,2,3`; `None` on a host that joined.
-    pub fn founders(&self) -> Option<String> {
+    pub fn initial_members(&self) -> Option<String> {
         let ids: Vec<String> = self.local().map(|one| one.id.to_string()).collect();
         (!self.joined).then(|| ids.join(","))
     }
@@ -404,7 +404,7 @@ mod tests {
         let mut spec = ClusterSpec::new("x".into());
         spec.change(&args(Some(3), None), |p| p).expect("new cluster");
         assert_eq!((spec.control_planes.len(), spec.nodes.len()), (3, 1));
-        assert_eq!(spec.founders().as_deref(), Some("1,2,3"));
+        assert_eq!(spec.initial_members().as_deref(), Some("1,2,3"));
         assert_eq!(spec.servers(1)[0], "tls://127.0.0.1:4223");
         let before = spec.clone();
         spec.change(&args(None, None), |p| p).expect("again");
@@ -429,12 +429,15 @@ mod tests {
         let args = UpArgs { address: Some(address("10.0.0.1")), node_name: Some("first".into()), ..UpArgs::default() };
         spec.change(&args, |port| port + 1).expect("the first host");
         assert_eq!(spec.control_planes, [ControlPlane::on_host(1, address("10.0.0.1"))]);
-        assert_eq!((spec.nodes[0].name.as_str(), spec.nodes.len(), spec.founders()), ("first", 1, Some("1".into())));
+        assert_eq!(
+            (spec.nodes[0].name.as_str(), spec.nodes.len(), spec.initial_members()),
+            ("first", 1, Some("1".into()))
+        );
         spec.control_planes.push(ControlPlane::on_host(4, address("10.0.0.2")));
         spec.change(&UpArgs::default(), |port| port).expect("again, with two control planes");
         spec.address = address("10.0.0.2");
         spec.joined = true;
-        assert_eq!((spec.replicas(), spec.founders()), (vec!["4".to_owned()], None));
+        assert_eq!((spec.replicas(), spec.initial_members()), (vec!["4".to_owned()], None));
         assert_eq!(spec.gateway_names()[0].0, "gateway-4");
         assert_eq!(spec.servers(0), ["tls://10.0.0.2:4222", "tls://10.0.0.1:4222"]);
         for wrong in [address("0.0.0.0"), address("10.0.0.1"), address("127.0.0.1")] {
@@ -480,8 +483,8 @@ mod tests {
 
     #[test]
     fn what_is_left_to_do_is_kept() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().to_owned());
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().to_owned());
         let spec =
             ClusterSpec { restore: Some("/backup".into()), awaits_vote: true, ..ClusterSpec::new("x".to_owned()) };
         spec.save(&home).expect("saved");

@@ -31,7 +31,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
 }
 
 fn processes(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
-    let background = (!supervise::is_there(home)).then(|| supervise::BACKGROUND.to_owned());
+    let background = (!supervise::is_running(home)).then(|| supervise::BACKGROUND.to_owned());
     let mut stopped = Vec::new();
     println!("{:<32} {:<9} PID", "PROCESS", "STATE");
     for name in up::processes(spec, home)?.into_iter().map(|process| process.name).chain(background) {

@@ -22,20 +22,20 @@ pub const BACKGROUND: &str = "supervisor";
 /// Interval between checks of the processes.
 const POLL: Duration = Duration::from_millis(100);
 /// Initial restart backoff, which doubles with each restart.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum restart backoff.
-const LAST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Timeout for the supervisor to stop everything and exit.
-const END_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for the supervisor to re-execute as a new binary.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(30);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for systemd to replace a supervisor that exited.
 const SUCCESSOR_PAUSE: Duration = Duration::from_secs(5);
 /// Uptime after which a process's backoff is reset.
-const STEADY: Duration = Duration::from_secs(30);
+const BACKOFF_RESET: Duration = Duration::from_secs(30);
 
 /// The restart state of one process.
-struct Course {
+struct Backoff {
     started: Instant,
     pause: Duration,
     ended: Option<Instant>,
@@ -70,20 +70,20 @@ fn lock_file(home: &Home) -> std::path::PathBuf {
 }
 
 /// Whether a foreground supervisor is running.
-pub fn is_there(home: &Home) -> bool {
+pub fn is_running(home: &Home) -> bool {
     let file = File::open(lock_file(home));
     file.is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
 }
 
 /// Stops the foreground supervisor, if there is one, and with it all processes. It would otherwise restart them.
-pub fn end(home: &Home) -> anyhow::Result<()> {
-    if !is_there(home) {
+pub fn stop(home: &Home) -> anyhow::Result<()> {
+    if !is_running(home) {
         return Ok(());
     }
-    let id = who(home)?;
+    let id = pid(home)?;
     process::send(id, Signal::SIGTERM).with_context(|| format!("cannot stop the supervisor (process {id})"))?;
-    let deadline = Instant::now() + END_TIMEOUT;
-    while is_there(home) {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while is_running(home) {
         if Instant::now() > deadline {
             bail!("timed out waiting for the supervisor (process {id}) to exit");
         }
@@ -92,35 +92,35 @@ pub fn end(home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn who(home: &Home) -> anyhow::Result<i32> {
+fn pid(home: &Home) -> anyhow::Result<i32> {
     let text = std::fs::read_to_string(lock_file(home)).context("cannot read the supervisor's process ID")?;
     text.trim().parse().with_context(|| format!("{} is damaged", lock_file(home).display()))
 }
 
 /// Makes the foreground supervisor re-execute if its binary was replaced, because each release starts processes with
 /// its own arguments. Returns whether there is a supervisor.
-pub fn renew(home: &Home) -> anyhow::Result<bool> {
-    if !is_there(home) {
+pub fn upgrade(home: &Home) -> anyhow::Result<bool> {
+    if !is_running(home) {
         return Ok(false);
     }
-    let id = who(home)?;
+    let id = pid(home)?;
     if is_current(id) {
         return Ok(true);
     }
     let written = || std::fs::metadata(lock_file(home)).and_then(|file| file.modified()).ok();
     let before = written();
     process::send(id, Signal::SIGUSR1).with_context(|| format!("cannot signal the supervisor (process {id})"))?;
-    let (told, mut is_begun) = (Instant::now(), false);
+    let (signalled, mut is_begun) = (Instant::now(), false);
     // The old supervisor holds the lock for a moment longer. Once the new one has rewritten the file, it needs no lock
     // that the caller may take.
-    while written() == before || !is_there(home) || !who(home).is_ok_and(is_current) {
-        if told.elapsed() > RENEWAL_TIMEOUT {
+    while written() == before || !is_running(home) || !pid(home).is_ok_and(is_current) {
+        if signalled.elapsed() > UPGRADE_TIMEOUT {
             bail!("timed out waiting for the supervisor (process {id}) to switch to the new binary");
         }
         // Earlier releases do not handle the signal and die from it; their processes keep running.
-        let is_gone = || std::fs::read_link(format!("/proc/{id}/exe")).is_err() && !is_there(home);
-        if !is_begun && told.elapsed() > SUCCESSOR_PAUSE && is_gone() {
-            begin_apart(home).context("the supervisor exited and cannot be restarted")?;
+        let is_gone = || std::fs::read_link(format!("/proc/{id}/exe")).is_err() && !is_running(home);
+        if !is_begun && signalled.elapsed() > SUCCESSOR_PAUSE && is_gone() {
+            spawn_detached(home).context("the supervisor exited and cannot be restarted")?;
             is_begun = true;
         }
         std::thread::sleep(POLL);
@@ -129,11 +129,11 @@ pub fn renew(home: &Home) -> anyhow::Result<bool> {
 }
 
 /// Starts a detached supervisor, as `host.sh` does without systemd, with the same log file.
-fn begin_apart(home: &Home) -> anyhow::Result<()> {
+fn spawn_detached(home: &Home) -> anyhow::Result<()> {
     let mut log = home.root().as_os_str().to_owned();
     log.push(".log");
     let log = File::options().create(true).append(true).open(log)?;
-    let mut command = Command::new(process::program("kubus"));
+    let mut command = Command::new(process::binary_path("kubus"));
     command.args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).process_group(0);
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     Ok(())
@@ -146,19 +146,19 @@ fn is_current(id: i32) -> bool {
 }
 
 /// Re-executes as the installed binary. Returns only on failure.
-fn become_new(home: &Home) -> std::io::Error {
-    Command::new(process::program("kubus")).args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).exec()
+fn reexec(home: &Home) -> std::io::Error {
+    Command::new(process::binary_path("kubus")).args(["up", "--supervise"]).env("KUBUS_HOME", home.root()).exec()
 }
 
 /// Takes the supervisor lock and writes this PID. If another supervisor holds it, the file is left intact, because
 /// `down` needs that PID.
-fn take_over(home: &Home) -> anyhow::Result<Flock<File>> {
+fn acquire_lock(home: &Home) -> anyhow::Result<Flock<File>> {
     let mut file = File::options().write(true).create(true).truncate(false).open(lock_file(home))?;
     let deadline = Instant::now() + POLL;
     let mut lock = loop {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => break lock,
-            // `is_there` holds the lock for a moment.
+            // `is_running` holds the lock for a moment.
             Err((back, _)) if Instant::now() < deadline => file = back,
             Err(_) => bail!("a supervisor is already running for {}", home.root().display()),
         }
@@ -170,33 +170,33 @@ fn take_over(home: &Home) -> anyhow::Result<Flock<File>> {
 }
 
 /// The supervisor lock and signal handlers, held until all processes have stopped.
-pub struct Watch {
+pub struct Supervisor {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
-    renewal: tokio::signal::unix::Signal,
+    reexec: tokio::signal::unix::Signal,
     _lock: Flock<File>,
 }
 
 /// Becomes the supervisor. Signal handlers are installed before the PID is published.
-pub fn begin(home: &Home) -> anyhow::Result<Watch> {
-    Ok(Watch {
+pub fn register(home: &Home) -> anyhow::Result<Supervisor> {
+    Ok(Supervisor {
         terminate: signal(SignalKind::terminate())?,
         interrupt: signal(SignalKind::interrupt())?,
-        renewal: signal(SignalKind::user_defined1())?,
-        _lock: take_over(home)?,
+        reexec: signal(SignalKind::user_defined1())?,
+        _lock: acquire_lock(home)?,
     })
 }
 
 /// Keeps the processes running until SIGTERM or Ctrl-C, then stops them gracefully. Containers keep running, unless the
 /// host is shutting down; then pods are terminated first.
-pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
+pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> {
     let (mut restarter, maintenance) = (Restarter::default(), tokio::spawn(maintenance::run(home.clone())));
     eprintln!("Supervising the processes; their logs are in {}", home.root().join("logs").display());
     loop {
         tokio::select! {
-            _ = watch.terminate.recv() => break,
-            _ = watch.interrupt.recv() => break,
-            _ = watch.renewal.recv() => eprintln!("Cannot execute the new binary; continuing with the old one: {}", become_new(home)),
+            _ = supervisor.terminate.recv() => break,
+            _ = supervisor.interrupt.recv() => break,
+            _ = supervisor.reexec.recv() => eprintln!("Cannot execute the new binary; continuing with the old one: {}", reexec(home)),
             () = tokio::time::sleep(POLL) => {}
         }
         reap();
@@ -205,25 +205,28 @@ pub async fn run(home: &Home, mut watch: Watch) -> anyhow::Result<()> {
         }
     }
     maintenance.abort();
-    if host_goes_down() {
+    if is_host_shutting_down() {
         let agents: Vec<String> = process::known(home).into_iter().filter(|n| n.starts_with("nodeagent-")).collect();
         process::power_off(home, &agents)?;
     }
-    down::processes(home)
+    down::stop_processes(home)
 }
 
 /// Starts the background supervisor unless there is a supervisor already.
 pub fn start_background(home: &Home) -> anyhow::Result<()> {
-    if !is_there(home) {
+    if !is_running(home) {
         let arguments = vec!["supervise".to_owned(), format!("--home={}", home.root().display())];
-        process::start(home, &Process { name: BACKGROUND.to_owned(), program: process::program("kubus"), arguments })?;
+        process::start(
+            home,
+            &Process { name: BACKGROUND.to_owned(), program: process::binary_path("kubus"), arguments },
+        )?;
     }
     Ok(())
 }
 
 /// Stops the background supervisor. The other processes keep running.
 pub fn stop_background(home: &Home) -> anyhow::Result<()> {
-    process::stop(home, &[BACKGROUND.to_owned()], END_TIMEOUT)
+    process::stop(home, &[BACKGROUND.to_owned()], STOP_TIMEOUT)
 }
 
 /// The background supervisor. It does nothing while a command holds the home's lock, and exits when the home is removed.
@@ -252,56 +255,56 @@ fn pause_file(home: &Home) -> std::path::PathBuf {
 struct Restarter {
     wanted: Wanted,
     /// The last error that was printed.
-    said: String,
-    courses: HashMap<String, Course>,
+    printed: String,
+    backoffs: HashMap<String, Backoff>,
 }
 
 impl Restarter {
     /// Starts the processes whose backoff is over. `always` overrides `--auto-restart=false`.
     fn step(&mut self, home: &Home, always: bool) {
-        let Self { wanted, said, courses } = self;
+        let Self { wanted, printed, backoffs } = self;
         if let Err(error) = wanted.refresh(home) {
             let text = format!("Cannot reload cluster.json; keeping the previous configuration: {error:#}");
-            if text != *said {
+            if text != *printed {
                 eprintln!("{text}");
-                *said = text;
+                *printed = text;
             }
         }
         if !(always || wanted.auto_restart) {
             return;
         }
-        courses.retain(|name, _| wanted.processes.iter().any(|process| process.name == *name));
+        backoffs.retain(|name, _| wanted.processes.iter().any(|process| process.name == *name));
         let now = Instant::now();
         for process in &wanted.processes {
-            let is_running = process::running(home, &process.name).is_some();
+            let is_alive = process::running(home, &process.name).is_some();
             // The command that just added this process is about to start it.
-            let fresh = || Course { started: now, pause: FIRST_PAUSE, ended: (!is_running).then_some(now) };
-            let course = courses.entry(process.name.clone()).or_insert_with(fresh);
-            if is_running {
+            let fresh = || Backoff { started: now, pause: INITIAL_BACKOFF, ended: (!is_alive).then_some(now) };
+            let backoff = backoffs.entry(process.name.clone()).or_insert_with(fresh);
+            if is_alive {
                 // Another command may have restarted it.
-                course.ended = None;
+                backoff.ended = None;
                 continue;
             }
-            let ended = *course.ended.get_or_insert_with(|| {
-                eprintln!("{} exited after {} s", process.name, now.duration_since(course.started).as_secs());
+            let ended = *backoff.ended.get_or_insert_with(|| {
+                eprintln!("{} exited after {} s", process.name, now.duration_since(backoff.started).as_secs());
                 now
             });
-            if course.started.elapsed() > STEADY {
-                course.pause = FIRST_PAUSE;
+            if backoff.started.elapsed() > BACKOFF_RESET {
+                backoff.pause = INITIAL_BACKOFF;
             }
-            if ended.elapsed() < course.pause {
+            if ended.elapsed() < backoff.pause {
                 continue;
             }
             if let Err(error) = process::start(home, process) {
                 eprintln!("{}: {error:#}", process.name);
             }
-            *course = Course { started: now, pause: (course.pause * 2).min(LAST_PAUSE), ended: None };
+            *backoff = Backoff { started: now, pause: (backoff.pause * 2).min(MAX_BACKOFF), ended: None };
         }
     }
 }
 
 /// Whether systemd is shutting the host down. Without systemd this is unknown, and containers are left running.
-fn host_goes_down() -> bool {
+fn is_host_shutting_down() -> bool {
     let state = Command::new("systemctl").arg("is-system-running").output();
     state.is_ok_and(|state| state.stdout.starts_with(b"stopping"))
 }
@@ -322,8 +325,8 @@ mod tests {
 
     #[test]
     fn what_runs_follows_the_clusters_file() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().to_owned());
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().to_owned());
         let node = NodeSpec::new;
         // A host without a control plane needs no bus server to be installed.
         let mut spec = ClusterSpec {
@@ -346,14 +349,14 @@ mod tests {
 
     #[test]
     fn a_second_supervisor_leaves_the_first_ones_id() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().to_owned());
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().to_owned());
         std::fs::write(lock_file(&home), "a longer text that another has left\n").expect("a file");
-        let first = take_over(&home).expect("nobody is there");
+        let first = acquire_lock(&home).expect("nobody is there");
         let id = format!("{}\n", std::process::id());
-        assert!(take_over(&home).is_err());
+        assert!(acquire_lock(&home).is_err());
         assert_eq!(std::fs::read_to_string(lock_file(&home)).expect("an id"), id);
         drop(first);
-        assert!(!is_there(&home));
+        assert!(!is_running(&home));
     }
 }

@@ -118,7 +118,7 @@ async fn create(
         .await
         .context("cannot register the token; if an upgrade is under way, finish it first")?;
     let credentials = Credentials {
-        token: pki::bus(home)?.vouch(&identity, &Role::Joining, &pair.public_key(), Some(life))?,
+        token: pki::operator(home)?.vouch(&identity, &Role::Joining, &pair.public_key(), Some(life))?,
         identity,
         servers: spec.servers(0),
         certificate_authority: std::fs::read_to_string(home.pki("ca.crt"))?,
@@ -163,8 +163,8 @@ mod tests {
             credentials,
         };
         let token = URL_SAFE_NO_PAD.encode(codec::encode(&token).expect("a token"));
-        let folder = tempfile::tempdir().expect("folder");
-        let file = folder.path().join("token");
+        let directory = tempfile::tempdir().expect("folder");
+        let file = directory.path().join("token");
         // As `kubus token create >FILE` leaves it.
         std::fs::write(&file, format!("kubus join {token}\n")).expect("a file");
         for argument in [token, format!("@{}", file.display())] {

@@ -1,6 +1,6 @@
 //! `kubus up`: turns the spec into configuration files and running processes.
 
-use super::process::{self, Process, program};
+use super::process::{self, Process, binary_path};
 use super::progress::step;
 use super::settings::{EVICTION_HARD, LOAD_BALANCER_POOL, NODE_ARGUMENTS, SCHEDULER_CONFIG};
 use super::spec::ClusterSpec;
@@ -42,7 +42,7 @@ pub async fn run(args: UpArgs, home: Home) -> anyhow::Result<()> {
 pub async fn start(args: UpArgs, home: Home) -> anyhow::Result<()> {
     home.create().with_context(|| format!("cannot create {}", home.root().display()))?;
     let held = lock(&home)?;
-    process::forget_earlier(&home)?;
+    process::forget_previous_boot(&home)?;
     launch(args, home, held).await
 }
 
@@ -65,10 +65,10 @@ pub async fn launch(args: UpArgs, home: Home, held: Flock<File>) -> anyhow::Resu
         eprintln!("{error:#}");
     }
     // Register before releasing the lock, so that a waiting `down` finds the supervisor to stop.
-    let watch = supervise::begin(&home)?;
+    let watch = supervise::register(&home)?;
     drop(held);
     let complete = async {
-        ready::complete_patiently(&args, &home, started).await;
+        ready::complete_with_retry(&args, &home, started).await;
         std::future::pending::<anyhow::Result<()>>().await
     };
     tokio::select! {
@@ -88,7 +88,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
         None => {
             home::remove(&home.root().join(purge::MARKER))?;
             // The keys may have been copied from another host.
-            pki::forget_address(home)?;
+            pki::remove_server_certificate(home)?;
             ClusterSpec::new(uuid::Uuid::new_v4().simple().to_string()[..8].to_owned())
         }
     };
@@ -103,13 +103,13 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     let is_new = old.control_planes.is_empty();
     // Processes read the addresses of the NATS servers only when they start.
     if !is_new && (args.restore.is_some() || old.address != spec.address || old.control_planes != spec.control_planes) {
-        down::processes(home)?;
-        pki::forget_address(home)?;
+        down::stop_processes(home)?;
+        pki::remove_server_certificate(home)?;
     }
     if let Some(file) = &args.restore {
         if is_new && !spec.is_on_one_machine() {
             // A copied admin certificate is revoked together with the member that it came from.
-            pki::forget_admin(home)?;
+            pki::remove_admin_credentials(home)?;
         }
         recover::begin_epoch(&mut spec, home, file)?;
     }
@@ -152,7 +152,7 @@ pub fn lock(home: &Home) -> anyhow::Result<Flock<File>> {
 
 /// Like [`lock`], without blocking the runtime. The supervisor must keep handling signals, because the lock's holder
 /// may be waiting for it to exit.
-pub async fn lock_patiently(home: &Home) -> anyhow::Result<Flock<File>> {
+pub async fn lock_async(home: &Home) -> anyhow::Result<Flock<File>> {
     let path = lock_file(home);
     let mut file = File::create(&path).with_context(|| format!("cannot write {}", path.display()))?;
     loop {
@@ -190,7 +190,7 @@ pub fn write_configuration(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
     if !certificates.is_empty() {
         write_if_changed(&home.pki(REVOKED_FILE), &certificates.join("\n"))?;
     }
-    let trust = pki::bus(home)?.trust(&spec.id, &keys)?;
+    let trust = pki::operator(home)?.trust(&spec.id, &keys)?;
     for one in spec.local() {
         let id = one.id;
         if write_if_changed(&home.nats_config(id), &nats::render(spec, home, one, &trust))? || serving() != before {
@@ -213,10 +213,10 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
     let ours = |name: &str, binary: &str, identity: &str, more: Vec<String>| {
         let mut arguments = vec!["--credentials".to_owned(), text(home.credentials(identity))];
         arguments.extend(more);
-        Process { name: name.to_owned(), program: program(binary), arguments }
+        Process { name: name.to_owned(), program: binary_path(binary), arguments }
     };
     let mut all = Vec::new();
-    all.extend(spec.local().map(|one| bus_process(home, one.id, nats_server.clone())));
+    all.extend(spec.local().map(|one| nats_process(home, one.id, nats_server.clone())));
     all.extend(spec.local().map(|one| apiserver::process(spec, home, one.id)));
     if spec.awaits_vote {
         // The other components would query an API server that has no data yet.
@@ -251,8 +251,8 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         let more = more.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
         let ranges = spec.network.controller_arguments(spec.address);
         // A process with hundreds of nodes can stall briefly and lose its connections.
-        let stands_for_many = spec.runtime == Runtime::Sim && (spec.is_on_one_machine() || spec.nodes.len() > 1);
-        let silence = stands_for_many.then(|| "--node-silence-only".to_owned());
+        let runs_many_nodes = spec.runtime == Runtime::Sim && (spec.is_on_one_machine() || spec.nodes.len() > 1);
+        let silence = runs_many_nodes.then(|| "--node-silence-only".to_owned());
         let ingress = spec.ingress.map(|ports| format!("--ingress-ports={},{}", ports.http, ports.https));
         // On a single machine, each node agent knows all gateways instead.
         let gateway = spec.gateways.first().filter(|_| !spec.is_on_one_machine());
@@ -277,7 +277,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
 }
 
 /// The process of one NATS server.
-fn bus_process(home: &Home, id: u64, program: PathBuf) -> Process {
+fn nats_process(home: &Home, id: u64, program: PathBuf) -> Process {
     let arguments = vec!["-c".to_owned(), home.nats_config(id).display().to_string()];
     Process { name: format!("nats-{id}"), program, arguments }
 }
@@ -304,7 +304,7 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .chain(spec.settings.host_path_arguments())
     .chain(saved_node_arguments(spec))
     .collect();
-    Process { name, program: program("kubus-nodeagent"), arguments }
+    Process { name, program: binary_path("kubus-nodeagent"), arguments }
 }
 
 fn saved_node_arguments(spec: &ClusterSpec) -> impl Iterator<Item = String> {
@@ -316,7 +316,7 @@ fn saved_node_arguments(spec: &ClusterSpec) -> impl Iterator<Item = String> {
 fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
     let text = |path: std::path::PathBuf| path.display().to_string();
     let arguments = [
-        ("--sim-credentials-dir", text(home.credentials_folder())),
+        ("--sim-credentials-dir", text(home.credentials_directory())),
         ("--runtime", "sim".to_owned()),
         ("--cluster", spec.id.clone()),
         ("--data-dir", text(home.data(SIM_PROCESS))),
@@ -326,7 +326,7 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
         .flat_map(|(flag, value)| [flag.to_owned(), value])
         .chain(saved_node_arguments(spec))
         .collect();
-    Process { name: SIM_PROCESS.to_owned(), program: program("kubus-nodeagent"), arguments }
+    Process { name: SIM_PROCESS.to_owned(), program: binary_path("kubus-nodeagent"), arguments }
 }
 
 /// Returns `preferred` if it is free, or else an ephemeral port.
@@ -352,10 +352,10 @@ mod tests {
 
     #[test]
     fn a_backup_that_cannot_be_read_begins_no_cluster() {
-        let folder = tempfile::tempdir().expect("folder");
-        let home = Home::at(folder.path().join("home"));
+        let directory = tempfile::tempdir().expect("folder");
+        let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
-        let missing = folder.path().join("backup");
+        let missing = directory.path().join("backup");
         let args = UpArgs {
             runtime: Some(Runtime::Sim),
             gateway_port: Some(0),

@@ -1,6 +1,6 @@
 //! `kubus attach`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_attach/>.
 
-use super::pod_of::{self, PatienceArgs};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::Result;
 use crate::{fail, session};
@@ -30,27 +30,27 @@ pub struct AttachArgs {
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]
-    patience: PatienceArgs,
+    pod_timeout: PodTimeoutArgs,
 }
 
 impl AttachArgs {
     /// One container of a pod that is there, or the one it means; with or without input and a terminal.
     pub(super) fn to_container(pod: &str, container: Option<&str>, (stdin, tty): (bool, bool), quiet: bool) -> Self {
         let container = container.map(str::to_owned);
-        Self { pod: pod.to_owned(), container, stdin, tty, quiet, patience: PatienceArgs::default() }
+        Self { pod: pod.to_owned(), container, stdin, tty, quiet, pod_timeout: PodTimeoutArgs::default() }
     }
 }
 
 /// Runs the command.
 pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
-    let target = pod_of::one(&args.pod, args.patience, args.quiet, context).await?;
+    let target = pod_of::one(&args.pod, args.pod_timeout, args.quiet, context).await?;
     let phase = target["status"]["phase"].as_str().unwrap_or_default();
     if matches!(phase, "Succeeded" | "Failed") {
         fail!("cannot attach a container in a completed pod; current phase is {phase}");
     }
     let container = pod_of::container(&target, args.container.as_deref(), args.quiet, context)?;
     let spec = spec_of(&target, &container);
-    let mut tty = session::terminal_wanted(args.tty, args.stdin, context);
+    let mut tty = session::use_tty(args.tty, args.stdin, context);
     if tty && spec["tty"] != true {
         context.console.error_line(&format!("error: Unable to use a TTY - container {container} did not allocate one"));
         tty = false;

@@ -122,7 +122,7 @@ async fn decide(name: &str, decision: &Decision, force: bool, context: &Context)
             });
             request["status"]["conditions"] = json!([conditions, vec![new]].concat());
         }
-        match context.replace(&Target::of(&ROW, "", name).part("approval"), &request).await {
+        match context.replace(&Target::of(&ROW, "", name).subresource("approval"), &request).await {
             Err(error) if error.is(Reason::Conflict) => last = Some(error),
             result => return result,
         }

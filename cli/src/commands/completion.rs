@@ -22,7 +22,7 @@ pub struct CompletionArgs {
 pub fn run(args: CompletionArgs, context: &Context) -> Result<()> {
     let mut script = Vec::new();
     // A grammar holds only what lives as long as the process, which ends after this.
-    let kinds: Vec<&str> = context.kinds.plurals_known_here().into_iter().map(|kind| &*kind.leak()).collect();
+    let kinds: Vec<&str> = context.kinds.cached_plurals().into_iter().map(|kind| &*kind.leak()).collect();
     let kinds: &'static [&'static str] = kinds.leak();
     let mut grammar = with_kinds(Cli::command(), kinds);
     clap_complete::generate(args.shell, &mut grammar, "kubus", &mut script);

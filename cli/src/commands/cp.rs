@@ -18,14 +18,14 @@ use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::stream::channel;
-use location::{Place, Remote};
+use location::{Location, Remote};
 use std::path::Path;
 use tokio::sync::mpsc;
 
 /// Pieces of an archive that wait on their way.
 const PIECES_LIMIT: usize = 8;
 /// Longest text of the container's `tar` that is kept for an error, in bytes.
-const COMPLAINT_BYTES: usize = 8 * 1024;
+const STDERR_BYTES: usize = 8 * 1024;
 
 /// Copy files and directories between this machine and a container; the image must contain tar
 #[derive(Args, Clone, Debug)]
@@ -49,14 +49,14 @@ pub struct CpArgs {
 
 /// Runs the command.
 pub async fn run(args: CpArgs, context: &Context) -> Result<()> {
-    match (Place::parse(&args.source)?, Place::parse(&args.destination)?) {
-        (Place::Remote(_), Place::Remote(_)) => fail!("one of src or dest must be a local file specification"),
-        (Place::Local(_), Place::Local(_)) => fail!("one of src or dest must be a remote file specification"),
-        (Place::Local(from), Place::Remote(to)) => {
+    match (Location::parse(&args.source)?, Location::parse(&args.destination)?) {
+        (Location::Remote(_), Location::Remote(_)) => fail!("one of src or dest must be a local file specification"),
+        (Location::Local(_), Location::Local(_)) => fail!("one of src or dest must be a remote file specification"),
+        (Location::Local(from), Location::Remote(to)) => {
             let container = Container::of(&to, &args, context).await?;
             upload(&from, &to.path, args.no_preserve, &container).await
         }
-        (Place::Remote(from), Place::Local(to)) => {
+        (Location::Remote(from), Location::Local(to)) => {
             let container = Container::of(&from, &args, context).await?;
             download(&from.path, &to, args.retries, &container).await
         }
@@ -111,11 +111,11 @@ impl<'a> Container<'a> {
 
 /// What the container's `tar` said when it failed.
 #[derive(Default)]
-struct Complaint(Vec<u8>);
+struct Stderr(Vec<u8>);
 
-impl Complaint {
+impl Stderr {
     fn add(&mut self, data: &[u8]) {
-        let room = COMPLAINT_BYTES.saturating_sub(self.0.len()).min(data.len());
+        let room = STDERR_BYTES.saturating_sub(self.0.len()).min(data.len());
         self.0.extend_from_slice(&data[..room]);
     }
 
@@ -139,12 +139,12 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
     if container.succeeds(&["test", "-d", &to]).await? {
         to = location::join(&to, &location::base_name(&from.to_string_lossy()));
     }
-    let (folder, name) = location::split(&to);
+    let (directory, name) = location::split(&to);
     let mut command = vec!["tar", "-xmf", "-"];
     if no_preserve {
         command.splice(1..2, ["--no-same-permissions", "--no-same-owner", "-xmf"]);
     }
-    command.extend(["-C", folder.as_str()]);
+    command.extend(["-C", directory.as_str()]);
     let (mut writer, mut reader) = container.exec(&command, true).await?;
     let (pieces, mut queue) = mpsc::channel::<Bytes>(PIECES_LIMIT);
     let source = from.to_owned();
@@ -166,11 +166,11 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
             Err(error) => CliError::message(format!("cannot pack {}: {error}", from.display())),
         }
     };
-    let mut complaint = Complaint::default();
+    let mut stderr = Stderr::default();
     let receiving = async {
         loop {
             match reader.next().await? {
-                Received::Data { data, .. } => complaint.add(&data),
+                Received::Data { data, .. } => stderr.add(&data),
                 Received::Close { .. } => {}
                 Received::End { exit_code } => return Ok(exit_code),
             }
@@ -180,7 +180,7 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
         ended = receiving => ended,
         error = sending => Err(error),
     };
-    complaint.check(exit_code?, container.context)
+    stderr.check(exit_code?, container.context)
 }
 
 async fn download(from: &str, to: &Path, retries: i32, container: &Container<'_>) -> Result<()> {
@@ -201,7 +201,7 @@ async fn download(from: &str, to: &Path, retries: i32, container: &Container<'_>
 /// A copy whose stream came to its end.
 struct Copied {
     exit_code: Option<i32>,
-    complaint: Complaint,
+    stderr: Stderr,
     /// Warnings, or why it could not be written.
     unpacked: std::io::Result<Vec<String>>,
 }
@@ -210,12 +210,12 @@ impl Copied {
     fn finish(self, context: &Context) -> Result<()> {
         if self.exit_code.unwrap_or(0) == 0 {
             // tar tells on stderr that it leaves slashes out, as kubectl shows it.
-            context.console.write_error(&self.complaint.0);
+            context.console.write_error(&self.stderr.0);
             for warning in self.unpacked.map_err(|error| CliError::message(error.to_string()))? {
                 context.console.error_line(&warning);
             }
         }
-        self.complaint.check(self.exit_code, context)
+        self.stderr.check(self.exit_code, context)
     }
 }
 
@@ -226,10 +226,10 @@ async fn receive((_writer, mut reader): Duplex, from: &str, to: &Path) -> Result
     // Members of archives have no leading slash.
     let prefix = from.trim_start_matches('/').trim_end_matches('/').to_owned();
     let unpacking = tokio::task::spawn_blocking(move || unpack::unpack(queue, &prefix, &to));
-    let mut complaint = Complaint::default();
+    let mut stderr = Stderr::default();
     let ended = loop {
         match reader.next().await {
-            Ok(Received::Data { channel: channel::STDERR, data }) => complaint.add(&data),
+            Ok(Received::Data { channel: channel::STDERR, data }) => stderr.add(&data),
             Ok(Received::Data { data, .. }) => {
                 if pieces.send(data).await.is_err() {
                     // Who unpacks has failed; that is told below.
@@ -244,7 +244,7 @@ async fn receive((_writer, mut reader): Duplex, from: &str, to: &Path) -> Result
     drop(pieces);
     // Where the copy is begun anew, nothing may write on.
     let unpacked = unpacking.await.map_err(|error| CliError::message(format!("cannot unpack: {error}")))?;
-    Ok(Copied { exit_code: ended?, complaint, unpacked })
+    Ok(Copied { exit_code: ended?, stderr, unpacked })
 }
 
 #[cfg(test)]
@@ -255,8 +255,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_that_breaks_off_is_begun_anew() {
-        let folder = tempfile::tempdir().expect("folder");
-        let target = folder.path().join("notes");
+        let directory = tempfile::tempdir().expect("folder");
+        let target = directory.path().join("notes");
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "default"},
             "spec": {"containers": [{"name": "c"}]}, "status": {"phase": "Running"}});
         let mut header = tar::Header::new_gnu();

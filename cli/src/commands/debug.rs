@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long a node may say nothing of a container it should start. A kubelet does so within a second.
-const TAKE_UP_TIMEOUT: Duration = Duration::from_secs(15);
+const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Debug a pod with an ephemeral container or a copy, or a node with a debugging pod
 #[derive(Args, Clone, Debug)]
@@ -173,7 +173,7 @@ struct Work<'a> {
 type Made = (Value, Option<String>);
 
 impl Work<'_> {
-    fn say(&self, text: &str) {
+    fn notify(&self, text: &str) {
         if !self.args.quiet {
             self.context.console.line(text);
         }
@@ -217,7 +217,7 @@ impl Work<'_> {
         loop {
             let name = generate("debugger-", rand::random());
             if !taken.contains(&name) {
-                self.say(&format!("Defaulting debug container name to {name}."));
+                self.notify(&format!("Defaulting debug container name to {name}."));
                 return name;
             }
         }
@@ -255,7 +255,7 @@ impl Work<'_> {
             "node {node} has not started container {container} of pod {} within {} s: its node agent may not support ephemeral \
              containers; try --copy-to, which debugs a copy of the pod",
             target.name,
-            TAKE_UP_TIMEOUT.as_secs()
+            START_TIMEOUT.as_secs()
         );
         let seen = |pod: Option<&Value>| match pod {
             Some(pod) => Ok(status(pod).is_some()),
@@ -263,7 +263,7 @@ impl Work<'_> {
         };
         let is_ephemeral = pod["spec"]["ephemeralContainers"].as_array().is_some_and(|list| !list.is_empty());
         if is_ephemeral {
-            let limit = Some(TAKE_UP_TIMEOUT);
+            let limit = Some(START_TIMEOUT);
             wait_until(self.context, &ROW, target.namespace, target.name, limit, &silent, seen).await?;
         }
         let mut told = String::new();

@@ -3,7 +3,7 @@
 use super::dry_run::DryRunArgs;
 use super::raw;
 use super::removal::{RemovalArgs, report_deletion, wait_until_gone};
-use crate::context::{Context, NAMELESS, Target};
+use crate::context::{Context, EMPTY_NAME, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::{self, FileArgs};
@@ -56,7 +56,7 @@ pub struct DeleteArgs {
 }
 
 /// Something to delete.
-struct Doomed {
+struct Deletion {
     row: &'static KindRow,
     namespace: String,
     name: String,
@@ -77,21 +77,21 @@ pub async fn run(mut args: DeleteArgs, context: &Context) -> Result<()> {
     let options = args.removal.options(context)?;
     let is_forced = options["gracePeriodSeconds"] == 0;
     let mut errors = Vec::new();
-    let doomed = find(&args, context, &mut errors).await?;
+    let deletions = find(&args, context, &mut errors).await?;
     if is_forced {
         context.console.error_line(
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been \
              terminated. The resource may continue to run on the cluster indefinitely.",
         );
     }
-    let nothing = doomed.is_empty() && errors.is_empty();
-    if args.interactive && !nothing && !confirmed(&doomed, context)? {
+    let nothing = deletions.is_empty() && errors.is_empty();
+    if args.interactive && !nothing && !confirmed(&deletions, context)? {
         return Ok(());
     }
     // What was found by a list may be gone by now, deleted with its owner; only a name must be there.
     let ignore_not_found = args.ignore_not_found || args.all || !args.selectors.is_empty();
     let mut going = Vec::new();
-    for object in doomed {
+    for object in deletions {
         match delete(&args, &object, &options, context).await {
             Ok(uid) => going.push((object, uid)),
             Err(error) if ignore_not_found && error.is(Reason::NotFound) => {}
@@ -102,7 +102,7 @@ pub async fn run(mut args: DeleteArgs, context: &Context) -> Result<()> {
         context.console.line("No resources found");
     }
     if args.wait.unwrap_or(!is_forced) && !args.dry_run.is_dry() {
-        for (Doomed { row, namespace, name, .. }, uid) in going {
+        for (Deletion { row, namespace, name, .. }, uid) in going {
             let object = (row, namespace.as_str(), name.as_str());
             if let Err(error) = wait_until_gone(context, object, uid.as_deref(), args.removal.limit()).await {
                 errors.push(error);
@@ -124,9 +124,9 @@ async fn by_address(args: &DeleteArgs, address: &str, context: &Context) -> Resu
 }
 
 /// Shows what would be deleted and asks for a `y`.
-fn confirmed(doomed: &[Doomed], context: &Context) -> Result<bool> {
-    context.console.line(&format!("You are about to delete the following {} resource(s):", doomed.len()));
-    doomed.iter().for_each(|object| context.console.line(&full_name(object.row, &object.name)));
+fn confirmed(deletions: &[Deletion], context: &Context) -> Result<bool> {
+    context.console.line(&format!("You are about to delete the following {} resource(s):", deletions.len()));
+    deletions.iter().for_each(|object| context.console.line(&full_name(object.row, &object.name)));
     context.console.print("Do you want to continue? (y/N): ");
     let is_confirmed = matches!(context.console.read_line()?.trim(), "y" | "Y");
     if !is_confirmed {
@@ -135,8 +135,8 @@ fn confirmed(doomed: &[Doomed], context: &Context) -> Result<bool> {
     Ok(is_confirmed)
 }
 
-async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) -> Result<Vec<Doomed>> {
-    let mut doomed = Vec::new();
+async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) -> Result<Vec<Deletion>> {
+    let mut deletions = Vec::new();
     if !args.files.is_empty() {
         if !args.resources.is_empty() {
             fail!("when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well");
@@ -150,12 +150,12 @@ async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) 
             let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
             let name = manifest.name().to_owned();
             if name.is_empty() {
-                errors.push(CliError::message(format!("{NAMELESS} in {:?}", manifest.source)));
+                errors.push(CliError::message(format!("{EMPTY_NAME} in {:?}", manifest.source)));
                 continue;
             }
-            doomed.push(Doomed { row: manifest.row, namespace, name, source: manifest.source });
+            deletions.push(Deletion { row: manifest.row, namespace, name, source: manifest.source });
         }
-        return Ok(doomed);
+        return Ok(deletions);
     }
     let named = ResourceArgs::parse(&args.resources, context).await?;
     if named.is_empty() {
@@ -173,10 +173,10 @@ async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) 
     for arg in named.args {
         let namespace = if args.all_namespaces { String::new() } else { context.namespace_of(arg.row) };
         match arg.name {
-            Some(name) => doomed.push(Doomed { row: arg.row, namespace, name, source: String::new() }),
+            Some(name) => deletions.push(Deletion { row: arg.row, namespace, name, source: String::new() }),
             None => {
                 let list = list_all(context, arg.row, &namespace, args.selectors.query()?, CHUNK_SIZE).await?;
-                doomed.extend(list.items.iter().map(|object| Doomed {
+                deletions.extend(list.items.iter().map(|object| Deletion {
                     row: arg.row,
                     namespace: object["metadata"]["namespace"].as_str().unwrap_or_default().to_owned(),
                     name: object["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
@@ -185,12 +185,12 @@ async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) 
             }
         }
     }
-    Ok(doomed)
+    Ok(deletions)
 }
 
 /// Deletes one object, says so, and gives its uid.
-async fn delete(args: &DeleteArgs, object: &Doomed, options: &Value, context: &Context) -> Result<Option<String>> {
-    let Doomed { row, namespace, name, .. } = object;
+async fn delete(args: &DeleteArgs, object: &Deletion, options: &Value, context: &Context) -> Result<Option<String>> {
+    let Deletion { row, namespace, name, .. } = object;
     let answer = if args.dry_run.is_client() {
         context.get(row, namespace, name).await?
     } else {

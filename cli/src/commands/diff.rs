@@ -13,7 +13,7 @@ use crate::fail;
 use crate::manifest::{self, FileArgs, Manifest};
 use crate::merge;
 use clap::Args;
-use directories::Folders;
+use directories::Directories;
 use futures::{StreamExt, TryStreamExt};
 use kubus_proto::selector::Selector;
 use kubus_proto::{KindRow, Reason};
@@ -82,8 +82,8 @@ async fn compare(args: &DiffArgs, context: &Context) -> Result<()> {
     let (mut manifests, errors) = manifest::read(&args.files, context).await?;
     CliError::all(errors)?;
     manifests.retain(|manifest| selector.matches(&manifest.row.selectable(&manifest.object).labels));
-    let folders = Folders::create()?;
-    let compared = manifests.iter().map(|manifest| Box::pin(one(args, manifest, &folders, context)));
+    let directories = Directories::create()?;
+    let compared = manifests.iter().map(|manifest| Box::pin(one(args, manifest, &directories, context)));
     let live: Vec<Option<Value>> =
         futures::stream::iter(compared).buffered(args.concurrency.max(1)).try_collect().await?;
     if args.prune {
@@ -91,16 +91,21 @@ async fn compare(args: &DiffArgs, context: &Context) -> Result<()> {
         named.namespaces.extend(context.explicit_namespace.clone());
         live.iter().flatten().for_each(|object| named.add(object));
         for (row, object) in prune::left_over(&pruned, &named, &args.selector, context).await? {
-            write(args, &folders, row, Some(object), None)?;
+            write(args, &directories, row, Some(object), None)?;
         }
     }
-    folders.compare(context)
+    directories.compare(context)
 }
 
 /// Writes an object as it is and as it would be; gives the object as it is.
-async fn one(args: &DiffArgs, manifest: &Manifest, folders: &Folders, context: &Context) -> Result<Option<Value>> {
+async fn one(
+    args: &DiffArgs,
+    manifest: &Manifest,
+    directories: &Directories,
+    context: &Context,
+) -> Result<Option<Value>> {
     let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
-    let target = Target::of(manifest.row, &namespace, manifest.name()).as_in(&manifest.object);
+    let target = Target::of(manifest.row, &namespace, manifest.name()).in_version_of(&manifest.object);
     let mut tries = 1;
     loop {
         let live = match context.get_as(&target).await {
@@ -115,7 +120,7 @@ async fn one(args: &DiffArgs, manifest: &Manifest, folders: &Folders, context: &
                 if let Some(live) = &live {
                     warn_if_deleting(live, context);
                 }
-                write(args, folders, manifest.row, live.clone(), Some(merged))?;
+                write(args, directories, manifest.row, live.clone(), Some(merged))?;
                 return Ok(live);
             }
         }
@@ -153,14 +158,14 @@ async fn merged(
     if is_locked {
         patch["metadata"]["resourceVersion"] = json!(live["metadata"]["resourceVersion"]);
     }
-    let target = Target::of(row, namespace, manifest.name()).as_in(&manifest.object);
+    let target = Target::of(row, namespace, manifest.name()).in_version_of(&manifest.object);
     context.patch(&target, merge::language(row), &patch, query).await
 }
 
 /// Writes both versions of an object into the folders that are compared.
 fn write(
     args: &DiffArgs,
-    folders: &Folders,
+    directories: &Directories,
     row: &KindRow,
     mut live: Option<Value>,
     mut merged: Option<Value>,
@@ -171,7 +176,7 @@ fn write(
     for object in [&mut live, &mut merged].into_iter().flatten().filter(|_| !args.show_managed_fields) {
         crate::printer::without_managed_fields(object);
     }
-    folders.write(row, live.as_ref(), merged.as_ref())
+    directories.write(row, live.as_ref(), merged.as_ref())
 }
 
 #[cfg(test)]

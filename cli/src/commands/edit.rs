@@ -157,7 +157,7 @@ async fn patch(args: &EditArgs, selected: &Selected, edited: &Value, query: &Que
     if args.output_patch {
         context.console.line(&format!("Patch: {patch}"));
     }
-    let target = Target::object(selected.row, &selected.object).part(&args.subresource);
+    let target = Target::object(selected.row, &selected.object).subresource(&args.subresource);
     let patched = context.patch(&target, merge::language(selected.row), &patch, query.clone()).await?;
     say(&patched, "edited")
 }

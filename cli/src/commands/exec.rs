@@ -1,6 +1,6 @@
 //! `kubus exec`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_exec/>.
 
-use super::pod_of::{self, PatienceArgs};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::manifest::{self, FileArgs};
@@ -40,7 +40,7 @@ pub struct ExecArgs {
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]
-    patience: PatienceArgs,
+    pod_timeout: PodTimeoutArgs,
 }
 
 /// Runs the command.
@@ -62,13 +62,13 @@ pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
         (None, Some(file)) => in_file(file, context).await?,
         (word, None) => (word.cloned().unwrap_or_default(), context.clone()),
     };
-    let target = pod_of::one(word, args.patience, args.quiet, context).await?;
+    let target = pod_of::one(word, args.pod_timeout, args.quiet, context).await?;
     let phase = target["status"]["phase"].as_str().unwrap_or_default();
     if matches!(phase, "Succeeded" | "Failed") {
         fail!("cannot exec into a container in a completed pod; current phase is {phase}");
     }
     let container = pod_of::container(&target, args.container.as_deref(), args.quiet, context)?;
-    let tty = session::terminal_wanted(args.tty, args.stdin, context);
+    let tty = session::use_tty(args.tty, args.stdin, context);
     let flag = |on: bool| if on { "true" } else { "" };
     let mut query = Query::new()
         .with("container", &container)

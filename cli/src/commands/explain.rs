@@ -73,7 +73,7 @@ fn subject(text: &str, api_version: Option<&str>, resources: &[Resource]) -> Res
     let mut words = text.trim_end_matches('.').split('.').map(str::to_owned);
     let name = words.next().unwrap_or_default();
     let mut fields: Vec<String> = words.collect();
-    let called = |resource: &&Resource| resource.is_called(&name);
+    let called = |resource: &&Resource| resource.matches_name(&name);
     // A name with its group is the longest that the words begin with.
     let qualified = resources.iter().filter(called).filter(|resource| {
         let group: Vec<&str> = resource.group.split('.').collect();

@@ -3,7 +3,7 @@
 mod watch;
 
 use super::raw;
-use crate::context::{Context, NAMELESS, Query, TABLE_ACCEPT};
+use crate::context::{Context, EMPTY_NAME, Query, TABLE_ACCEPT};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::{self, FileArgs};
@@ -162,7 +162,7 @@ async fn groups(args: &GetArgs, context: &Context, errors: &mut Vec<CliError>) -
                 continue;
             }
             if manifest.name().is_empty() {
-                errors.push(CliError::message(format!("{NAMELESS} in {:?}", manifest.source)));
+                errors.push(CliError::message(format!("{EMPTY_NAME} in {:?}", manifest.source)));
                 continue;
             }
             let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
@@ -206,7 +206,7 @@ async fn tables(
         for name in &group.names {
             let path = ResourcePath::of(group.row, &group.namespace, name, &args.subresource);
             match context.get_path(&path, for_table(args, Query::new()), accepted(args)).await {
-                Ok(answer) => join(&mut table, as_table(args, group.row, answer, context)),
+                Ok(response) => join(&mut table, as_table(args, group.row, response, context)),
                 Err(error) => errors.push(error),
             }
         }
@@ -243,9 +243,9 @@ async fn collection(args: &GetArgs, context: &Context, group: &Group, query: &Qu
     let mut token = String::new();
     for _ in 0..CHUNK_LIMIT {
         let page = for_table(args, query.clone()).with("limit", &limit).with("continue", &token);
-        let answer = context.get_path(&path, page, accepted(args)).await?;
-        token = answer["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
-        join(table, as_table(args, group.row, answer, context));
+        let response = context.get_path(&path, page, accepted(args)).await?;
+        token = response["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
+        join(table, as_table(args, group.row, response, context));
         if token.is_empty() {
             return Ok(());
         }
@@ -263,18 +263,18 @@ fn join(table: &mut Value, mut other: Value) {
 }
 
 /// The answer as a Table. A server that has none for the kind has sent the objects themselves.
-fn as_table(args: &GetArgs, row: &KindRow, answer: Value, context: &Context) -> Value {
-    if answer["kind"] == "Table" {
-        return answer;
+fn as_table(args: &GetArgs, row: &KindRow, response: Value, context: &Context) -> Value {
+    if response["kind"] == "Table" {
+        return response;
     }
-    let metadata = &answer["metadata"];
-    if let Some(items) = answer["items"].as_array() {
+    let metadata = &response["metadata"];
+    if let Some(items) = response["items"].as_array() {
         let mut table = printed_here(args, row, items, context);
         table["metadata"] = metadata.clone();
         return table;
     }
-    let objects = std::slice::from_ref(&answer);
-    if answer["kind"].as_str().is_none_or(|kind| kind == row.kind) {
+    let objects = std::slice::from_ref(&response);
+    if response["kind"].as_str().is_none_or(|kind| kind == row.kind) {
         return printed_here(args, row, objects, context);
     }
     // A part of the object of a kind of its own (Scale) has no others.

@@ -34,7 +34,7 @@ fn server() -> Arc<FakeServer> {
     ]);
     let object = json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "a"}});
     let own = "/apis/stable.example.com/v1/namespaces/default/crontabs";
-    let mut answers = server.answers.lock().expect("answers");
+    let mut answers = server.responses.lock().expect("responses");
     answers.insert(("GET", "/api".to_owned()), core);
     answers.insert(("GET", "/apis".to_owned()), others);
     answers.insert(("GET", format!("{own}/a")), object.clone());
@@ -115,7 +115,7 @@ async fn custom_kinds_have_the_columns_of_their_definition() {
         "columnDefinitions": [{"name": "Name", "format": "name"}, {"name": "Schedule"}, {"name": "Age"}],
         "rows": [{"cells": ["b", "2", "24h"], "object": object("b", "2")},
             {"cells": ["a", "1", "24h"], "object": object("a", "1")}]});
-    server.answers.lock().expect("answers").extend([
+    server.responses.lock().expect("responses").extend([
         (("GET", "/kubus/v1/kinds/stable.example.com/v1/crontabs".to_owned()), definition),
         (("GET", "/apis/stable.example.com/v1/namespaces/default/crontabs".to_owned()), table),
     ]);
@@ -147,12 +147,12 @@ async fn shells_complete_kinds() {
 
 #[test]
 fn kinds_are_kept_for_a_while() {
-    let folder = tempfile::tempdir().expect("folder");
-    let file = folder.path().join("cache").join("kinds.json");
+    let directory = tempfile::tempdir().expect("folder");
+    let file = directory.path().join("cache").join("kinds.json");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("runtime");
     let discoveries = |server: &FakeServer| server.requests().iter().filter(|request| *request == "GET /apis").count();
     let ask = |server: &Arc<FakeServer>, name: &str| {
-        let kinds = crate::known_kinds::KnownKinds::kept_in(file.clone());
+        let kinds = crate::known_kinds::KnownKinds::cached_in(file.clone());
         let context = server.context();
         runtime.block_on(kinds.by_name(name, &context)).expect("an answer").map(|row| row.plural)
     };
@@ -160,8 +160,8 @@ fn kinds_are_kept_for_a_while() {
     assert_eq!((ask(&server, "ct"), discoveries(&server)), (Some("crontabs"), 1));
     assert_eq!((ask(&server, "ct"), discoveries(&server)), (Some("crontabs"), 1), "kept");
     assert_eq!((ask(&server, "unknown"), discoveries(&server)), (None, 2), "asked again");
-    let kinds = crate::known_kinds::KnownKinds::kept_in(file.clone());
-    assert!(kinds.plurals_known_here().contains(&"crontabs".to_owned()));
+    let kinds = crate::known_kinds::KnownKinds::cached_in(file.clone());
+    assert!(kinds.cached_plurals().contains(&"crontabs".to_owned()));
     let mut kept: Value = serde_json::from_slice(&std::fs::read(&file).expect("a file")).expect("JSON");
     kept["at_ms"] = json!(1);
     std::fs::write(&file, kept.to_string()).expect("written");
@@ -187,7 +187,7 @@ fn with_document(server: &FakeServer) {
             "steps": {"type": "array", "items": {"$ref": "#/components/schemas/a.Spec"}},
         },
     });
-    let mut answers = server.answers.lock().expect("answers");
+    let mut answers = server.responses.lock().expect("responses");
     let url = "/openapi/v3/apis/stable.example.com/v1";
     let index = json!({"paths": {"apis/stable.example.com/v1": {"serverRelativeURL": format!("{url}?hash=1")}}});
     answers.insert(("GET", "/openapi/v3".to_owned()), index);

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 pub struct KustomizeArgs {
     /// Directory that contains a kustomization.yaml
     #[arg(value_name = "DIR", default_value = ".")]
-    folder: PathBuf,
+    directory: PathBuf,
     /// Write to this file instead of standard output
     #[arg(short = 'o', long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -32,7 +32,7 @@ pub fn run(args: KustomizeArgs, context: &Context) -> Result<()> {
              LoadRestrictionsNone]"
         ),
     };
-    let built = build(&args.folder).map_err(|error| CliError::message(error.to_string()))?;
+    let built = build(&args.directory).map_err(|error| CliError::message(error.to_string()))?;
     for warning in &built.warnings {
         context.console.error_line(&format!("# Warning: {warning}"));
     }

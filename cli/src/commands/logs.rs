@@ -1,6 +1,6 @@
 //! `kubus logs`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_logs/>.
 
-use super::pod_of::{self, PatienceArgs};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -72,7 +72,7 @@ pub struct LogsArgs {
     #[arg(long, hide = true)]
     insecure_skip_tls_verify_backend: bool,
     #[command(flatten)]
-    patience: PatienceArgs,
+    pod_timeout: PodTimeoutArgs,
 }
 
 /// One container whose logs are wanted.
@@ -88,8 +88,8 @@ pub async fn run(mut args: LogsArgs, context: &Context) -> Result<()> {
     let named = args.container.clone().or(args.container_word.clone());
     let pods: Vec<Value> = match (&args.pod, &args.selector) {
         (Some(_), Some(_)) => fail!("only a selector (-l) or a POD name is allowed"),
-        (Some(pod), None) if args.all_pods => pod_of::all(pod, args.patience, context).await?,
-        (Some(pod), None) => vec![pod_of::one(pod, args.patience, false, context).await?],
+        (Some(pod), None) if args.all_pods => pod_of::all(pod, args.pod_timeout, context).await?,
+        (Some(pod), None) => vec![pod_of::one(pod, args.pod_timeout, false, context).await?],
         (None, Some(selector)) => pod_of::by_label(selector, context).await?,
         (None, None) => fail!(
             "expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'.\nPOD or TYPE/NAME is a required argument for the logs command\nSee 'kubus logs -h' for help and examples"
@@ -160,8 +160,8 @@ fn query(args: &LogsArgs, source: &Source) -> Query {
 
 async fn print(args: &LogsArgs, source: &Source, context: &Context) -> Result<()> {
     let path = ResourcePath::of(&pod::ROW, context.namespace(), &source.pod, "log");
-    let answer = context.get_path(&path, query(args, source), STREAM_ACCEPT).await?;
-    let ticket: StreamTicket = serde_json::from_value(answer)
+    let response = context.get_path(&path, query(args, source), STREAM_ACCEPT).await?;
+    let ticket: StreamTicket = serde_json::from_value(response)
         .map_err(|error| CliError::message(format!("the API server did not open a stream: {error}")))?;
     let (_writer, mut reader) = context.server.stream(ticket).await?;
     let mut lines = Prefixed::new(args.prefix.then(|| format!("[pod/{}/{}] ", source.pod, source.container)));

@@ -115,7 +115,7 @@ async fn one(
     let patched = if args.local || args.change.dry_run.is_client() {
         patched_here(language, patch, selected)?
     } else {
-        let target = Target::object(selected.row, &selected.object).part(&args.subresource);
+        let target = Target::object(selected.row, &selected.object).subresource(&args.subresource);
         let answer = context.patch(&target, language, patch, args.change.query(MANAGER)).await;
         answer.map_err(|error| match error {
             CliError::Api(error) if error.reason == Reason::UnsupportedMediaType => CliError::message(format!(

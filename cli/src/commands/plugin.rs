@@ -3,7 +3,7 @@
 
 use crate::cluster::Home;
 use crate::context::Context;
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
 use crate::grammar::{self, GlobalArgs};
 use clap::{Args, Subcommand};
@@ -37,7 +37,7 @@ enum PluginCommand {
 pub fn replace(words: &[OsString]) -> Option<CliError> {
     let path = std::env::var_os("PATH")?;
     let (program, taken) = find(words, |name| {
-        let files = std::env::split_paths(&path).map(|folder| folder.join(name));
+        let files = std::env::split_paths(&path).map(|directory| directory.join(name));
         files.into_iter().find(|file| is_executable(file))
     })?;
     let mut command = std::process::Command::new(&program);
@@ -48,7 +48,7 @@ pub fn replace(words: &[OsString]) -> Option<CliError> {
         command.env("KUBECONFIG", config);
     }
     let error = command.exec();
-    Some(CliError::message(format!("{}: {}", program.display(), go_words(&error))))
+    Some(CliError::message(format!("{}: {}", program.display(), go_error_text(&error))))
 }
 
 /// The program for the most words, and how many they are. A dash in a word is an underscore in the name.
@@ -78,11 +78,11 @@ fn list(path: &std::ffi::OsStr, name_only: bool, context: &Context) -> Result<()
     let mut seen: HashMap<String, PathBuf> = HashMap::new();
     let mut warnings = 0;
     let mut found = false;
-    for folder in std::env::split_paths(path).filter(|folder| !folder.as_os_str().is_empty()) {
-        let files = match std::fs::read_dir(&folder) {
+    for directory in std::env::split_paths(path).filter(|directory| !directory.as_os_str().is_empty()) {
+        let files = match std::fs::read_dir(&directory) {
             Ok(entries) => entries.flatten().map(|entry| entry.path()),
             Err(error) => {
-                let (shown, why) = (folder.display(), go_words(&error));
+                let (shown, why) = (directory.display(), go_error_text(&error));
                 let text =
                     format!("Unable to read directory \"{shown}\" from your PATH: open {shown}: {why}. Skipping...");
                 context.console.error_line(&text);
@@ -171,8 +171,8 @@ mod tests {
 
     #[test]
     fn the_list_warns_of_what_cannot_be_run() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().expect("folder");
+        let path = |name: &str| directory.path().join(name);
         for (name, mode) in
             [("a/kubectl-foo", 0o755), ("b/kubectl-foo", 0o755), ("b/kubus-get", 0o644), ("b/other", 0o755)]
         {
@@ -181,9 +181,9 @@ mod tests {
             std::fs::write(&file, "").expect("file");
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).expect("mode");
         }
-        let run = |folders: &[&str]| {
+        let run = |directories: &[&str]| {
             let (context, printed) = crate::fake::FakeServer::with(&[]).recorded_context();
-            let path = std::env::join_paths(folders.iter().map(|name| path(name))).expect("path");
+            let path = std::env::join_paths(directories.iter().map(|name| path(name))).expect("path");
             let result = list(&path, true, &context);
             (printed(), result.map_err(|error| error.to_string()))
         };

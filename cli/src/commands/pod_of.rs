@@ -17,15 +17,15 @@ const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// The `--pod-running-timeout` flag.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub struct PatienceArgs {
+pub struct PodTimeoutArgs {
     /// Time to wait for a workload to have at least one pod, e.g. 30s
     #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
     pod_running_timeout: Option<Duration>,
 }
 
 /// The pod called `word`, or one of the pods of the workload it names (`deployment/web`).
-pub(super) async fn one(word: &str, patience: PatienceArgs, quiet: bool, context: &Context) -> Result<Value> {
-    let mut pods = all(word, patience, context).await?;
+pub(super) async fn one(word: &str, pod_timeout: PodTimeoutArgs, quiet: bool, context: &Context) -> Result<Value> {
+    let mut pods = all(word, pod_timeout, context).await?;
     let pod = pods.swap_remove(0);
     if !pods.is_empty() && !quiet {
         context.console.error_line(&format!("Found {} pods, using pod/{}", pods.len() + 1, name_of(&pod)));
@@ -34,7 +34,7 @@ pub(super) async fn one(word: &str, patience: PatienceArgs, quiet: bool, context
 }
 
 /// The pod called `word`, or every pod of the workload it names; there is at least one.
-pub(super) async fn all(word: &str, patience: PatienceArgs, context: &Context) -> Result<Vec<Value>> {
+pub(super) async fn all(word: &str, pod_timeout: PodTimeoutArgs, context: &Context) -> Result<Vec<Value>> {
     let Some((kind, name)) = word.split_once('/') else {
         return Ok(vec![context.get(&pod::ROW, context.namespace(), word).await?]);
     };
@@ -43,14 +43,14 @@ pub(super) async fn all(word: &str, patience: PatienceArgs, context: &Context) -
         return Ok(vec![context.get(row, context.namespace(), name).await?]);
     }
     let workload = context.get(row, &context.namespace_of(row), name).await?;
-    of_workload(&workload, word, patience, context).await
+    of_workload(&workload, word, pod_timeout, context).await
 }
 
 /// Every pod that a workload or a service selects; there is at least one. `word` is what the user calls it.
 pub(super) async fn of_workload(
     workload: &Value,
     word: &str,
-    patience: PatienceArgs,
+    pod_timeout: PodTimeoutArgs,
     context: &Context,
 ) -> Result<Vec<Value>> {
     let Some(selector) = selector_text(workload) else {
@@ -59,7 +59,7 @@ pub(super) async fn of_workload(
         }
         fail!("cannot find the pods of {word}: it has no selector");
     };
-    if let Some(limit) = patience.pod_running_timeout {
+    if let Some(limit) = pod_timeout.pod_running_timeout {
         let query = Query::new().with("labelSelector", &selector);
         let waiting = wait_for_any(context, &pod::ROW, context.namespace(), query);
         // That none has come in time is said below.

@@ -2,7 +2,7 @@
 
 mod ports;
 
-use super::pod_of::{self, PatienceArgs};
+use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::server::Duplex;
@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// How long saying goodbye may take when the user has enough, in milliseconds.
-const GOODBYE_MS: u64 = 1_000;
+const CLOSE_TIMEOUT_MS: u64 = 1_000;
 /// How long to wait before a socket that failed is tried again, in milliseconds.
 const ACCEPT_RETRY_MS: u64 = 50;
 
@@ -43,14 +43,14 @@ pub struct PortForwardArgs {
     #[arg(long, value_delimiter = ',', default_value = "localhost", value_name = "ADDRESS")]
     address: Vec<String>,
     #[command(flatten)]
-    patience: PatienceArgs,
+    pod_timeout: PodTimeoutArgs,
 }
 
 /// Runs the command until the user has enough.
 pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
     let wanted = args.ports.iter().map(|text| Wanted::parse(text)).collect::<Result<Vec<_>>>()?;
     let addresses = addresses(&args.address)?;
-    let (pod, service) = target(&args.target, args.patience, context).await?;
+    let (pod, service) = target(&args.target, args.pod_timeout, context).await?;
     let forwards: Vec<Forward> = wanted
         .iter()
         .map(|wanted| match &service {
@@ -78,21 +78,21 @@ pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
     // Everybody hears it; who is done already needs not.
     let _ = stop.send(true);
     let goodbyes = async { while serving.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(Duration::from_millis(GOODBYE_MS), goodbyes).await;
+    let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), goodbyes).await;
     result
 }
 
 /// The pod that is meant, and the service it was found through.
-async fn target(word: &str, patience: PatienceArgs, context: &Context) -> Result<(Value, Option<Value>)> {
+async fn target(word: &str, pod_timeout: PodTimeoutArgs, context: &Context) -> Result<(Value, Option<Value>)> {
     if let Some((kind, name)) = word.split_once('/') {
         let row = resource_args::row(kind, context).await?;
         if row.kind == "Service" {
             let service = context.get(row, context.namespace(), name).await?;
-            let mut pods = pod_of::of_workload(&service, word, patience, context).await?;
+            let mut pods = pod_of::of_workload(&service, word, pod_timeout, context).await?;
             return Ok((pods.swap_remove(0), Some(service)));
         }
     }
-    Ok((pod_of::one(word, patience, false, context).await?, None))
+    Ok((pod_of::one(word, pod_timeout, false, context).await?, None))
 }
 
 fn addresses(words: &[String]) -> Result<Vec<(IpAddr, bool)>> {

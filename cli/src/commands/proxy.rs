@@ -18,9 +18,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use kubus_client::Bus;
 use kubus_gateway::Gateway;
-use kubus_gateway::answer::{self, Body};
 use kubus_gateway::caller::Peer;
-use kubus_gateway::patience::Paced;
+use kubus_gateway::pod_timeout::Paced;
+use kubus_gateway::answer::{self, Body};
 use kubus_gateway::tls::clients::Shown;
 use kubus_proto::user::{Credential, OnBehalf};
 use std::net::{IpAddr, SocketAddr};
@@ -71,10 +71,10 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
             .console
             .error_line("Request filter disabled, your proxy is vulnerable to XSRF attacks, please be cautious");
     }
-    let speaker = global.speaker()?;
+    let caller = global.caller()?;
     let gateway = Gateway::new(CancellationToken::new());
-    gateway.connected(Bus::connect(&speaker.credentials).await?);
-    let headers = speaker.on_behalf.as_ref().map(headers_of).transpose()?.unwrap_or_default();
+    gateway.connected(Bus::connect(&caller.credentials).await?);
+    let headers = caller.on_behalf.as_ref().map(headers_of).transpose()?.unwrap_or_default();
     let (prefix, files) = (Prefix::new(&args.api_prefix), Files::new(&args.files));
     let proxy = Arc::new(Proxy { gateway, filter, prefix, files, headers });
     let interrupted = tokio::signal::ctrl_c();
@@ -106,7 +106,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
 }
 
 fn cannot_listen(address: &dyn std::fmt::Display, error: &std::io::Error) -> CliError {
-    CliError::message(format!("listen {address}: {}", crate::error::go_words(error)))
+    CliError::message(format!("listen {address}: {}", crate::error::go_error_text(error)))
 }
 
 /// What HTTP says of who asks.
@@ -145,7 +145,7 @@ impl Proxy {
         let peer = Arc::new(Peer { address, shown: Shown::Nothing, paced: Paced::default() });
         let service = service_fn(|request| {
             let (proxy, peer) = (self.clone(), peer.clone());
-            async move { Ok::<_, std::convert::Infallible>(proxy.answer(&peer, request).await) }
+            async move { Ok::<_, std::convert::Infallible>(proxy.respond(&peer, request).await) }
         });
         let builder = auto::Builder::new(TokioExecutor::new());
         if let Err(error) = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).await {
@@ -153,13 +153,13 @@ impl Proxy {
         }
     }
 
-    async fn answer(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
         let below = self.prefix.strip(request.uri());
         let is_file = |files: &&Files| below.is_none() || !self.prefix.is_longer_than(&files.prefix);
         if let Some(files) = self.files.as_ref().filter(is_file) {
             let path = request.uri().path().to_owned();
-            if let Some(answer) = files.answer(&path).await {
-                return answer;
+            if let Some(response) = files.respond(&path).await {
+                return response;
             }
         }
         let Some(uri) = below else {
@@ -172,7 +172,7 @@ impl Proxy {
         let page = request.headers().get(header::ORIGIN).filter(|_| request.headers().contains_key(header::UPGRADE));
         let passes = |filter: &Filter| {
             filter.accepts(request.method().as_str(), request.uri().path(), host)
-                && page.is_none_or(|origin| filter.accepts_page(origin.to_str().unwrap_or_default()))
+                && page.is_none_or(|origin| filter.accepts_origin(origin.to_str().unwrap_or_default()))
         };
         if !self.filter.as_ref().is_none_or(passes) {
             return text(StatusCode::FORBIDDEN, "Forbidden\n");

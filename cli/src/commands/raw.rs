@@ -67,7 +67,7 @@ pub async fn send_file(
 pub async fn send(method: Method, address: &str, body: Option<Value>, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
     if let Some(cut) = ProxyPath::cut(path) {
-        return streams::page(method, &cut, query, body.as_ref(), context).await;
+        return streams::proxy(method, &cut, query, body.as_ref(), context).await;
     }
     let mut request = ApiRequest::new(method, path);
     request.query = query.to_owned();
@@ -79,12 +79,12 @@ pub async fn send(method: Method, address: &str, body: Option<Value>, context: &
     if method == Method::Get && ResourcePath::parse(path).is_some_and(|found| found.subresource == "log") {
         return streams::log(request, context).await;
     }
-    let answer = context.send(request).await?;
-    if !answer.content_type.is_empty() {
-        context.console.write(&answer.body);
+    let response = context.send(request).await?;
+    if !response.content_type.is_empty() {
+        context.console.write(&response.body);
         return Ok(());
     }
-    let value: Value = codec::decode(&answer.body)
+    let value: Value = codec::decode(&response.body)
         .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
     match value {
         Value::String(text) => context.console.print(&text),

@@ -4,7 +4,7 @@ use super::apply::{field_validation, keep_last_applied};
 use super::change::ChangeArgs;
 use super::raw;
 use super::removal::{RemovalArgs, report_deletion, wait_until_gone};
-use crate::context::{Context, NAMELESS, Query, Target};
+use crate::context::{Context, EMPTY_NAME, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::{self, FileArgs, Manifest};
@@ -81,7 +81,8 @@ async fn one(args: &ReplaceArgs, manifest: &Manifest, context: &Context) -> Resu
     let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
     let mut object = keep_last_applied(&manifest.object, &namespace, args.save_config);
     if !args.change.dry_run.is_client() {
-        let target = Target::of(row, &namespace, manifest.name()).as_in(&manifest.object).part(&args.subresource);
+        let target =
+            Target::of(row, &namespace, manifest.name()).in_version_of(&manifest.object).subresource(&args.subresource);
         if object["metadata"]["resourceVersion"].as_str().is_none_or(str::is_empty) {
             // A file that does not say which version it means replaces whichever is there.
             match context.get_as(&target).await {
@@ -100,7 +101,7 @@ async fn one(args: &ReplaceArgs, manifest: &Manifest, context: &Context) -> Resu
 async fn by_force(args: &ReplaceArgs, manifests: &[Manifest], context: &Context) -> Result<()> {
     // Told before anything is deleted, which could not be created anew afterwards.
     if let Some(manifest) = manifests.iter().find(|manifest| manifest.name().is_empty()) {
-        fail!("error when deleting {:?}: {NAMELESS}", manifest.source);
+        fail!("error when deleting {:?}: {EMPTY_NAME}", manifest.source);
     }
     let options = args.removal.options_to_recreate(context)?;
     let mut placed: Vec<(&Manifest, String, Option<Value>)> = Vec::new();

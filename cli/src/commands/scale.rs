@@ -91,7 +91,7 @@ async fn scale(args: &ScaleArgs, selected: &Selected, context: &Context) -> Resu
     }
     let target = Target::object(row, &selected.object);
     if !args.change.dry_run.is_client() {
-        context.patch(&target.part(part), PatchKind::Merge, &patch, args.change.query(MANAGER)).await?;
+        context.patch(&target.subresource(part), PatchKind::Merge, &patch, args.change.query(MANAGER)).await?;
     }
     let is_stored = !args.change.dry_run.is_dry();
     if let Some(timeout) = args.timeout.filter(|timeout| !timeout.is_zero() && is_stored) {

@@ -57,8 +57,8 @@ fn said(outcome: &Outcome) -> (&str, &str, i32) {
 
 #[tokio::test]
 async fn a_deployment_goes_the_way_of_the_document() {
-    let folder = tempfile::tempdir().expect("folder");
-    let file = folder.path().join("nginx.yml");
+    let directory = tempfile::tempdir().expect("folder");
+    let file = directory.path().join("nginx.yml");
     std::fs::write(&file, NGINX).expect("file");
     let file_name = file.display().to_string();
     let server = FakeServer::with(&[]);
@@ -288,7 +288,7 @@ async fn a_delete_waits_until_the_object_is_gone() {
     let server = FakeServer::with(&[pod("a", json!({}))]);
     // The apiserver says yes, but the node still has to stop the containers.
     let path = "/api/v1/namespaces/default/pods/a".to_owned();
-    server.answers.lock().expect("answers").insert(("DELETE", path), pod("a", json!({})));
+    server.responses.lock().expect("responses").insert(("DELETE", path), pod("a", json!({})));
     let gone = WatchedChange { change: ChangeType::Deleted, object: pod("a", json!({})) };
     *server.changes.lock().expect("changes") = vec![gone];
     assert_eq!(said(&server.run("delete po a").await), ("pod \"a\" deleted\n", "", 0));
@@ -341,12 +341,12 @@ async fn refusals_of_the_server_read_as_kubectls() {
         vec![cause("spec.template.metadata.labels", "Invalid value: {}"), cause("spec.replicas", "Invalid value: -1")],
     );
     let path = "/apis/apps/v1/namespaces/default/deployments".to_owned();
-    server.refusals.lock().expect("refusals").insert(("POST", path.clone()), error);
+    server.errors.lock().expect("errors").insert(("POST", path.clone()), error);
     let expected = "The Deployment \"nginx-deployment\" is invalid: \n\
                     * spec.template.metadata.labels: Invalid value: {}\n* spec.replicas: Invalid value: -1\n";
     assert_eq!(said(&server.run_with_input(&["apply", "-f", "-"], NGINX).await), ("", expected, 1));
     let error = ApiError::new(Reason::BadRequest, "strict decoding error: unknown field \"spec.foo\"");
-    server.refusals.lock().expect("refusals").insert(("POST", path), error);
+    server.errors.lock().expect("errors").insert(("POST", path), error);
     let expected = "Error from server (BadRequest): error when creating \"STDIN\": strict decoding error: unknown \
                     field \"spec.foo\"\n";
     assert_eq!(said(&server.run_with_input(&["create", "-f", "-"], NGINX).await), ("", expected, 1));
@@ -493,10 +493,10 @@ async fn versions_are_told_and_shells_complete() {
 
 #[tokio::test]
 async fn an_edit_goes_through_the_editor() {
-    let folder = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("folder");
     let script = |name: &str, text: &str| {
         use std::os::unix::fs::PermissionsExt;
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("script");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("mode");
         path.display().to_string()
@@ -505,7 +505,7 @@ async fn an_edit_goes_through_the_editor() {
     // The second time round the file is put right.
     let twice = format!(
         "if [ -e {0}/once ]; then sed -i 's/replicas: oops: x/replicas: 5/' \"$1\"; cp \"$1\" {0}/seen; else touch {0}/once; sed -i 's/replicas: 3/replicas: oops: x/' \"$1\"; fi",
-        folder.path().display()
+        directory.path().display()
     );
     for (name, text, expected) in [
         ("same", "true", "Edit cancelled, no changes made.\n"),
@@ -518,7 +518,7 @@ async fn an_edit_goes_through_the_editor() {
         let (out, err) = if name == "twice" { (expected, "") } else { ("", expected) };
         assert_eq!(said(&outcome), (out, err, 0), "{name}");
     }
-    let seen = std::fs::read_to_string(folder.path().join("seen")).expect("the file as it was opened again");
+    let seen = std::fs::read_to_string(directory.path().join("seen")).expect("the file as it was opened again");
     assert!(seen.contains("# The edited file had a syntax error: error converting YAML to JSON: yaml: line"), "{seen}");
     assert!(server.requests().iter().any(|r| r.starts_with("PATCH") && r.contains("{\"spec\":{\"replicas\":5}}")));
 
@@ -526,7 +526,7 @@ async fn an_edit_goes_through_the_editor() {
     let path = "/apis/apps/v1/namespaces/default/deployments/nginx-deployment".to_owned();
     let grow = script(
         "grow",
-        &format!("cp \"$1\" {}/seen; sed -i 's/replicas: 5/replicas: -1/' \"$1\"", folder.path().display()),
+        &format!("cp \"$1\" {}/seen; sed -i 's/replicas: 5/replicas: -1/' \"$1\"", directory.path().display()),
     );
     let cause = Cause {
         reason: "FieldValueInvalid".into(),
@@ -551,7 +551,7 @@ async fn an_edit_goes_through_the_editor() {
             ],
         ),
     ] {
-        server.refusals.lock().expect("refusals").insert(("PATCH", path.clone()), refusal);
+        server.errors.lock().expect("errors").insert(("PATCH", path.clone()), refusal);
         let outcome = crate::commands::edit::with_editor(&grow, server.run("edit deployment/nginx-deployment")).await;
         assert_eq!(outcome.code, 1, "{outcome:?}");
         assert!(parts.iter().all(|part| outcome.err.contains(part)), "{outcome:?}");
@@ -559,7 +559,7 @@ async fn an_edit_goes_through_the_editor() {
             outcome.err.split(['"', '`', ' ']).find(|word| word.contains("kubus-edit-")).expect("a file that is kept");
         std::fs::remove_file(file).expect("the file");
     }
-    let seen = std::fs::read_to_string(folder.path().join("seen")).expect("the file as it was opened again");
+    let seen = std::fs::read_to_string(directory.path().join("seen")).expect("the file as it was opened again");
     assert!(!seen.contains("was not valid"), "the second edit is another one: {seen}");
 }
 

@@ -36,10 +36,10 @@ pub async fn run(args: WhyArgs, context: &Context) -> Result<()> {
     }
     for (i, selected) in objects.iter().enumerate() {
         match why::explain(selected.row, &selected.object, context).await {
-            Ok(answer) => {
+            Ok(diagnosis) => {
                 let gap = if i > 0 { "\n" } else { "" };
                 let subject = format!("{}/{}", selected.row.kind.to_lowercase(), selected.name());
-                context.console.print(&format!("{gap}{}", answer.told_of(&subject, context.console.is_terminal)));
+                context.console.print(&format!("{gap}{}", diagnosis.render(&subject, context.console.is_terminal)));
             }
             Err(error) => errors.push(error),
         }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use kubus_proto::path::encode;
 use std::cmp::Ordering;
 
-type Answer<'a> = Result<Value<'a>, String>;
+type CallResult<'a> = Result<Value<'a>, String>;
 
 /// One function.
 pub(super) struct Function {
@@ -18,10 +18,15 @@ pub(super) struct Function {
     pub more: bool,
     /// Whether the first one has to be a text.
     pub text_first: bool,
-    pub run: for<'a> fn(&[Value<'a>]) -> Answer<'a>,
+    pub run: for<'a> fn(&[Value<'a>]) -> CallResult<'a>,
 }
 
-const fn row(name: &'static str, least: usize, more: bool, run: for<'a> fn(&[Value<'a>]) -> Answer<'a>) -> Function {
+const fn row(
+    name: &'static str,
+    least: usize,
+    more: bool,
+    run: for<'a> fn(&[Value<'a>]) -> CallResult<'a>,
+) -> Function {
     Function { name, least, more, text_first: false, run }
 }
 
@@ -88,7 +93,7 @@ fn incompatible(a: &Value<'_>, b: &Value<'_>) -> String {
     format!("incompatible types for comparison: {} and {}", a.type_name(), b.type_name())
 }
 
-fn equal<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn equal<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let (first, others) = arguments.split_first().ok_or("missing argument for comparison")?;
     if others.is_empty() {
         return Err("missing argument for comparison".to_owned());
@@ -129,7 +134,7 @@ fn order(arguments: &[Value<'_>]) -> Result<Ordering, String> {
     found.ok_or_else(|| "invalid type for comparison".to_owned())
 }
 
-fn length<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn length<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     match &arguments[0] {
         Value::Text(text) => Ok(Value::count(text.len())),
         Value::List(items) => Ok(Value::count(items.len())),
@@ -150,7 +155,7 @@ fn position(value: &Value<'_>, most: Option<usize>) -> Result<usize, String> {
     found.ok_or_else(|| format!("index out of range: {number}"))
 }
 
-fn index<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn index<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let mut found = arguments[0].clone();
     if found.is_nothing() {
         return Err("index of untyped nil".to_owned());
@@ -171,7 +176,7 @@ fn index<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
     Ok(found)
 }
 
-fn slice<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn slice<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let (item, bounds) = (&arguments[0], &arguments[1..]);
     let length = match item {
         Value::Text(text) => text.len(),
@@ -241,7 +246,7 @@ fn js(text: &str) -> String {
 }
 
 /// Whether something is where the keys lead to.
-fn exists<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn exists<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let mut found = arguments[0].clone();
     for key in &arguments[1..] {
         found = match (&found, key) {
@@ -256,7 +261,7 @@ fn exists<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
     Ok(Value::Bool(!matches!(found, Value::Nil)))
 }
 
-fn base64_decode<'a>(arguments: &[Value<'a>]) -> Answer<'a> {
+fn base64_decode<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let text = arguments[0].plain();
     let bytes = STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| {
         let at = match error {

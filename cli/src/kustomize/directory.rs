@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
 /// One folder.
-pub(super) struct Folder {
+pub(super) struct Directory {
     /// Without links in it.
     pub(super) path: PathBuf,
     /// Whether files may lie outside of it.
@@ -21,10 +21,10 @@ pub(super) enum Entry {
     /// Text of a file with objects.
     File(String),
     /// Another kustomization.
-    Folder(Folder),
+    Directory(Directory),
 }
 
-impl Folder {
+impl Directory {
     /// The folder at a path; where it `is_open`, files may lie outside of it.
     pub(super) fn at(path: &Path, is_open: bool) -> Result<Self, KustomizeError> {
         let wrong = |reason: String| KustomizeError::NotAFolder(format!("'{}': {reason}", path.display()));
@@ -50,7 +50,7 @@ impl Folder {
     pub(super) fn entry(&self, name: &str) -> Result<Entry, KustomizeError> {
         let path = self.path.join(name);
         if path.is_dir() {
-            return Ok(Entry::Folder(Self::at(&path, self.is_open)?));
+            return Ok(Entry::Directory(Self::at(&path, self.is_open)?));
         }
         if !path.exists() && is_remote(name) {
             return Err(KustomizeError::Remote(name.to_owned()));

@@ -1,7 +1,7 @@
 //! What stands in a `kustomization.yaml`.
 
 use super::KustomizeError;
-use crate::resource_args::most_alike;
+use crate::resource_args::closest_match;
 use crate::yaml::parse_documents;
 use serde::Deserialize;
 use serde_json::Value;
@@ -214,7 +214,8 @@ fn explained(error: &str) -> String {
     let mut quoted = error.split('`').skip(1).step_by(2);
     match (error.starts_with("unknown field "), quoted.next()) {
         (true, Some(field)) => {
-            let hint = most_alike(field, quoted).map(|other| format!("; did you mean {other:?}?")).unwrap_or_default();
+            let hint =
+                closest_match(field, quoted).map(|other| format!("; did you mean {other:?}?")).unwrap_or_default();
             format!("json: unknown field {field:?}{hint}")
         }
         _ => error.to_owned(),

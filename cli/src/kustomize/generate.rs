@@ -1,6 +1,6 @@
 //! Config maps and secrets that a kustomization makes of files and texts.
 
-use super::directory::Folder;
+use super::directory::Directory;
 use super::file::{Behavior, Generator, GeneratorOptions, Kustomization, Texts};
 use super::resource::Resource;
 use super::{KustomizeError, layer, path};
@@ -12,7 +12,11 @@ use serde_json::{Map, Value, json};
 const BASE64_LINE: usize = 70;
 
 /// Makes what the generators say, or changes what is there.
-pub(super) fn add(file: &Kustomization, folder: &Folder, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
+pub(super) fn add(
+    file: &Kustomization,
+    directory: &Directory,
+    resources: &mut Vec<Resource>,
+) -> Result<(), KustomizeError> {
     let maps = file.config_map_generator.iter().map(|generator| ("ConfigMap", generator));
     let secrets = file.secret_generator.iter().map(|generator| ("Secret", generator));
     for (kind, generator) in maps.chain(secrets) {
@@ -23,7 +27,7 @@ pub(super) fn add(file: &Kustomization, folder: &Folder, resources: &mut Vec<Res
         if kind == "ConfigMap" && generator.secret_type.is_some() {
             return Err(wrong("a ConfigMap has no type".to_owned()));
         }
-        let made = object(kind, generator, &file.generator_options, pairs(generator, folder, &wrong)?);
+        let made = object(kind, generator, &file.generator_options, pairs(generator, directory, &wrong)?);
         let is_hashed =
             !(generator.options.disable_name_suffix_hash || file.generator_options.disable_name_suffix_hash);
         let there = resources.iter_mut().find(|resource| resource.is_meant_by(&made));
@@ -48,12 +52,12 @@ type Pairs = Vec<(String, Vec<u8>)>;
 
 fn pairs(
     generator: &Generator,
-    folder: &Folder,
+    directory: &Directory,
     wrong: &dyn Fn(String) -> KustomizeError,
 ) -> Result<Pairs, KustomizeError> {
     let mut pairs = Pairs::new();
     for name in generator.envs.iter().chain(&generator.env) {
-        for line in folder.text("env source", name)?.lines().map(str::trim_start) {
+        for line in directory.text("env source", name)?.lines().map(str::trim_start) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
@@ -67,7 +71,7 @@ fn pairs(
             Some((key, file)) => (key, file),
             None => (source.rsplit('/').next().unwrap_or(source), source.as_str()),
         };
-        pairs.push((key.to_owned(), folder.bytes("file source", file)?));
+        pairs.push((key.to_owned(), directory.bytes("file source", file)?));
     }
     for source in &generator.literals {
         let Some((key, value)) = source.split_once('=').filter(|(key, _)| !key.is_empty()) else {

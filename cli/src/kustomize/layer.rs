@@ -1,6 +1,6 @@
 //! One kustomization on top of those it names.
 
-use super::directory::{Entry, Folder};
+use super::directory::{Directory, Entry};
 use super::file::Kustomization;
 use super::resource::Resource;
 use super::{KustomizeError, generate, images, labels, names, patches, replicas};
@@ -8,8 +8,8 @@ use crate::yaml::parse_documents_1_2;
 use std::path::PathBuf;
 
 /// The resources of a folder's kustomization, changed as it says.
-pub(super) fn build(folder: &Folder, warnings: &mut Vec<String>) -> Result<Vec<Resource>, KustomizeError> {
-    Builder { open: Vec::new(), warnings }.add(folder, Vec::new())
+pub(super) fn build(directory: &Directory, warnings: &mut Vec<String>) -> Result<Vec<Resource>, KustomizeError> {
+    Builder { open: Vec::new(), warnings }.add(directory, Vec::new())
 }
 
 struct Builder<'a> {
@@ -20,45 +20,45 @@ struct Builder<'a> {
 
 impl Builder<'_> {
     /// What the kustomization of `folder` makes. A component starts with all that is there already and changes it too.
-    fn add(&mut self, folder: &Folder, mut resources: Vec<Resource>) -> Result<Vec<Resource>, KustomizeError> {
-        if self.open.contains(&folder.path) {
-            return Err(KustomizeError::Cycle(folder.path.display().to_string()));
+    fn add(&mut self, directory: &Directory, mut resources: Vec<Resource>) -> Result<Vec<Resource>, KustomizeError> {
+        if self.open.contains(&directory.path) {
+            return Err(KustomizeError::Cycle(directory.path.display().to_string()));
         }
-        self.open.push(folder.path.clone());
-        let file = folder.kustomization()?;
+        self.open.push(directory.path.clone());
+        let file = directory.kustomization()?;
         self.warnings.extend(warnings(&file));
         for name in file.resources.iter().chain(&file.bases) {
-            let added = match folder.entry(name)? {
+            let added = match directory.entry(name)? {
                 Entry::File(text) => read(name, &text)?,
-                Entry::Folder(below) => self.add(&below, Vec::new())?,
+                Entry::Directory(below) => self.add(&below, Vec::new())?,
             };
             for resource in added {
                 put(&mut resources, resource)?;
             }
         }
         for name in &file.components {
-            match folder.entry(name)? {
-                Entry::Folder(component) => resources = self.add(&component, resources)?,
+            match directory.entry(name)? {
+                Entry::Directory(component) => resources = self.add(&component, resources)?,
                 Entry::File(_) => {
                     return Err(KustomizeError::NotAFolder(format!("'{name}': a component must be a directory")));
                 }
             }
         }
-        generate::add(&file, folder, &mut resources)?;
-        transform(&file, folder, &mut resources)?;
+        generate::add(&file, directory, &mut resources)?;
+        transform(&file, directory, &mut resources)?;
         self.open.pop();
         Ok(resources)
     }
 }
 
 /// Changes resources in kustomize's order, which decides what a change sees of the others.
-fn transform(file: &Kustomization, folder: &Folder, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
+fn transform(file: &Kustomization, directory: &Directory, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
     names::begin(resources);
-    patches::apply_merges(&file.patches_strategic_merge, folder, resources)?;
-    patches::apply(&file.patches, folder, resources)?;
+    patches::apply_merges(&file.patches_strategic_merge, directory, resources)?;
+    patches::apply(&file.patches, directory, resources)?;
     names::change(file, resources);
     labels::add(file, resources);
-    patches::apply(&file.patches_json6902, folder, resources)?;
+    patches::apply(&file.patches_json6902, directory, resources)?;
     replicas::set(&file.replicas, resources)?;
     images::set(&file.images, resources);
     names::follow(resources);

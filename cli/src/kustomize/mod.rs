@@ -21,7 +21,7 @@ mod resource;
 #[cfg(test)]
 mod tests;
 
-use directory::Folder;
+use directory::Directory;
 use serde_json::Value;
 use std::path::Path;
 
@@ -101,18 +101,18 @@ pub struct Built {
 }
 
 /// Builds the kustomization of a folder.
-pub fn build(folder: &Path) -> Result<Built, KustomizeError> {
-    build_in(&Folder::at(folder, false)?)
+pub fn build(directory: &Path) -> Result<Built, KustomizeError> {
+    build_in(&Directory::at(directory, false)?)
 }
 
 /// The same for one that names files outside of its folder, which one must trust.
-pub fn build_unrestricted(folder: &Path) -> Result<Built, KustomizeError> {
-    build_in(&Folder::at(folder, true)?)
+pub fn build_unrestricted(directory: &Path) -> Result<Built, KustomizeError> {
+    build_in(&Directory::at(directory, true)?)
 }
 
-fn build_in(folder: &Folder) -> Result<Built, KustomizeError> {
+fn build_in(directory: &Directory) -> Result<Built, KustomizeError> {
     let mut warnings = Vec::new();
-    let mut resources = layer::build(folder, &mut warnings)?;
+    let mut resources = layer::build(directory, &mut warnings)?;
     digest::add_to_names(&mut resources);
     order::sort(&mut resources);
     warnings.sort();

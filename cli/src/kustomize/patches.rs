@@ -1,7 +1,7 @@
 //! Patches of a kustomization: pieces of objects, and lists of JSON patch operations (RFC 6902).
 
 use super::KustomizeError;
-use super::directory::Folder;
+use super::directory::Directory;
 use super::file::{Patch, PatchOptions, Target};
 use super::path;
 use super::resource::Resource;
@@ -15,22 +15,26 @@ use serde_json::{Value, json};
 /// Applies `patchesStrategicMerge`: names of files, or the patches themselves.
 pub(super) fn apply_merges(
     patches: &[String],
-    folder: &Folder,
+    directory: &Directory,
     resources: &mut Vec<Resource>,
 ) -> Result<(), KustomizeError> {
-    let as_patch = |text: &String| match folder.has(text) {
+    let as_patch = |text: &String| match directory.has(text) {
         true => Patch { path: text.clone(), ..Patch::default() },
         false => Patch { patch: text.clone(), ..Patch::default() },
     };
-    apply(&patches.iter().map(as_patch).collect::<Vec<_>>(), folder, resources)
+    apply(&patches.iter().map(as_patch).collect::<Vec<_>>(), directory, resources)
 }
 
 /// Applies `patches` or `patchesJson6902`.
-pub(super) fn apply(patches: &[Patch], folder: &Folder, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
+pub(super) fn apply(
+    patches: &[Patch],
+    directory: &Directory,
+    resources: &mut Vec<Resource>,
+) -> Result<(), KustomizeError> {
     for patch in patches {
         let (shown, text) = match (patch.path.as_str(), patch.patch.as_str()) {
             ("", "") => return Err(wrong("patches", "must specify one of patch and path")),
-            (path, "") => (format!("patch {path:?}"), folder.text("reading the patch", path)?),
+            (path, "") => (format!("patch {path:?}"), directory.text("reading the patch", path)?),
             ("", text) => (format!("patch {text:?}"), text.to_owned()),
             _ => return Err(wrong("patches", "patch and path can't be set at the same time")),
         };

@@ -4,18 +4,18 @@ use super::{build, build_unrestricted};
 use serde_json::{Value, json};
 use std::path::Path;
 
-fn write(folder: &Path, files: &[(&str, &str)]) {
+fn write(directory: &Path, files: &[(&str, &str)]) {
     for (name, text) in files {
-        let path = folder.join(name);
+        let path = directory.join(name);
         std::fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
         std::fs::write(path, text).expect("a file");
     }
 }
 
 fn built(files: &[(&str, &str)]) -> Result<Vec<Value>, String> {
-    let folder = tempfile::tempdir().expect("a folder");
-    write(folder.path(), files);
-    build(&folder.path().join("top")).map(|built| built.objects).map_err(|error| error.to_string())
+    let directory = tempfile::tempdir().expect("a folder");
+    write(directory.path(), files);
+    build(&directory.path().join("top")).map(|built| built.objects).map_err(|error| error.to_string())
 }
 
 /// The value at `path` of the object of a kind.
@@ -222,9 +222,9 @@ fn what_cannot_be_built_is_explained() {
 
 #[test]
 fn files_outside_are_read_for_who_trusts_them() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}";
-    write(folder.path(), &[("outside.yaml", pod), ("top/kustomization.yaml", "resources: [../outside.yaml]")]);
-    let built = build_unrestricted(&folder.path().join("top")).expect("a pod");
+    write(directory.path(), &[("outside.yaml", pod), ("top/kustomization.yaml", "resources: [../outside.yaml]")]);
+    let built = build_unrestricted(&directory.path().join("top")).expect("a pod");
     assert_eq!(built.objects[0]["metadata"]["name"], "a");
 }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 /// Why a patch cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum PatchError {
     /// A patch is a map.
     #[error("a patch must be a map, not {0}")]
     NoMap(String),
@@ -38,8 +38,8 @@ const ORDER: &str = "$setElementOrder/";
 const REMOVE: &str = "$deleteFromPrimitiveList/";
 
 /// `original` with `patch` merged into it by the rules of `kind`.
-pub fn apply(kind: &MergeType, original: &Value, patch: &Value, new_items: NewItems) -> Result<Value, Misfit> {
-    let Some(patch) = patch.as_object() else { return Err(Misfit::NoMap(patch.to_string())) };
+pub fn apply(kind: &MergeType, original: &Value, patch: &Value, new_items: NewItems) -> Result<Value, PatchError> {
+    let Some(patch) = patch.as_object() else { return Err(PatchError::NoMap(patch.to_string())) };
     let original = original.as_object().cloned().unwrap_or_default();
     Merger { new_items }.maps(kind, original, patch).map(Value::Object)
 }
@@ -54,12 +54,12 @@ impl Merger {
         kind: &MergeType,
         mut merged: Map<String, Value>,
         patch: &Map<String, Value>,
-    ) -> Result<Map<String, Value>, Misfit> {
+    ) -> Result<Map<String, Value>, PatchError> {
         match patch.get(PATCH).map(|directive| directive.as_str().unwrap_or_default()) {
             None | Some("merge") => {}
             Some("replace") => merged.clear(),
             Some("delete") => return Ok(Map::new()),
-            Some(other) => return Err(Misfit::Directive(other.to_owned())),
+            Some(other) => return Err(PatchError::Directive(other.to_owned())),
         }
         if let Some(retained) = patch.get(RETAIN).and_then(Value::as_array) {
             merged.retain(|key, _| retained.iter().any(|retained| retained == key));
@@ -90,7 +90,7 @@ impl Merger {
         Ok(merged)
     }
 
-    fn field(&self, rule: Rule, old: Option<Value>, new: &Value) -> Result<Value, Misfit> {
+    fn field(&self, rule: Rule, old: Option<Value>, new: &Value) -> Result<Value, PatchError> {
         Ok(match (rule, new) {
             (Rule::Map(kind) | Rule::RetainedMap(kind), Value::Object(new)) => {
                 let old = if let Some(Value::Object(old)) = old { old } else { Map::new() };
@@ -116,18 +116,18 @@ impl Merger {
         item: &MergeType,
         mut old: Vec<Value>,
         patch: &[Value],
-    ) -> Result<Vec<Value>, Misfit> {
+    ) -> Result<Vec<Value>, PatchError> {
         if patch.iter().any(|item| item[PATCH] == "replace") {
             old.clear();
         }
         let mut first = Vec::new();
         for new in patch {
-            let Some(fields) = new.as_object() else { return Err(Misfit::NoMap(new.to_string())) };
+            let Some(fields) = new.as_object() else { return Err(PatchError::NoMap(new.to_string())) };
             if fields.len() == 1 && new[PATCH] == "replace" {
                 continue;
             }
             if new[key].is_null() {
-                return Err(Misfit::NoMergeKey { item: new.to_string(), key });
+                return Err(PatchError::NoMergeKey { item: new.to_string(), key });
             }
             let at = old.iter().position(|old| self.is_same(key, old, new));
             if new[PATCH] == "delete" {

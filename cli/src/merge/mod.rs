@@ -4,7 +4,7 @@
 mod apply;
 mod diff;
 
-pub use apply::{Misfit, NewItems, apply};
+pub use apply::{NewItems, PatchError, apply};
 
 use crate::context::PatchKind;
 use diff::{Direction, diff_maps};
@@ -12,6 +12,9 @@ use kubus_proto::KindRow;
 use kubus_proto::kinds::custom;
 use kubus_proto::merge_keys::{self, MergeType};
 use serde_json::Value;
+
+#[doc(hidden)]
+pub use crate::compat::merge::*;
 
 /// The language of the patches that are made here: nobody says how the lists of custom kinds merge, so theirs are plain
 /// merge patches.
@@ -39,7 +42,7 @@ pub fn two_way(row: &KindRow, original: &Value, modified: &Value) -> Value {
 }
 
 /// `object` with a patch in it that was made here.
-pub fn applied(row: &KindRow, object: &Value, patch: &Value) -> Result<Value, Misfit> {
+pub fn applied(row: &KindRow, object: &Value, patch: &Value) -> Result<Value, PatchError> {
     apply(merge_type(row), object, patch, NewItems::Last)
 }
 

@@ -9,7 +9,7 @@ pub mod tabwriter;
 pub use output_args::OutputArgs;
 pub use table::{TableOptions, TablePrinter, table_of};
 
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::jsonpath::{self, Missing};
 use crate::yaml::{to_kyaml, to_yaml};
 use crate::{fail, go_template};
@@ -71,7 +71,10 @@ impl Output {
         }
         let read = || {
             std::fs::read_to_string(argument).map_err(|error| {
-                CliError::message(format!("error reading --template {argument}, open {argument}: {}", go_words(&error)))
+                CliError::message(format!(
+                    "error reading --template {argument}, open {argument}: {}",
+                    go_error_text(&error)
+                ))
             })
         };
         let path = |text: String| -> Result<_> {

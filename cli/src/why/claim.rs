@@ -1,14 +1,16 @@
 //! Diagnoses PersistentVolumeClaims.
 
-use super::{Answer, last_of};
+use super::{Diagnosis, last_message};
 use crate::describe::text;
 use serde_json::Value;
 
 /// Explains a claim by its phase and its events.
-pub(super) fn explain(claim: &Value, events: &[Value]) -> Answer {
+pub(super) fn explain(claim: &Value, events: &[Value]) -> Diagnosis {
     match claim["status"]["phase"].as_str() {
-        Some("Bound") => Answer::well(format!("is bound to PersistentVolume {}", text(&claim["spec"]["volumeName"]))),
-        Some("Lost") => Answer::new(format!("has lost its PersistentVolume {}", text(&claim["spec"]["volumeName"]))),
+        Some("Bound") => {
+            Diagnosis::healthy(format!("is bound to PersistentVolume {}", text(&claim["spec"]["volumeName"])))
+        }
+        Some("Lost") => Diagnosis::new(format!("has lost its PersistentVolume {}", text(&claim["spec"]["volumeName"]))),
         _ => {
             let reasons = [
                 "ProvisioningFailed",
@@ -17,8 +19,10 @@ pub(super) fn explain(claim: &Value, events: &[Value]) -> Answer {
                 "WaitForFirstConsumer",
                 "ExternalProvisioning",
             ];
-            let shown = last_of(events, &reasons);
-            Answer::new("is waiting for a PersistentVolume").shown_by(shown).then("kubus get storageclasses")
+            let shown = last_message(events, &reasons);
+            Diagnosis::new("is waiting for a PersistentVolume")
+                .with_evidence(shown)
+                .with_next("kubus get storageclasses")
         }
     }
 }

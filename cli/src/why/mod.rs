@@ -18,12 +18,15 @@ use kubus_proto::kinds::pod as pod_kind;
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 
+#[doc(hidden)]
+pub use crate::compat::why::*;
+
 /// Maximum number of a workload's pods whose events are fetched.
 const PODS_LIMIT: usize = 8;
 
 /// The diagnosis of one object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct Diagnosis {
     /// The state and its cause, as a predicate of the object's name: `is unschedulable: …`.
     pub because: String,
     /// Supporting details, one per line.
@@ -34,39 +37,39 @@ pub struct Answer {
     pub is_well: bool,
 }
 
-impl Answer {
+impl Diagnosis {
     fn new(because: impl Into<String>) -> Self {
         Self { because: because.into(), ..Self::default() }
     }
 
-    fn well(because: impl Into<String>) -> Self {
+    fn healthy(because: impl Into<String>) -> Self {
         Self { is_well: true, ..Self::new(because) }
     }
 
-    fn shown_by(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
+    fn with_evidence(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
         self.evidence.extend(evidence.into_iter().filter(|line| !line.is_empty()));
         self
     }
 
-    fn then(self, next: impl Into<String>) -> Self {
+    fn with_next(self, next: impl Into<String>) -> Self {
         Self { next: Some(next.into()), ..self }
     }
 
     /// Formats the diagnosis. On a terminal the summary is bold.
-    pub fn told_of(&self, subject: &str, is_terminal: bool) -> String {
+    pub fn render(&self, subject: &str, is_terminal: bool) -> String {
         let (bold, plain) = if is_terminal { ("\x1b[1m", "\x1b[0m") } else { ("", "") };
-        let mut told = format!("{bold}{subject} {}{plain}\n", self.because);
-        self.evidence.iter().for_each(|line| told.push_str(&format!("  {line}\n")));
+        let mut lines = format!("{bold}{subject} {}{plain}\n", self.because);
+        self.evidence.iter().for_each(|line| lines.push_str(&format!("  {line}\n")));
         if let Some(next) = &self.next {
-            told.push_str(&format!("Next: {next}\n"));
+            lines.push_str(&format!("Next: {next}\n"));
         }
-        told
+        lines
     }
 }
 
 /// Diagnoses any object, fetching the related objects that this needs.
-pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result<Answer> {
-    let answer = match (row.group, row.kind) {
+pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result<Diagnosis> {
+    let diagnosis = match (row.group, row.kind) {
         ("", "Pod") => explain_pod(object, context).await?,
         ("", "Node") => node::explain(object),
         ("", "PersistentVolumeClaim") => claim::explain(object, &events(object, context).await?),
@@ -82,12 +85,12 @@ pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result
             let pods = pods(object, &selector, context).await?;
             workload::explain(object, &events(object, context).await?, &pods)
         }
-        _ => anything(&events(object, context).await?),
+        _ => explain_other(&events(object, context).await?),
     };
-    Ok(answer)
+    Ok(diagnosis)
 }
 
-async fn explain_pod(pod: &Value, context: &Context) -> Result<Answer> {
+async fn explain_pod(pod: &Value, context: &Context) -> Result<Diagnosis> {
     if let Some(refusal) = scheduling::refusal(pod) {
         return Ok(scheduling::explain(pod, refusal, &scheduling::ask(pod, context).await));
     }
@@ -102,24 +105,24 @@ async fn events(object: &Value, context: &Context) -> Result<Vec<Value>> {
 }
 
 /// Diagnoses the pods that match `selector`. Events are fetched only for unhealthy pods.
-async fn pods(object: &Value, selector: &str, context: &Context) -> Result<Vec<(String, Answer)>> {
+async fn pods(object: &Value, selector: &str, context: &Context) -> Result<Vec<(String, Diagnosis)>> {
     let namespace = text(&object["metadata"]["namespace"]);
     let query = Query::new().with("labelSelector", selector);
     let all = list_all(context, &pod_kind::ROW, &namespace, query, CHUNK_SIZE).await?.items;
-    let (mut answers, mut read) = (Vec::new(), 0);
+    let (mut diagnoses, mut read) = (Vec::new(), 0);
     for pod in all {
-        let mut answer = pod::explain(&pod, &[]);
-        if !answer.is_well && read < PODS_LIMIT {
+        let mut diagnosis = pod::explain(&pod, &[]);
+        if !diagnosis.is_well && read < PODS_LIMIT {
             read += 1;
-            answer = explain_pod(&pod, context).await?;
+            diagnosis = explain_pod(&pod, context).await?;
         }
-        answers.push((text(&pod["metadata"]["name"]), answer));
+        diagnoses.push((text(&pod["metadata"]["name"]), diagnosis));
     }
-    Ok(answers)
+    Ok(diagnoses)
 }
 
 /// The message of the last event with one of these reasons.
-fn last_of(events: &[Value], reasons: &[&str]) -> Option<String> {
+fn last_message(events: &[Value], reasons: &[&str]) -> Option<String> {
     let event = events.iter().rev().find(|event| reasons.iter().any(|reason| event["reason"] == *reason))?;
     Some(text(&event["message"]).trim().to_owned()).filter(|message| !message.is_empty())
 }
@@ -130,10 +133,10 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
 }
 
 /// The fallback for other kinds: the last warning event.
-fn anything(events: &[Value]) -> Answer {
+fn explain_other(events: &[Value]) -> Diagnosis {
     match events.iter().rev().find(|event| event["type"] == "Warning") {
-        Some(event) => Answer::new(format!("has a warning event: {}", text(&event["message"]).trim())),
-        None => Answer::well("has no warning events"),
+        Some(event) => Diagnosis::new(format!("has a warning event: {}", text(&event["message"]).trim())),
+        None => Diagnosis::healthy("has no warning events"),
     }
 }
 

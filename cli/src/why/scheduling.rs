@@ -1,6 +1,6 @@
 //! Diagnoses unscheduled pods by running the scheduler's filters against every node.
 
-use super::{Answer, condition};
+use super::{Diagnosis, condition};
 use crate::context::{Context, Query};
 use crate::describe::{list, text};
 use crate::error::{CliError, Result};
@@ -15,14 +15,14 @@ use serde_json::Value;
 const NODES_LIMIT: usize = 10;
 
 /// The `PodScheduled=False` condition of a pod that is neither bound nor terminating.
-pub(super) fn refusal(pod: &Value) -> Option<&Value> {
+pub(super) fn unscheduled(pod: &Value) -> Option<&Value> {
     let has_node = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let ends = pod["metadata"]["deletionTimestamp"].is_string();
-    condition(pod, "PodScheduled").filter(|refusal| refusal["status"] == "False" && !has_node && !ends)
+    condition(pod, "PodScheduled").filter(|unscheduled| unscheduled["status"] == "False" && !has_node && !ends)
 }
 
 /// Runs the scheduler's filters for each node. Returns nothing if the user may not list all the objects that they need.
-pub(super) async fn ask(pod: &Value, context: &Context) -> Vec<Said> {
+pub(super) async fn filter_nodes(pod: &Value, context: &Context) -> Vec<Said> {
     let read = async {
         let (nodes, pods, claims, volumes, classes, namespaces) = futures::try_join!(
             all(&node::ROW, context),
@@ -46,40 +46,41 @@ async fn all<K: DeserializeOwned>(row: &KindRow, context: &Context) -> Result<Ve
 }
 
 /// Explains a pod by the scheduler's condition and the per-node filter results.
-pub(super) fn explain(pod: &Value, refusal: &Value, said: &[Said]) -> Answer {
-    let message = text(&refusal["message"]);
-    if refusal["reason"] == "SchedulingGated" {
+pub(super) fn explain(pod: &Value, unscheduled: &Value, results: &[Said]) -> Diagnosis {
+    let message = text(&unscheduled["message"]);
+    if unscheduled["reason"] == "SchedulingGated" {
         let gates: Vec<String> = list(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
-        return Answer::new(format!(
+        return Diagnosis::new(format!(
             "is pending: it is not scheduled until its scheduling gates are removed ({})",
             gates.join(", ")
         ));
     }
-    if refusal["reason"] != "Unschedulable" {
-        return Answer::new(format!("is pending: {message}"));
+    if unscheduled["reason"] != "Unschedulable" {
+        return Diagnosis::new(format!("is pending: {message}"));
     }
-    if said.is_empty() {
-        return Answer::new("is unschedulable").shown_by([message]);
+    if results.is_empty() {
+        return Diagnosis::new("is unschedulable").with_evidence([message]);
     }
-    let free: Vec<&str> = said.iter().filter(|said| said.against.is_empty()).map(|said| said.node.as_str()).collect();
+    let free: Vec<&str> =
+        results.iter().filter(|result| result.against.is_empty()).map(|result| result.node.as_str()).collect();
     if !free.is_empty() {
         let more = if free.len() > 3 { format!(" and {} more", free.len() - 3) } else { String::new() };
         let first = free[..free.len().min(3)].join(", ");
-        return Answer::new(format!("should be scheduled soon: it now fits on {first}{more}"));
+        return Diagnosis::new(format!("should be scheduled soon: it now fits on {first}{more}"));
     }
-    let mut nearest: Vec<&Said> = said.iter().collect();
-    nearest.sort_by_key(|said| (said.against.len(), &said.node));
-    let width = nearest.iter().take(NODES_LIMIT).map(|said| said.node.len()).max().unwrap_or_default();
+    let mut nearest: Vec<&Said> = results.iter().collect();
+    nearest.sort_by_key(|result| (result.against.len(), &result.node));
+    let width = nearest.iter().take(NODES_LIMIT).map(|result| result.node.len()).max().unwrap_or_default();
     let lines =
-        nearest.iter().take(NODES_LIMIT).map(|said| format!("{:width$}  {}", said.node, said.against.join("; ")));
-    let others = said.len().saturating_sub(NODES_LIMIT);
+        nearest.iter().take(NODES_LIMIT).map(|result| format!("{:width$}  {}", result.node, result.against.join("; ")));
+    let others = results.len().saturating_sub(NODES_LIMIT);
     let rest = if others > 0 { format!("and {others} more nodes: {message}") } else { String::new() };
-    let who = if said.len() == 1 {
+    let verdict = if results.len() == 1 {
         "does not fit on the only node".to_owned()
     } else {
-        format!("fits on none of the {} nodes", said.len())
+        format!("fits on none of the {} nodes", results.len())
     };
-    Answer::new(format!("is unschedulable: it {who}"))
-        .shown_by(lines.chain([rest]))
-        .then(format!("kubus describe node {}", nearest[0].node))
+    Diagnosis::new(format!("is unschedulable: it {verdict}"))
+        .with_evidence(lines.chain([rest]))
+        .with_next(format!("kubus describe node {}", nearest[0].node))
 }

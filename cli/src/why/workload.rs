@@ -1,15 +1,16 @@
 //! Diagnoses workloads: how many pods are missing, and what is wrong with them.
 
-use super::{Answer, condition, last_of};
+use super::{Diagnosis, condition, last_message};
 use crate::describe::{number, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Conditions that indicate a problem, each with the status that does.
-const OBSTACLES: [(&str, &str); 3] = [("ReplicaFailure", "True"), ("Progressing", "False"), ("Failed", "True")];
+const PROBLEM_CONDITIONS: [(&str, &str); 3] =
+    [("ReplicaFailure", "True"), ("Progressing", "False"), ("Failed", "True")];
 
 /// Explains a workload by its status, its events and the diagnoses of its pods.
-pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answer)]) -> Answer {
+pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Diagnosis)]) -> Diagnosis {
     let (spec, status) = (&workload["spec"], &workload["status"]);
     let (have, wanted, what) = match workload["kind"].as_str() {
         Some("Job") => {
@@ -20,10 +21,12 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
         _ => (number(&status["readyReplicas"]), spec["replicas"].as_i64().unwrap_or(1), "ready"),
     };
     let count = format!("{have} of {wanted} pods {what}");
-    let told = OBSTACLES.iter().filter_map(|(kind, value)| condition(workload, kind).filter(|c| c["status"] == *value));
-    let mut evidence: Vec<String> = told.map(|condition| text(&condition["message"])).collect();
+    let problems = PROBLEM_CONDITIONS
+        .iter()
+        .filter_map(|(kind, value)| condition(workload, kind).filter(|c| c["status"] == *value));
+    let mut evidence: Vec<String> = problems.map(|condition| text(&condition["message"])).collect();
     if evidence.is_empty() && have >= wanted {
-        return Answer::well(format!("has {count}"));
+        return Diagnosis::healthy(format!("has {count}"));
     }
     if spec["suspend"] == true || spec["paused"] == true {
         evidence.push("it is paused or suspended, and makes no progress until it is resumed".to_owned());
@@ -33,8 +36,8 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
         evidence.push(format!("{outdated} pod(s) are not updated to the current template yet"));
     }
     // Group pods that have the same problem.
-    let mut alike: BTreeMap<&str, Vec<&(String, Answer)>> = BTreeMap::new();
-    for pod in pods.iter().filter(|(_, answer)| !answer.is_well) {
+    let mut alike: BTreeMap<&str, Vec<&(String, Diagnosis)>> = BTreeMap::new();
+    for pod in pods.iter().filter(|(_, diagnosis)| !diagnosis.is_well) {
         alike.entry(&pod.1.because).or_default().push(pod);
     }
     let mut next = None;
@@ -46,7 +49,7 @@ pub(super) fn explain(workload: &Value, events: &[Value], pods: &[(String, Answe
         next = next.or_else(|| first.next.clone());
     }
     if pods.is_empty() {
-        evidence.extend(last_of(events, &["FailedCreate"]));
+        evidence.extend(last_message(events, &["FailedCreate"]));
     }
-    Answer { next, ..Answer::new(format!("has {count}")).shown_by(evidence) }
+    Diagnosis { next, ..Diagnosis::new(format!("has {count}")).with_evidence(evidence) }
 }

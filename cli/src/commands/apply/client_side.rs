@@ -25,7 +25,7 @@ pub(super) async fn apply(
 ) -> Result<Applied> {
     let Manifest { row, source, .. } = manifest;
     let modified = with_last_applied(&manifest.object, namespace);
-    let target = Target::of(row, namespace, manifest.name()).as_in(&manifest.object);
+    let target = Target::of(row, namespace, manifest.name()).in_version_of(&manifest.object);
     let query = args.change.query(APPLY_MANAGER).with("fieldValidation", field_validation(&args.validate)?);
     let current = match context.get_as(&target).await {
         Ok(current) => current,
@@ -64,7 +64,7 @@ pub(super) async fn apply(
         Ok(object) if is_empty(&patch) => Ok(Applied { object, done: "unchanged" }),
         Ok(object) => Ok(Applied { object, done: "configured" }),
         Err(error) if is_forced && (error.is(Reason::Conflict) || error.is(Reason::Invalid)) => {
-            let object = create_anew(args, &target, &modified, context).await?;
+            let object = recreate(args, &target, &modified, context).await?;
             Ok(Applied { object, done: "configured" })
         }
         Err(error) => {
@@ -125,7 +125,7 @@ fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()>
 }
 
 /// Deletes an object and creates it as the file says, for changes that no patch can make.
-async fn create_anew(args: &ApplyArgs, target: &Target<'_>, modified: &Value, context: &Context) -> Result<Value> {
+async fn recreate(args: &ApplyArgs, target: &Target<'_>, modified: &Value, context: &Context) -> Result<Value> {
     let Target { row, namespace, name, .. } = *target;
     let original = context.get_as(target).await?;
     context.delete(target, &args.removal.options_to_recreate(context)?, args.change.dry_run.query()).await?;

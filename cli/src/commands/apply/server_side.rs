@@ -49,8 +49,9 @@ impl Request<'_> {
         if !namespace.is_empty() {
             wanted["metadata"]["namespace"] = json!(namespace);
         }
-        let target =
-            Target::of(manifest.row, namespace, manifest.name()).as_in(&manifest.object).part(self.subresource);
+        let target = Target::of(manifest.row, namespace, manifest.name())
+            .in_version_of(&manifest.object)
+            .subresource(self.subresource);
         (target, wanted)
     }
 

@@ -23,7 +23,7 @@ async fn the_server_merges_and_conflicts_come_with_advice() {
         "{sent}"
     );
     let conflict = ApiError::new(Reason::Conflict, "Apply failed with 1 conflict: conflict with \"x\": .data.k");
-    server.refusals.lock().expect("refusals").insert(("PATCH", path.to_owned()), conflict);
+    server.errors.lock().expect("errors").insert(("PATCH", path.to_owned()), conflict);
     let outcome = server.run_with_input(&apply, &text).await;
     let expected = "error: Apply failed with 1 conflict: conflict with \"x\": .data.k\n\
                     Please review the fields above--they currently have other managers. Here\nare the ways";
@@ -107,11 +107,11 @@ async fn the_annotation_is_viewed_and_set() {
 
 #[tokio::test]
 async fn kustomizations_are_applied() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a folder");
     let text = "namePrefix: p-\nconfigMapGenerator: [{name: empty}]\n";
-    std::fs::write(folder.path().join("kustomization.yaml"), text).expect("a file");
+    std::fs::write(directory.path().join("kustomization.yaml"), text).expect("a file");
     let server = FakeServer::with(&[]);
-    let name = folder.path().display().to_string();
+    let name = directory.path().display().to_string();
     for (words, out, err) in [
         (vec!["apply", "-k", &name], "configmap/p-empty-6ct58987ht created\n", ""),
         (vec!["get", "-k", &name, "-o", "name"], "configmap/p-empty-6ct58987ht\n", ""),

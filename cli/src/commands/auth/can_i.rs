@@ -130,8 +130,8 @@ async fn list(args: &CanIArgs, context: &Context) -> Result<()> {
     if args.quiet || args.all_namespaces || !args.subresource.is_empty() {
         fail!("list option can't be specified with neither quiet, all-namespaces nor subresource options");
     }
-    let answer = review(&kinds::SELF_RULES, json!({"namespace": context.namespace()}), context).await?;
-    let status = &answer["status"];
+    let response = review(&kinds::SELF_RULES, json!({"namespace": context.namespace()}), context).await?;
+    let status = &response["status"];
     if status["incomplete"] == true {
         let why = status["evaluationError"].as_str().unwrap_or_default();
         context.console.error_line(&format!("Warning: the list may be incomplete: {why}"));

@@ -76,19 +76,19 @@ async fn reconcile(manifest: &Manifest, args: &ReconcileArgs, context: &Context)
         };
         let mut plan = plan::plan(row, existing.as_ref(), wanted, removes);
         if !args.dry_run.is_client() && !plan.protected {
-            match carry_out(&plan, row, &namespace, context).await {
+            match execute(&plan, row, &namespace, context).await {
                 Ok(stored) => plan.object = stored,
                 // Somebody else made or deleted it meanwhile.
                 Err(error) if error.is(Reason::AlreadyExists) || error.is(Reason::NotFound) => continue,
                 Err(error) => return Err(error),
             }
         }
-        return tell(plan, row, args, context);
+        return report(plan, row, args, context);
     }
     fail!("exceeded maximum attempts")
 }
 
-async fn carry_out(plan: &Plan, row: &KindRow, namespace: &str, context: &Context) -> Result<serde_json::Value> {
+async fn execute(plan: &Plan, row: &KindRow, namespace: &str, context: &Context) -> Result<serde_json::Value> {
     let target = Target::object(row, &plan.object);
     let target = Target { namespace, ..target };
     match plan.operation {
@@ -110,7 +110,7 @@ async fn carry_out(plan: &Plan, row: &KindRow, namespace: &str, context: &Contex
     context.create(row, namespace, &plan.object, Query::new()).await
 }
 
-fn tell(plan: Plan, row: &KindRow, args: &ReconcileArgs, context: &Context) -> Result<()> {
+fn report(plan: Plan, row: &KindRow, args: &ReconcileArgs, context: &Context) -> Result<()> {
     let output = args.output.parse()?;
     if output.is_table() {
         let name = plan.object["metadata"]["name"].as_str().unwrap_or_default();

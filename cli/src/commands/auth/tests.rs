@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 fn answering(path: &str, status: Value) -> std::sync::Arc<FakeServer> {
     let server = FakeServer::with(&[]);
-    server.answers.lock().expect("answers").insert(("POST", path.to_owned()), json!({"status": status}));
+    server.responses.lock().expect("responses").insert(("POST", path.to_owned()), json!({"status": status}));
     server
 }
 

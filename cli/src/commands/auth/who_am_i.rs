@@ -20,12 +20,12 @@ pub(super) struct WhoAmIArgs {
 /// Runs the command.
 pub(super) async fn run(args: WhoAmIArgs, context: &Context) -> Result<()> {
     let output = args.output.parse()?;
-    let answer = review(&kinds::SELF, Value::Null, context).await?;
+    let response = review(&kinds::SELF, Value::Null, context).await?;
     if !output.is_table() {
-        context.console.print(&output.render(&answer)?);
+        context.console.print(&output.render(&response)?);
         return Ok(());
     }
-    let user = &answer["status"]["userInfo"];
+    let user = &response["status"]["userInfo"];
     let mut rows = vec![("Username".to_owned(), &user["username"]), ("UID".to_owned(), &user["uid"])];
     rows.push(("Groups".to_owned(), &user["groups"]));
     let extra = user["extra"].as_object().map(sorted).unwrap_or_default();

@@ -3,7 +3,7 @@
 use crate::commands::{logs, pod_of};
 use crate::console::Console;
 use crate::context::{Context, Query};
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::printer::OutputArgs;
 use clap::Args;
 use kubus_proto::KindRow;
@@ -43,7 +43,7 @@ pub(super) struct DumpArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &DumpArgs, context: &Context) -> Result<()> {
-    let folder = (args.output_directory != "-" && !args.output_directory.is_empty())
+    let directory = (args.output_directory != "-" && !args.output_directory.is_empty())
         .then(|| PathBuf::from(&args.output_directory));
     let output = match (&args.output.output, &args.output.template) {
         (None, None) => OutputArgs { output: Some("json".to_owned()), ..args.output.clone() },
@@ -51,7 +51,7 @@ pub(super) async fn run(args: &DumpArgs, context: &Context) -> Result<()> {
     };
     let printer = output.parse()?;
     let ending = if output.output.as_deref() == Some("yaml") { "yaml" } else { "json" };
-    let write = |file: &str, text: &str| write(folder.as_deref(), file, text, context);
+    let write = |file: &str, text: &str| write(directory.as_deref(), file, text, context);
     let list = async |row: &'static KindRow, namespace: &str| -> Result<Value> {
         Ok(output.shown(context.list(row, namespace, Query::new()).await?))
     };
@@ -83,8 +83,8 @@ pub(super) async fn run(args: &DumpArgs, context: &Context) -> Result<()> {
             write(&format!("{namespace}/{name}/logs.txt"), &text)?;
         }
     }
-    if let Some(folder) = &folder {
-        context.console.line(&format!("Cluster info dumped to {}", folder.display()));
+    if let Some(directory) = &directory {
+        context.console.line(&format!("Cluster info dumped to {}", directory.display()));
     }
     Ok(())
 }
@@ -94,16 +94,16 @@ async fn logs_of(pod: &Value, namespace: &str, context: &Context) -> String {
     let mut text = String::new();
     for container in pod_of::containers(pod, true) {
         let name = pod_of::name_of(pod);
-        let said = Said::default();
+        let logs = LogBuffer::default();
         let console =
-            Console::new(Box::new(said.clone()), Box::new(std::io::sink()), Box::new(std::io::empty()), false);
+            Console::new(Box::new(logs.clone()), Box::new(std::io::sink()), Box::new(std::io::empty()), false);
         let inner =
             Context { console: Arc::new(console), explicit_namespace: Some(namespace.to_owned()), ..context.clone() };
         text.push_str(&format!("==== START logs for container {container} of pod {namespace}/{name} ====\n"));
         if let Err(error) = logs::of_container(name, &container, &inner).await {
             text.push_str(&format!("Request log error: {error}\n"));
         }
-        text.push_str(&String::from_utf8_lossy(&said.0.lock().unwrap_or_else(PoisonError::into_inner)));
+        text.push_str(&String::from_utf8_lossy(&logs.0.lock().unwrap_or_else(PoisonError::into_inner)));
         text.push_str(&format!("==== END logs for container {container} of pod {namespace}/{name} ====\n"));
     }
     text
@@ -111,9 +111,9 @@ async fn logs_of(pod: &Value, namespace: &str, context: &Context) -> String {
 
 /// Takes what a command prints.
 #[derive(Clone, Default)]
-struct Said(Arc<Mutex<Vec<u8>>>);
+struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl std::io::Write for Said {
+impl std::io::Write for LogBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
         Ok(bytes.len())
@@ -123,14 +123,14 @@ impl std::io::Write for Said {
     }
 }
 
-fn write(folder: Option<&Path>, file: &str, text: &str, context: &Context) -> Result<()> {
-    let Some(folder) = folder else {
+fn write(directory: Option<&Path>, file: &str, text: &str, context: &Context) -> Result<()> {
+    let Some(directory) = directory else {
         context.console.print(text);
         return Ok(());
     };
-    let path = folder.join(file);
+    let path = directory.join(file);
     let made = path.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| std::fs::write(&path, text));
-    made.map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_words(&error))))
+    made.map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_error_text(&error))))
 }
 
 #[cfg(test)]
@@ -149,12 +149,12 @@ mod tests {
             Received::Data { channel: channel::STDOUT, data: "hello\n".into() },
             Received::End { exit_code: None },
         ];
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().display().to_string();
+        let directory = tempfile::tempdir().expect("folder");
+        let path = directory.path().display().to_string();
         let outcome = server.run(&format!("cluster-info dump --output-directory={path}")).await;
         assert_eq!((outcome.out, outcome.err.as_str()), (format!("Cluster info dumped to {path}\n"), ""));
         let read =
-            |file: &str| std::fs::read_to_string(folder.path().join(file)).unwrap_or_else(|e| panic!("{file}: {e}"));
+            |file: &str| std::fs::read_to_string(directory.path().join(file)).unwrap_or_else(|e| panic!("{file}: {e}"));
         let frame = |what: &str| format!("==== {what} logs for container c of pod default/web ====\n");
         assert_eq!(read("default/web/logs.txt"), format!("{}hello\n{}", frame("START"), frame("END")));
         assert!(read("default/pods.json").contains("\"name\": \"web\"") && read("nodes.json").contains("NodeList"));

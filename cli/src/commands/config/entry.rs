@@ -1,6 +1,6 @@
 //! Entries of the kubeconfig as flags change them: texts, and files by their name or by what is in them.
 
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::kubeconfig::{Kubeconfig, Section};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -49,7 +49,7 @@ pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool)
     let data = format!("{key}-data");
     if embed {
         let content = std::fs::read(path).map_err(|error| {
-            let (path, why) = (path.display(), go_words(&error));
+            let (path, why) = (path.display(), go_error_text(&error));
             CliError::message(format!("could not stat {key} file {path}: stat {path}: {why}"))
         })?;
         fields.insert(data, json!(STANDARD.encode(content)));
@@ -63,16 +63,16 @@ pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool)
 }
 
 /// Puts what is in the files that an entry names in the place of their names, which are meant from `folder`.
-pub(super) fn embed_files(entry: &mut Value, folder: &Path) -> Result<()> {
+pub(super) fn embed_files(entry: &mut Value, directory: &Path) -> Result<()> {
     let Some(fields) = entry.as_object_mut() else { return Ok(()) };
     for key in FILES {
         let Some(Value::String(name)) = fields.remove(key) else { continue };
         if name.is_empty() {
             continue;
         }
-        let path = folder.join(name);
+        let path = directory.join(name);
         let content = std::fs::read(&path)
-            .map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_words(&error))))?;
+            .map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_error_text(&error))))?;
         fields.insert(format!("{key}-data"), json!(STANDARD.encode(content)));
     }
     Ok(())

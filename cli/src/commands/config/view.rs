@@ -68,12 +68,12 @@ fn minified(config: &Kubeconfig, global: &GlobalArgs) -> Result<Value> {
 }
 
 /// Makes a kubeconfig complete in itself.
-fn flatten(value: &mut Value, folder: &Path) -> Result<()> {
+fn flatten(value: &mut Value, directory: &Path) -> Result<()> {
     for section in [Section::Clusters, Section::Users] {
         let (list, inner) = section.keys();
         let entries = value.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
         for content in entries.filter_map(|entry| entry.get_mut(inner)) {
-            entry::embed_files(content, folder)?;
+            entry::embed_files(content, directory)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// Where files are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// On this machine.
     Local(PathBuf),
     /// In a container.
@@ -24,25 +24,25 @@ pub struct Remote {
     pub path: String,
 }
 
-impl Place {
+impl Location {
     /// Reads `path`, `pod:path` or `namespace/pod:path`. A colon behind a dot or a slash belongs to a local path.
     pub fn parse(text: &str) -> Result<Self> {
-        let Some((before, path)) = text.split_once(':') else { return Ok(Place::Local(text.into())) };
+        let Some((before, path)) = text.split_once(':') else { return Ok(Location::Local(text.into())) };
         if before.is_empty() {
             fail!("filespec must match the canonical format: [[namespace/]pod:]file/path");
         }
         let (namespace, pod) = match before.split('/').collect::<Vec<_>>().as_slice() {
             [pod] => (None, *pod),
             [namespace, pod] => (Some((*namespace).to_owned()), *pod),
-            _ => return Ok(Place::Local(text.into())),
+            _ => return Ok(Location::Local(text.into())),
         };
         if before.starts_with('.') || before.starts_with('/') {
-            return Ok(Place::Local(text.into()));
+            return Ok(Location::Local(text.into()));
         }
         if path.is_empty() {
             fail!("filepath can not be empty");
         }
-        Ok(Place::Remote(Remote { namespace, pod: pod.to_owned(), path: path.to_owned() }))
+        Ok(Location::Remote(Remote { namespace, pod: pod.to_owned(), path: path.to_owned() }))
     }
 }
 
@@ -53,8 +53,8 @@ pub fn base_name(path: &str) -> String {
 }
 
 /// A name in a folder.
-pub fn join(folder: &str, name: &str) -> String {
-    format!("{}/{name}", folder.trim_end_matches('/'))
+pub fn join(directory: &str, name: &str) -> String {
+    format!("{}/{name}", directory.trim_end_matches('/'))
 }
 
 /// Folder and name of a path in a container.
@@ -62,7 +62,7 @@ pub fn split(path: &str) -> (String, String) {
     let path = path.trim_end_matches('/');
     match path.rsplit_once('/') {
         Some(("", name)) => ("/".to_owned(), name.to_owned()),
-        Some((folder, name)) => (folder.to_owned(), name.to_owned()),
+        Some((directory, name)) => (directory.to_owned(), name.to_owned()),
         None => (".".to_owned(), path.to_owned()),
     }
 }
@@ -72,12 +72,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_told_apart() {
+    fn local_and_remote_locations_are_parsed() {
         let remote = |namespace: Option<&str>, pod: &str, path: &str| {
             let (namespace, pod, path) = (namespace.map(str::to_owned), pod.to_owned(), path.to_owned());
-            Ok(Place::Remote(Remote { namespace, pod, path }))
+            Ok(Location::Remote(Remote { namespace, pod, path }))
         };
-        let local = |path: &str| Ok(Place::Local(path.into()));
+        let local = |path: &str| Ok(Location::Local(path.into()));
         for (text, expected) in [
             ("web:/tmp/x", remote(None, "web", "/tmp/x")),
             ("web:x", remote(None, "web", "x")),
@@ -89,13 +89,17 @@ mod tests {
             (":/x", Err("error: filespec must match the canonical format: [[namespace/]pod:]file/path")),
             ("web:", Err("error: filepath can not be empty")),
         ] {
-            let got = Place::parse(text).map_err(|error| error.to_string());
+            let got = Location::parse(text).map_err(|error| error.to_string());
             assert_eq!(got, expected.map_err(str::to_owned), "{text}");
         }
-        for (path, base, folder, name) in
+        for (path, base, directory, name) in
             [("/tmp/x/", "x", "/tmp", "x"), ("x", "x", ".", "x"), ("/x", "x", "/", "x"), ("a/..", "", "a", "..")]
         {
-            assert_eq!((base_name(path).as_str(), split(path)), (base, (folder.to_owned(), name.to_owned())), "{path}");
+            assert_eq!(
+                (base_name(path).as_str(), split(path)),
+                (base, (directory.to_owned(), name.to_owned())),
+                "{path}"
+            );
         }
         assert_eq!(join("/", "x"), "/x");
     }

@@ -33,8 +33,8 @@ pub fn unpack(pieces: mpsc::Receiver<Bytes>, prefix: &str, to: &Path) -> io::Res
                 warnings.push(format!("warning: skipping symlink: {:?} -> {:?}", target.display(), link.display()));
             }
             EntryType::Regular | EntryType::Continuous => {
-                if let Some(folder) = target.parent() {
-                    std::fs::create_dir_all(folder)?;
+                if let Some(directory) = target.parent() {
+                    std::fs::create_dir_all(directory)?;
                 }
                 // A link that stands where the file goes would lead the content elsewhere.
                 if target.is_symlink() {
@@ -131,11 +131,11 @@ mod tests {
 
     #[test]
     fn a_folder_becomes_the_one_that_is_there_and_a_file_goes_into_it() {
-        let folder = tempfile::tempdir().expect("folder");
-        let source = folder.path().join("source");
+        let directory = tempfile::tempdir().expect("folder");
+        let source = directory.path().join("source");
         std::fs::create_dir(&source).expect("a folder");
         std::fs::write(source.join("file"), "x").expect("a file");
-        let target = folder.path().join("target");
+        let target = directory.path().join("target");
         // The second time it is there.
         for _ in 0..2 {
             copy(&source, "tmp/data", &target);
@@ -150,22 +150,22 @@ mod tests {
     /// What is packed is unpacked, links aside.
     #[test]
     fn files_come_back() {
-        let folder = tempfile::tempdir().expect("folder");
-        let source = folder.path().join("source");
+        let directory = tempfile::tempdir().expect("folder");
+        let source = directory.path().join("source");
         std::fs::create_dir_all(source.join("deep/empty")).expect("folders");
         let large: Vec<u8> = (0..300_000u32).map(|i| i as u8).collect();
         std::fs::write(source.join("deep/large"), &large).expect("file");
         std::fs::write(source.join("small"), "x").expect("file");
         std::os::unix::fs::symlink("/etc/passwd", source.join("link")).expect("link");
-        let target = folder.path().join("target");
+        let target = directory.path().join("target");
         // A link that an earlier copy, or an enemy, has left.
         std::fs::create_dir_all(target.join("deep")).expect("folders");
-        std::os::unix::fs::symlink(folder.path().join("stolen"), target.join("deep/large")).expect("link");
+        std::os::unix::fs::symlink(directory.path().join("stolen"), target.join("deep/large")).expect("link");
         let warnings = copy(&source, "name", &target);
         assert_eq!(std::fs::read(target.join("deep/large")).expect("file"), large);
         assert_eq!(std::fs::read_to_string(target.join("small")).expect("file"), "x");
         assert!(target.join("deep/empty").is_dir() && !target.join("link").exists());
-        assert!(!folder.path().join("stolen").exists());
+        assert!(!directory.path().join("stolen").exists());
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("-> \"/etc/passwd\""), "{warnings:?}");
     }

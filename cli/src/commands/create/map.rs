@@ -1,6 +1,6 @@
 //! `kubus create configmap` and `kubus create secret generic`.
 
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -48,7 +48,7 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
     };
     let read = |path: &Path| {
         std::fs::read(path)
-            .map_err(|e| CliError::message(format!("error reading {}: {}", path.display(), go_words(&e))))
+            .map_err(|e| CliError::message(format!("error reading {}: {}", path.display(), go_error_text(&e))))
     };
     for literal in &args.from_literal {
         let Some((key, value)) = literal.split_once('=').filter(|(key, _)| !key.is_empty()) else {

@@ -1,7 +1,7 @@
 //! `kubus create secret tls|docker-registry`: secrets with a form of their own.
 
 use super::map::with_hash;
-use crate::error::{CliError, Result, go_words};
+use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -82,7 +82,7 @@ pub(super) fn registry(args: &RegistryArgs) -> Result<Value> {
 fn read(path: &Path) -> Result<String> {
     let bytes = std::fs::read(path);
     bytes.map(|bytes| STANDARD.encode(bytes)).map_err(|error| {
-        CliError::message(format!("Cannot read file {0}, open {0}: {1}", path.display(), go_words(&error)))
+        CliError::message(format!("Cannot read file {0}, open {0}: {1}", path.display(), go_error_text(&error)))
     })
 }
 

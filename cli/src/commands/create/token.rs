@@ -40,21 +40,21 @@ pub(super) struct TokenArgs {
 /// Asks for the token and prints it.
 pub(super) async fn run(args: &TokenArgs, context: &Context) -> Result<()> {
     let output = args.output.parse()?;
-    let target = Target::of(&ROW, context.namespace(), &args.name).part("token");
-    let answer = context.create_part(&target, &question(args)?).await;
-    let answer = answer.map_err(|error| error.about("failed to create token"))?;
+    let target = Target::of(&ROW, context.namespace(), &args.name).subresource("token");
+    let response = context.create_subresource(&target, &token_request(args)?).await;
+    let response = response.map_err(|error| error.about("failed to create token"))?;
     if !output.is_table() {
-        context.console.print(&output.render(&answer)?);
+        context.console.print(&output.render(&response)?);
         return Ok(());
     }
-    match answer["status"]["token"].as_str().filter(|token| !token.is_empty()) {
+    match response["status"]["token"].as_str().filter(|token| !token.is_empty()) {
         Some(token) => context.console.line(token),
         None => fail!("failed to create token: no token in server response"),
     }
     Ok(())
 }
 
-fn question(args: &TokenArgs) -> Result<Value> {
+fn token_request(args: &TokenArgs) -> Result<Value> {
     let mut spec = json!({"audiences": args.audience});
     if let Some(duration) = args.duration.filter(|duration| !duration.is_zero()) {
         if duration.subsec_nanos() != 0 {
@@ -90,7 +90,7 @@ mod tests {
     async fn the_token_is_printed_alone() {
         let server = FakeServer::with(&[]);
         let path = "/api/v1/namespaces/default/serviceaccounts/robot/token".to_owned();
-        server.answers.lock().expect("answers").insert(("POST", path), json!({"status": {"token": "abc"}}));
+        server.responses.lock().expect("responses").insert(("POST", path), json!({"status": {"token": "abc"}}));
         for (line, out, err) in [
             ("robot --duration=10m --audience=x --bound-object-kind=Pod --bound-object-name=p", "abc\n", ""),
             ("robot -o jsonpath={.status.token}", "abc", ""),

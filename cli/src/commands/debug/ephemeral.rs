@@ -21,7 +21,7 @@ impl Work<'_> {
         all.push(container);
         changed["spec"]["ephemeralContainers"] = json!(all);
         let patch = merge::two_way(&ROW, pod, &changed);
-        let target = Target::object(&ROW, pod).part("ephemeralcontainers");
+        let target = Target::object(&ROW, pod).subresource("ephemeralcontainers");
         let stored = self.context.patch(&target, PatchKind::Strategic, &patch, Query::new()).await?;
         Ok((stored, Some(name)))
     }

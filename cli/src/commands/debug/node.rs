@@ -10,7 +10,7 @@ impl Work<'_> {
         let node = node["metadata"]["name"].as_str().unwrap_or_default();
         let container = if self.args.container.is_empty() { "debugger" } else { &self.args.container };
         let name = generate(&format!("node-debugger-{node}-"), rand::random());
-        self.say(&format!("Creating debugging pod {name} with container {container} on node {node}."));
+        self.notify(&format!("Creating debugging pod {name} with container {container} on node {node}."));
         let mut pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": name, "labels": {"app.kubernetes.io/managed-by": "kubectl-debug"}},

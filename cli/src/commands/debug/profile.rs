@@ -35,7 +35,7 @@ impl Profile {
     }
 
     /// The security context in a pod that runs, or a copy of one.
-    fn rights(self) -> Option<Value> {
+    fn security_context(self) -> Option<Value> {
         match self {
             Profile::General => Some(json!({"capabilities": {"add": ["SYS_PTRACE"]}})),
             Profile::Baseline => None,
@@ -50,29 +50,29 @@ impl Profile {
 
     /// Changes an ephemeral container.
     pub fn in_pod(self, container: &mut Value) {
-        if let Some(rights) = self.rights() {
-            container["securityContext"] = rights;
+        if let Some(security_context) = self.security_context() {
+            container["securityContext"] = security_context;
         }
     }
 
     /// Changes a container of a copy, which may have rights of its own.
     pub fn in_copy(self, container: &mut Value) {
-        let Some(rights) = self.rights() else {
+        let Some(security_context) = self.security_context() else {
             if let Some(container) = container.as_object_mut() {
                 container.remove("securityContext");
             }
             return;
         };
         if self == Profile::Restricted || !container["securityContext"].is_object() {
-            container["securityContext"] = rights;
+            container["securityContext"] = security_context;
             return;
         }
         let mut added = container["securityContext"]["capabilities"]["add"].as_array().cloned().unwrap_or_default();
-        added.extend(rights["capabilities"]["add"].as_array().cloned().unwrap_or_default());
+        added.extend(security_context["capabilities"]["add"].as_array().cloned().unwrap_or_default());
         if !added.is_empty() {
             container["securityContext"]["capabilities"]["add"] = json!(added);
         }
-        if rights["privileged"] == true {
+        if security_context["privileged"] == true {
             container["securityContext"]["privileged"] = json!(true);
         }
     }
@@ -100,7 +100,7 @@ pub(super) fn read_custom(path: &str) -> Result<Value> {
         CliError::message(format!("{path} does not contain a valid container spec: {why}"))
     };
     let text = std::fs::read_to_string(path).map_err(|error| {
-        let why = crate::error::go_words(&error);
+        let why = crate::error::go_error_text(&error);
         CliError::message(format!("must pass a container spec json file for custom profile: open {path}: {why}"))
     })?;
     let documents = parse_documents(&text).map_err(|error| wrong(&error))?;

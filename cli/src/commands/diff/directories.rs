@@ -13,20 +13,20 @@ use tempfile::TempDir;
 const PROGRAM: &str = "KUBECTL_EXTERNAL_DIFF";
 
 /// Both folders; they go when it does.
-pub(super) struct Folders {
+pub(super) struct Directories {
     live: TempDir,
     merged: TempDir,
 }
 
-impl Folders {
+impl Directories {
     pub(super) fn create() -> Result<Self> {
-        let folder = |name: &str| tempfile::Builder::new().prefix(name).tempdir();
-        Ok(Self { live: folder("LIVE-")?, merged: folder("MERGED-")? })
+        let directory = |name: &str| tempfile::Builder::new().prefix(name).tempdir();
+        Ok(Self { live: directory("LIVE-")?, merged: directory("MERGED-")? })
     }
 
     /// Writes an object as it is and as it would be. One that is not there yet has an empty file, one that would go none.
     pub(super) fn write(&self, row: &KindRow, live: Option<&Value>, merged: Option<&Value>) -> Result<()> {
-        for (folder, object) in [(&self.live, live), (&self.merged, merged)] {
+        for (directory, object) in [(&self.live, live), (&self.merged, merged)] {
             if object.is_none() && merged.is_none() {
                 continue;
             }
@@ -34,7 +34,7 @@ impl Folders {
             let text = |key: &str| named["metadata"][key].as_str().unwrap_or_default();
             let group = if row.group.is_empty() { String::new() } else { format!("{}.", row.group) };
             let name = format!("{group}{}.{}.{}.{}", row.version, row.kind, text("namespace"), text("name"));
-            std::fs::write(folder.path().join(name), object.map(to_yaml).unwrap_or_default())?;
+            std::fs::write(directory.path().join(name), object.map(to_yaml).unwrap_or_default())?;
         }
         Ok(())
     }

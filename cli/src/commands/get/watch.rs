@@ -29,18 +29,18 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
         _ => fail!("you may only watch one object, or all objects of one resource type"),
     }
     let printer = TablePrinter::new(group.row, table_options(args, output, group.row, false));
-    let mut teller = Teller { args, context, output, printer };
-    let mut version = teller.list(group, &query, "ADDED", |_| !args.watch_only).await?;
+    let mut watcher = ChangePrinter { args, context, output, printer };
+    let mut version = watcher.list(group, &query, "ADDED", |_| !args.watch_only).await?;
     let path = ResourcePath::of(group.row, &group.namespace, "", "");
     for _ in 0..RESTART_LIMIT {
         let watched = query.clone().with("watch", "true").with("resourceVersion", &version).into_string();
-        match teller.follow(&path, watched, &mut version).await {
+        match watcher.follow(&path, watched, &mut version).await {
             Err(error) if error.is(Reason::Expired) || error.is(Reason::Gone) => {
                 // The change log does not reach back that far: what is newer than what was seen is printed at once.
                 let revision = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
                 let seen = revision(Some(version.as_str()));
                 let is_newer = |metadata: &Value| revision(metadata["resourceVersion"].as_str()) > seen;
-                version = teller.list(group, &query, "MODIFIED", is_newer).await?;
+                version = watcher.list(group, &query, "MODIFIED", is_newer).await?;
             }
             result => result?,
         }
@@ -52,14 +52,14 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
 }
 
 /// Prints objects as they are told: as rows of one table, or whole.
-struct Teller<'a> {
+struct ChangePrinter<'a> {
     args: &'a GetArgs,
     context: &'a Context,
     output: &'a Output,
     printer: TablePrinter,
 }
 
-impl Teller<'_> {
+impl ChangePrinter<'_> {
     /// Prints the objects there are whose metadata is wanted; gives the revision to go on from.
     async fn list(
         &mut self,
@@ -72,7 +72,7 @@ impl Teller<'_> {
             let chunk_size = self.args.chunks.chunk_size;
             let mut list = list_all(self.context, group.row, &group.namespace, query.clone(), chunk_size).await?;
             list.items.retain(|object| is_wanted(&object["metadata"]));
-            self.tell(group.row, &list.items, event)?;
+            self.print_objects(group.row, &list.items, event)?;
             return Ok(list.resource_version);
         }
         let mut table = Value::Null;
@@ -92,7 +92,7 @@ impl Teller<'_> {
             if let Some(revision) = change.object["metadata"]["resourceVersion"].as_str() {
                 revision.clone_into(version);
             }
-            self.tell(row, &[change.object], &format!("{:?}", change.change).to_uppercase())?;
+            self.print_objects(row, &[change.object], &format!("{:?}", change.change).to_uppercase())?;
             if self.context.console.is_closed() {
                 break;
             }
@@ -100,7 +100,7 @@ impl Teller<'_> {
         Ok(())
     }
 
-    fn tell(&mut self, row: &KindRow, objects: &[Value], event: &str) -> Result<()> {
+    fn print_objects(&mut self, row: &KindRow, objects: &[Value], event: &str) -> Result<()> {
         if self.output.is_table() {
             self.print(&printed_here(self.args, row, objects, self.context), event);
             return Ok(());

@@ -48,7 +48,7 @@ pub(super) struct FilesArgs {
 /// The folder and its place among the paths.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Path that it is served under.
     pub prefix: Prefix,
 }
@@ -56,19 +56,19 @@ pub(super) struct Files {
 impl Files {
     /// Reads the flags; none where no folder is named.
     pub fn new(args: &FilesArgs) -> Option<Self> {
-        let folder = args.www.clone().filter(|folder| !folder.as_os_str().is_empty())?;
-        Some(Self { folder, prefix: Prefix::new(&args.www_prefix) })
+        let directory = args.www.clone().filter(|directory| !directory.as_os_str().is_empty())?;
+        Some(Self { directory, prefix: Prefix::new(&args.www_prefix) })
     }
 
     /// The file or the folder at a path; none where the path does not lead here.
-    pub async fn answer(&self, path: &str) -> Option<Response<Body>> {
+    pub async fn respond(&self, path: &str) -> Option<Response<Body>> {
         let rest = decode(self.prefix.rest(path)?);
         let found = self.find(path, &rest).await;
         Some(found.unwrap_or_else(|_| text(StatusCode::NOT_FOUND, "404 page not found\n")))
     }
 
     async fn find(&self, path: &str, rest: &str) -> io::Result<Response<Body>> {
-        let mut place = self.folder.clone();
+        let mut place = self.directory.clone();
         for part in rest.split('/').filter(|part| !part.is_empty() && *part != ".") {
             if part == ".." {
                 // No path leads out of the folder.
@@ -109,8 +109,8 @@ async fn file(path: &Path) -> io::Result<Response<Body>> {
 }
 
 /// A page with a link to everything in a folder.
-async fn listing(folder: &Path) -> io::Result<Response<Body>> {
-    let mut entries = fs::read_dir(folder).await?;
+async fn listing(directory: &Path) -> io::Result<Response<Body>> {
+    let mut entries = fs::read_dir(directory).await?;
     let mut links = Vec::new();
     while let Some(entry) = entries.next_entry().await? {
         let slash = if entry.file_type().await?.is_dir() { "/" } else { "" };
@@ -145,13 +145,13 @@ mod tests {
 
     #[tokio::test]
     async fn files_are_found_below_the_prefix_only() {
-        let folder = tempfile::tempdir().expect("folder");
-        let www = folder.path().join("www");
+        let directory = tempfile::tempdir().expect("folder");
+        let www = directory.path().join("www");
         std::fs::create_dir_all(www.join("with index")).expect("folders");
         for (name, text) in [("www/a.js", "1"), ("www/with index/index.html", "<p>"), ("secret", "no")] {
-            std::fs::write(folder.path().join(name), text).expect("a file");
+            std::fs::write(directory.path().join(name), text).expect("a file");
         }
-        let files = Files { folder: www, prefix: Prefix::new("/static/") };
+        let files = Files { directory: www, prefix: Prefix::new("/static/") };
         let listing = "<!doctype html>\n<pre>\n<a href=\"./a.js\">a.js</a>\n\
                        <a href=\"./with%20index/\">with index/</a>\n</pre>\n";
         for (path, code, kind, expected) in [
@@ -164,7 +164,7 @@ mod tests {
             ("/static/../secret", 404, "", "404 page not found\n"),
             ("/static/%2e%2e%2fsecret", 404, "", "404 page not found\n"),
         ] {
-            let (head, mut body) = files.answer(path).await.expect(path).into_parts();
+            let (head, mut body) = files.respond(path).await.expect(path).into_parts();
             let mut sent = Vec::new();
             while let Some(frame) = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await {
                 sent.extend_from_slice(&frame.expect(path).into_data().expect(path));
@@ -178,6 +178,6 @@ mod tests {
                 assert!(["./static/", "./with%20index/"].contains(&text(header::LOCATION)), "{path}");
             }
         }
-        assert!(files.answer("/api/v1").await.is_none());
+        assert!(files.respond("/api/v1").await.is_none());
     }
 }

@@ -70,7 +70,7 @@ impl Filter {
     }
 
     /// Whether a page may open a WebSocket, which browsers let every page do and read; `origin` is where it comes from.
-    pub fn accepts_page(&self, origin: &str) -> bool {
+    pub fn accepts_origin(&self, origin: &str) -> bool {
         any(&self.accept_hosts, without_port(origin.split_once("://").map_or(origin, |(_, host)| host)))
     }
 }
@@ -155,7 +155,7 @@ mod tests {
             ("http://evil.example:8001", false),
             ("null", false),
         ] {
-            assert_eq!(filter("").accepts_page(origin), passes, "{origin}");
+            assert_eq!(filter("").accepts_origin(origin), passes, "{origin}");
         }
     }
 

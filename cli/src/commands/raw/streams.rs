@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio::sync::Notify;
 
 /// Most of a refusal that is shown, in bytes.
-const REFUSAL_BYTES: usize = 2_048;
+const ERROR_BODY_BYTES: usize = 2_048;
 
 /// Prints a container's log as it comes.
 pub(super) async fn log(request: ApiRequest, context: &Context) -> Result<()> {
@@ -39,7 +39,7 @@ pub(super) async fn log(request: ApiRequest, context: &Context) -> Result<()> {
 }
 
 /// Asks whoever listens behind a proxy's path and prints the answer.
-pub(super) async fn page(
+pub(super) async fn proxy(
     method: Method,
     cut: &ProxyPath<'_>,
     query: &str,
@@ -51,29 +51,29 @@ pub(super) async fn page(
         fail!("--raw reads only {} of a node; for other paths use: kubus proxy", USAGE_PATHS.join(", "));
     }
     let Some(target) = ProxyTarget::parse(&cut.name) else { fail!("invalid proxy request {:?}", cut.name) };
-    let request = question(method, cut, &target, query, body)?;
+    let request = build_request(method, cut, &target, query, body)?;
     let query = if is_node { format!("ports={KUBELET_PORT}") } else { String::new() };
     let opened = session::open(ApiRequest { query, ..ApiRequest::new(method, cut.resource) }, context).await;
-    let (mut writer, mut reader) = opened.map_err(broken)?;
+    let (mut writer, mut reader) = opened.map_err(stream_error)?;
     let (near, far) = tokio::io::duplex(FRAME_BYTES);
     let exchange = async {
         if target.https {
-            let connection = anyone::connect(near).await.map_err(|error| unreached(&error))?;
-            ask(connection, request, context).await
+            let connection = anyone::connect(near).await.map_err(|error| unreachable_error(&error))?;
+            send(connection, request, context).await
         } else {
-            ask(near, request, context).await
+            send(near, request, context).await
         }
     };
     let done = tokio::select! {
         done = exchange => done,
-        error = carry(far, &mut *writer, &mut *reader) => Err(broken(error)),
+        error = relay(far, &mut *writer, &mut *reader) => Err(stream_error(error)),
     };
-    session::leave(writer).await;
+    session::close(writer).await;
     done
 }
 
 /// The request as the pod gets it.
-fn question(
+fn build_request(
     method: Method,
     cut: &ProxyPath<'_>,
     target: &ProxyTarget<'_>,
@@ -82,11 +82,11 @@ fn question(
 ) -> Result<Request<String>> {
     // Without its slash the path of a proxy leads to the same page: browsers need it, and are sent there.
     let path = if cut.rest.is_empty() { "/" } else { cut.rest };
-    let place = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+    let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let host = if target.port.is_empty() { target.name.to_owned() } else { format!("{}:{}", target.name, target.port) };
     let mut request = Request::builder()
         .method(method.verb().to_uppercase().as_str())
-        .uri(place)
+        .uri(uri)
         .header(header::HOST, host)
         .header(header::USER_AGENT, user_agent())
         .header(header::ACCEPT, "application/json, */*");
@@ -97,51 +97,52 @@ fn question(
     request.body(text).map_err(|error| CliError::message(error.to_string()))
 }
 
-fn unreached(error: &dyn std::fmt::Display) -> CliError {
+fn unreachable_error(error: &dyn std::fmt::Display) -> CliError {
     CliError::Api(ApiError::new(Reason::ServiceUnavailable, format!("error trying to reach service: {error}")))
 }
 
 /// Tells of a stream that broke, or never began, as a gateway tells kubectl. What the apiserver refuses stays as it is.
-fn broken(error: CliError) -> CliError {
+fn stream_error(error: CliError) -> CliError {
     match error {
-        CliError::Message(text) => unreached(&text),
+        CliError::Message(text) => unreachable_error(&text),
         other => other,
     }
 }
 
 /// Sends one request over a connection and prints what comes back.
-async fn ask<C>(connection: C, request: Request<String>, context: &Context) -> Result<()>
+async fn send<C>(connection: C, request: Request<String>, context: &Context) -> Result<()>
 where
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await.map_err(|error| unreached(&error))?;
+    let (mut sender, driver) =
+        http1::handshake(TokioIo::new(connection)).await.map_err(|error| unreachable_error(&error))?;
     // It ends with the answer's body; what breaks it is told there.
     tokio::spawn(async move {
         let _ = driver.await;
     });
-    let answer = sender.send_request(request).await.map_err(|error| unreached(&error))?;
-    let (head, mut body) = answer.into_parts();
-    let mut refusal = Vec::new();
+    let response = sender.send_request(request).await.map_err(|error| unreachable_error(&error))?;
+    let (head, mut body) = response.into_parts();
+    let mut error_body = Vec::new();
     while let Some(frame) = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await {
         // Trailers are nothing to print.
-        let Ok(data) = frame.map_err(|error| unreached(&error))?.into_data() else { continue };
+        let Ok(data) = frame.map_err(|error| unreachable_error(&error))?.into_data() else { continue };
         if head.status.is_success() {
             context.console.write(&data);
         } else {
-            refusal.extend_from_slice(&data[..data.len().min(REFUSAL_BYTES - refusal.len())]);
+            error_body.extend_from_slice(&data[..data.len().min(ERROR_BODY_BYTES - error_body.len())]);
         }
-        if context.console.is_closed() || refusal.len() == REFUSAL_BYTES {
+        if context.console.is_closed() || error_body.len() == ERROR_BODY_BYTES {
             break;
         }
     }
     if head.status.is_success() {
         return Ok(());
     }
-    Err(CliError::Api(refused(head.status, String::from_utf8_lossy(&refusal).trim())))
+    Err(CliError::Api(status_error(head.status, String::from_utf8_lossy(&error_body).trim())))
 }
 
 /// What kubectl makes of an answer that is no success.
-fn refused(code: StatusCode, text: &str) -> ApiError {
+fn status_error(code: StatusCode, text: &str) -> ApiError {
     let (reason, message) = match code {
         StatusCode::FORBIDDEN => (Reason::Forbidden, text.to_owned()),
         StatusCode::NOT_FOUND => (Reason::NotFound, "the server could not find the requested resource".to_owned()),
@@ -163,7 +164,7 @@ fn refused(code: StatusCode, text: &str) -> ApiError {
 }
 
 /// Carries bytes between the stream and this side's connection; ready only when the stream breaks.
-async fn carry(far: DuplexStream, writer: &mut dyn StreamWriter, reader: &mut dyn StreamReader) -> CliError {
+async fn relay(far: DuplexStream, writer: &mut dyn StreamWriter, reader: &mut dyn StreamReader) -> CliError {
     let (mut read, mut write) = tokio::io::split(far);
     let asked = Notify::new();
     let up = async {

@@ -110,10 +110,10 @@ impl AttachedArgs {
             seen.await.map(Option::unwrap_or_default)
         };
         let limit = Some(self.pod_running_timeout).filter(|limit| !limit.is_zero());
-        let pod = session::unless_left(wait(limit, |_, is_ready| is_ready)).await?;
+        let pod = session::interruptible(wait(limit, |_, is_ready| is_ready)).await?;
         if is_over(&pod) {
             let container = pod["spec"]["containers"][0]["name"].as_str().unwrap_or(name);
-            session::unless_left(logs::of_container(name, container, context)).await?;
+            session::interruptible(logs::of_container(name, container, context)).await?;
         } else {
             // Who interrupts it has left, and waits for no exit code.
             attach::run(AttachArgs::to_container(name, None, (self.stdin, self.tty), self.quiet), context).await?;
@@ -121,7 +121,7 @@ impl AttachedArgs {
         if self.leave_stdin_open || pod["spec"]["restartPolicy"] == "Always" {
             return Ok(());
         }
-        let pod = session::unless_left(wait(limit, |_, _| false)).await?;
+        let pod = session::interruptible(wait(limit, |_, _| false)).await?;
         let ended = &pod["status"]["containerStatuses"][0]["state"]["terminated"];
         match (pod["status"]["phase"].as_str(), ended["exitCode"].as_i64()) {
             (Some("Succeeded"), _) => Ok(()),
@@ -162,7 +162,7 @@ mod tests {
                 "spec": {"containers": [{"name": "box"}], "restartPolicy": restart},
                 "status": {"phase": phase, "conditions": [{"type": "Ready", "status": "True"}], "containerStatuses": status}});
             let path = "/api/v1/namespaces/default/pods/box".to_owned();
-            server.answers.lock().expect("answers").insert(("GET", path), object);
+            server.responses.lock().expect("responses").insert(("GET", path), object);
             *server.received.lock().expect("received") = vec![
                 Received::Data { channel: channel::STDOUT, data: "hi\n".into() },
                 Received::End { exit_code: None },

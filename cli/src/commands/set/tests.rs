@@ -31,10 +31,10 @@ subjects: [{kind: User, name: u, apiGroup: rbac.authorization.k8s.io}]
 ";
 const SERVICE: &str = "apiVersion: v1\nkind: Service\nmetadata: {name: s}\nspec: {selector: {a: b}}\n";
 
-async fn run(folder: &Path, line: &str, input: &str) -> (String, String, i32) {
+async fn run(directory: &Path, line: &str, input: &str) -> (String, String, i32) {
     let (what, rest) = line.split_once(' ').unwrap_or((line, ""));
     let mut words = vec!["set", what, "--local"];
-    let file = |name: &str| folder.join(name).display().to_string();
+    let file = |name: &str| directory.join(name).display().to_string();
     let files = [("@d", file("d.yaml")), ("@b", file("b.yaml")), ("@s", file("s.yaml"))];
     for word in rest.split(' ').filter(|word| !word.is_empty()) {
         match files.iter().find(|(name, _)| *name == word) {
@@ -48,9 +48,9 @@ async fn run(folder: &Path, line: &str, input: &str) -> (String, String, i32) {
 
 #[tokio::test]
 async fn fields_are_set_as_in_kubectl() {
-    let folder = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("folder");
     for (name, text) in [("d.yaml", DEPLOYMENT), ("b.yaml", BINDING), ("s.yaml", SERVICE)] {
-        std::fs::write(folder.path().join(name), text).expect("file");
+        std::fs::write(directory.path().join(name), text).expect("file");
     }
     let listed =
         "# Deployment web, container nginx\nA=1\n# S from secret s, key k\n# F from field path metadata.name\n";
@@ -106,7 +106,7 @@ async fn fields_are_set_as_in_kubectl() {
         ("subject @b --user=u", String::new(), ""),
         ("subject @b --serviceaccount=a", String::new(), "error: serviceaccount must be <namespace>:<name>\n"),
     ] {
-        let (printed, errors, code) = run(folder.path(), line, "Z=1\n#c\nY=2\n").await;
+        let (printed, errors, code) = run(directory.path(), line, "Z=1\n#c\nY=2\n").await;
         assert_eq!((printed, errors.as_str()), (out, err), "{line}");
         assert_eq!(code, i32::from(err.starts_with("error")), "{line}");
     }
