@@ -1,4 +1,4 @@
-//! `kubus api-resources`: the kinds that the server says it serves.
+//! `kubus api-resources`: the resource types from API discovery.
 
 use crate::context::Context;
 use crate::discovery::{self, Resource};

@@ -1,4 +1,4 @@
-//! `kubus api-versions`: the versions of the groups that the server says it serves.
+//! `kubus api-versions`: the group versions from API discovery.
 
 use crate::context::Context;
 use crate::discovery;

@@ -80,7 +80,7 @@ pub(super) fn field_validation(validate: &str) -> Result<&'static str> {
     }
 }
 
-/// Who owns applied fields where nobody says otherwise.
+/// The default field manager.
 pub fn manager(server_side: bool) -> &'static str {
     if server_side { server_side::MANAGER } else { APPLY_MANAGER }
 }

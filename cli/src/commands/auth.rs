@@ -1,4 +1,4 @@
-//! `kubus auth`: who you are, what you may do, and roles brought to what files say.
+//! `kubus auth`: `whoami`, `can-i` and `reconcile`.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_auth/>
 
 mod can_i;
@@ -34,7 +34,7 @@ pub async fn run(args: AuthArgs, context: &Context) -> Result<()> {
     }
 }
 
-/// Asks a question of the review kinds and gives the whole answer.
+/// Creates a review object, such as a SelfSubjectAccessReview, and returns the response.
 async fn review(row: &KindRow, spec: Value, context: &Context) -> Result<Value> {
     let mut question = json!({"apiVersion": row.api_version(), "kind": row.kind, "metadata": {}});
     if !spec.is_null() {

@@ -1,4 +1,4 @@
-//! `kubus certificate approve|deny`: whether a certificate that somebody asks for is made.
+//! `kubus certificate approve|deny`: decides CertificateSigningRequests.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_certificate/>
 
 use crate::context::{Context, Target};

@@ -1,4 +1,4 @@
-//! What every command that changes objects takes: who it changes them as, whether it only tries, and how it says what it did.
+//! Flags and output shared by the commands that modify objects: field manager, dry run and output format.
 
 use super::dry_run::DryRunArgs;
 use crate::context::{Context, Query};
@@ -22,7 +22,7 @@ pub struct ChangeArgs {
 }
 
 impl ChangeArgs {
-    /// The query of a changing request; `manager` is who the command is where nobody says otherwise.
+    /// The query of a write request; `manager` is the default field manager.
     pub fn query(&self, manager: &str) -> Query {
         self.dry_run.query().with("fieldManager", self.field_manager.as_deref().unwrap_or(manager))
     }
@@ -32,7 +32,7 @@ impl ChangeArgs {
         !matches!(self.output.parse(), Ok(Output::Table { .. } | Output::Name))
     }
 
-    /// Says what was `done` to an object: `deployment.apps/web scaled`, or the object itself with `-o`.
+    /// Reports what was `done` to an object: `deployment.apps/web scaled`, or the object itself with `-o`.
     pub fn report(&self, row: &KindRow, object: &Value, done: &str, context: &Context) -> Result<()> {
         if self.prints_objects() {
             return self.print(object.clone(), context);
@@ -43,7 +43,7 @@ impl ChangeArgs {
         let name = if kind.is_empty() || kind == row.kind {
             full_name(row, &name)
         } else {
-            // The answer of a subresource may be of a kind of its own: scale.autoscaling/web.
+            // A subresource's response may have its own kind: scale.autoscaling/web.
             let group = api_version.split_once('/').map_or("", |(group, _)| group);
             format!("{}/{name}", qualified(&kind.to_lowercase(), group))
         };

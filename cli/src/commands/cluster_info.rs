@@ -1,4 +1,4 @@
-//! `kubus cluster-info`: where the bus is and who leads the apiservers; with `dump`, all there is to know.
+//! `kubus cluster-info`: prints the NATS server addresses and the Raft leader.
 
 mod dump;
 

@@ -1,4 +1,4 @@
-//! `kubus completion`: the commands, their flags, and the names of the kinds that are known here.
+//! `kubus completion`: shell completion for commands, flags and resource types.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -17,8 +17,7 @@ pub struct CompletionArgs {
     shell: Shell,
 }
 
-/// Runs the command. Shells do so when they start, so nobody is asked: the kinds are those of the table, and those the
-/// server told lately.
+/// Runs the command. Shells run it at startup, so it sends no request and uses only built-in and cached resource types.
 pub fn run(args: CompletionArgs, context: &Context) -> Result<()> {
     let mut script = Vec::new();
     // A grammar holds only what lives as long as the process, which ends after this.

@@ -1,4 +1,4 @@
-//! `kubus config`: the kubeconfig of the home, which kubectl reads too.
+//! `kubus config`: edits the kubeconfig in the home directory, which kubectl reads too.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_config/>
 
 mod clusters;
@@ -132,7 +132,7 @@ pub fn run(args: ConfigArgs, global: &GlobalArgs, context: &Context) -> Result<(
     Ok(())
 }
 
-/// Deletes an entry and says so.
+/// Deletes an entry and returns the message to print.
 fn delete(section: Section, name: &str, config: &mut Kubeconfig) -> Result<String> {
     let (what, path) = (section.keys().1, config.path().display().to_string());
     if !config.remove(section, name) {

@@ -9,7 +9,7 @@ use clap::Args;
 use kubus_proto::kinds::node;
 use serde_json::json;
 
-/// Mark nodes as unschedulable (cordon) or schedulable (uncordon)
+/// Flags of `cordon` and `uncordon`.
 #[derive(Args, Clone, Debug)]
 pub struct CordonArgs {
     /// Names of the nodes
@@ -28,7 +28,7 @@ impl CordonArgs {
     }
 }
 
-/// Runs the command; `unschedulable` says which of the two it is.
+/// Runs `cordon` if `unschedulable`, and `uncordon` otherwise.
 pub async fn run(args: CordonArgs, unschedulable: bool, context: &Context) -> Result<()> {
     let (verb, done) = if unschedulable { ("cordon", "cordoned") } else { ("uncordon", "uncordoned") };
     let mut nodes = Vec::new();

@@ -1,5 +1,5 @@
-//! `kubus cp`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_cp/>. Files travel as a tar archive between
-//! this program and the `tar` of the container.
+//! `kubus cp`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_cp/>. Files are streamed as a tar
+//! archive to or from the container's `tar`.
 
 mod location;
 mod pack;
@@ -63,7 +63,7 @@ pub async fn run(args: CpArgs, context: &Context) -> Result<()> {
     }
 }
 
-/// Where programs are run.
+/// The container that commands run in.
 struct Container<'a> {
     context: &'a Context,
     namespace: String,
@@ -98,7 +98,7 @@ impl<'a> Container<'a> {
         session::open(request, self.context).await
     }
 
-    /// Runs a program to its end; its output is of no interest.
+    /// Runs a command and returns whether it succeeded, discarding its output.
     async fn succeeds(&self, command: &[&str]) -> Result<bool> {
         let (_writer, mut reader) = self.exec(command, false).await?;
         loop {
@@ -109,7 +109,7 @@ impl<'a> Container<'a> {
     }
 }
 
-/// What the container's `tar` said when it failed.
+/// The captured stderr of the container's `tar`.
 #[derive(Default)]
 struct Stderr(Vec<u8>);
 
@@ -152,7 +152,7 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
     let sending = async {
         while let Some(piece) = queue.recv().await {
             if writer.send(channel::STDIN, piece).await.is_err() {
-                // Why is told by the other direction. What cannot be sent need not be packed.
+                // The receiving half reports the cause. Dropping the queue stops the archiver.
                 drop(queue);
                 return std::future::pending().await;
             }
@@ -209,7 +209,7 @@ struct Copied {
 impl Copied {
     fn finish(self, context: &Context) -> Result<()> {
         if self.exit_code.unwrap_or(0) == 0 {
-            // tar tells on stderr that it leaves slashes out, as kubectl shows it.
+            // Like kubectl, pass on tar's notice that it removes leading slashes.
             context.console.write_error(&self.stderr.0);
             for warning in self.unpacked.map_err(|error| CliError::message(error.to_string()))? {
                 context.console.error_line(&warning);
@@ -232,7 +232,7 @@ async fn receive((_writer, mut reader): Duplex, from: &str, to: &Path) -> Result
             Ok(Received::Data { channel: channel::STDERR, data }) => stderr.add(&data),
             Ok(Received::Data { data, .. }) => {
                 if pieces.send(data).await.is_err() {
-                    // Who unpacks has failed; that is told below.
+                    // The extraction failed, which is reported below.
                     break Ok(Some(0));
                 }
             }
@@ -242,7 +242,7 @@ async fn receive((_writer, mut reader): Duplex, from: &str, to: &Path) -> Result
         }
     };
     drop(pieces);
-    // Where the copy is begun anew, nothing may write on.
+    // Wait for the extraction, so that it cannot write during a retry.
     let unpacked = unpacking.await.map_err(|error| CliError::message(format!("cannot unpack: {error}")))?;
     Ok(Copied { exit_code: ended?, stderr, unpacked })
 }

@@ -306,7 +306,7 @@ const STATUSES: [(&str, &str); 9] = [
     ("Service", r#"{"loadBalancer": {}}"#),
 ];
 
-/// Creates an object that another command made; `done` says what became of it (`exposed`).
+/// Creates an object that another command generated; `done` is the verb to report (`exposed`).
 pub(super) async fn made(
     object: &Value,
     manager: &str,
@@ -380,7 +380,7 @@ async fn create(
     submit(row, namespace, object, source, common, (MANAGER, "created"), context).await
 }
 
-/// Creates an object as the field manager, and says what was done.
+/// Creates an object under the field manager, and reports it.
 async fn submit(
     row: &'static KindRow,
     namespace: &str,

@@ -1,4 +1,4 @@
-//! `kubus debug`: a container made for looking into a pod, a copy of a pod, or a node.
+//! `kubus debug`: runs a debug container in a pod, in a copy of a pod, or on a node.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_debug/>
 
 mod copy;
@@ -22,7 +22,7 @@ use profile::Profile;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How long a node may say nothing of a container it should start. A kubelet does so within a second.
+/// Timeout for the node to report a status for the new container. A kubelet does so within a second.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Debug a pod with an ephemeral container or a copy, or a node with a debugging pod
@@ -208,7 +208,7 @@ impl Work<'_> {
         self.args.env.iter().map(variable).collect()
     }
 
-    /// The name that the flags give, or a new one.
+    /// The container name from the flags, or a generated one.
     fn container_name(&self, pod: &Value) -> String {
         if !self.args.container.is_empty() {
             return self.args.container.clone();
@@ -223,7 +223,7 @@ impl Work<'_> {
         }
     }
 
-    /// Rights that the profile gives are worth little to a user who is not root.
+    /// Warns that the profile's capabilities have little effect for a non-root user.
     fn warn_of_user(&self, pod: &Value, container: &Value) {
         let user = |context: &Value| context["runAsUser"].as_i64();
         let (whole, own) = (&pod["spec"]["securityContext"], &container["securityContext"]);

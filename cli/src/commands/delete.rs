@@ -188,7 +188,7 @@ async fn find(args: &DeleteArgs, context: &Context, errors: &mut Vec<CliError>) 
     Ok(deletions)
 }
 
-/// Deletes one object, says so, and gives its uid.
+/// Deletes one object, reports it, and returns its UID.
 async fn delete(args: &DeleteArgs, object: &Deletion, options: &Value, context: &Context) -> Result<Option<String>> {
     let Deletion { row, namespace, name, .. } = object;
     let answer = if args.dry_run.is_client() {

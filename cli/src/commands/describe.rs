@@ -65,7 +65,7 @@ pub async fn run(args: DescribeArgs, context: &Context) -> Result<()> {
     CliError::all(errors)
 }
 
-/// Objects whose names begin with the one name that was given and is nobody's.
+/// Finds objects by name prefix, when a single name was given and no object has it.
 async fn by_prefix(
     named: &ResourceArgs,
     found: &[Selected],

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 /// How often an object that keeps changing is read again before it is compared without a lock.
 const CONFLICT_LIMIT: usize = 4;
-/// Exit code where nothing could be compared; 1 says that there are differences.
+/// Exit code for errors; 1 means that there are differences.
 const FAILED: i32 = 2;
 
 /// Show what apply would change; exits with 1 if there are differences
@@ -97,7 +97,7 @@ async fn compare(args: &DiffArgs, context: &Context) -> Result<()> {
     directories.compare(context)
 }
 
-/// Writes an object as it is and as it would be; gives the object as it is.
+/// Writes the live and merged versions of an object, and returns the live one.
 async fn one(
     args: &DiffArgs,
     manifest: &Manifest,
@@ -127,7 +127,7 @@ async fn one(
     }
 }
 
-/// The object as it would be, says the server, which stores nothing.
+/// The result of applying the manifest, from a server-side dry run.
 async fn merged(
     args: &DiffArgs,
     manifest: &Manifest,
@@ -162,7 +162,7 @@ async fn merged(
     context.patch(&target, merge::language(row), &patch, query).await
 }
 
-/// Writes both versions of an object into the folders that are compared.
+/// Writes both versions of an object into the directories that are compared.
 fn write(
     args: &DiffArgs,
     directories: &Directories,

@@ -114,7 +114,7 @@ async fn drain(args: &DrainArgs, node: &str, context: &Context) -> Result<()> {
     CliError::all(ended.into_iter().filter_map(Result::err).collect())
 }
 
-/// Whether a pod's end is overdue by more than `limit_seconds`, so that nobody waits for it; 0 waits for all.
+/// Whether a pod's deletion is overdue by more than `limit_seconds`, so that the drain skips it; 0 waits for all.
 fn is_stuck(pod: &Value, limit_seconds: u32, now: Timestamp) -> bool {
     let due = pod["metadata"]["deletionTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
     limit_seconds > 0 && due.is_some_and(|due| now.duration_since(due).as_secs() > i64::from(limit_seconds))
@@ -136,7 +136,7 @@ async fn remove(args: &DrainArgs, pod: &Value, context: &Context) -> Result<()> 
     for _ in 0..BUDGET_ATTEMPT_LIMIT {
         match ask(args, namespace, name, &options, context).await {
             Ok(()) => break,
-            // Somebody else was faster.
+            // The pod was already deleted or replaced.
             Err(error) if error.is(Reason::NotFound) || error.is(Reason::Conflict) => return Ok(()),
             Err(error) if error.is(Reason::TooManyRequests) => {
                 context.console.error_line(&format!(

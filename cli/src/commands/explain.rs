@@ -1,4 +1,4 @@
-//! `kubus explain`: what a kind's fields are for, from the server's OpenAPI documents, printed as kubectl prints it.
+//! `kubus explain`: field documentation from the API server's OpenAPI documents, in kubectl's format.
 
 mod fields;
 mod plaintext;

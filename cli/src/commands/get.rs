@@ -185,7 +185,7 @@ fn table_options(args: &GetArgs, output: &Output, row: &KindRow, several_kinds: 
     }
 }
 
-/// Prints the server's tables. Gives whether there was a row.
+/// Prints server-rendered tables, and returns whether there was any row.
 async fn tables(
     args: &GetArgs,
     context: &Context,
@@ -217,7 +217,7 @@ async fn tables(
         printer.add(&table);
         let text = printer.flush();
         if !text.is_empty() {
-            // A table after another stands apart, unless there are no headers to tell them apart by.
+            // Separate tables by a blank line, unless they have no headers.
             context.console.print(&if printed && !args.no_headers { format!("\n{text}") } else { text });
             printed = true;
         }
@@ -235,7 +235,7 @@ fn accepted(args: &GetArgs) -> &'static str {
     if args.server_print { TABLE_ACCEPT } else { codec::JSON }
 }
 
-/// Reads the server's table of all objects of a group, page by page; those that were read before an error stay in it.
+/// Reads all pages of a group's table. Rows that were read before an error stay in `table`.
 async fn collection(args: &GetArgs, context: &Context, group: &Group, query: &Query, table: &mut Value) -> Result<()> {
     let path = ResourcePath::of(group.row, &group.namespace, "", "");
     let chunk_size = args.chunks.chunk_size;
@@ -262,7 +262,7 @@ fn join(table: &mut Value, mut other: Value) {
     }
 }
 
-/// The answer as a Table. A server that has none for the kind has sent the objects themselves.
+/// Converts a response to a Table. A server without table support for the kind sends the objects themselves.
 fn as_table(args: &GetArgs, row: &KindRow, response: Value, context: &Context) -> Value {
     if response["kind"] == "Table" {
         return response;
@@ -297,7 +297,7 @@ fn common_columns(objects: &[Value], context: &Context) -> Value {
     json!({"columnDefinitions": [{"name": "Name", "format": "name"}, {"name": "Age"}], "rows": rows})
 }
 
-/// Prints whole objects. Gives whether anything was printed.
+/// Prints whole objects, and returns whether anything was printed.
 async fn objects(
     args: &GetArgs,
     context: &Context,

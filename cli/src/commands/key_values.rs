@@ -1,4 +1,4 @@
-//! What `label` and `annotate` share: `key=value` and `key-` on a command line, and the patch they make.
+//! The `key=value` and `key-` arguments of `label` and `annotate`, and the patch that they produce.
 
 use crate::error::Result;
 use crate::fail;

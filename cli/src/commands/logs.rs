@@ -135,7 +135,7 @@ pub async fn run(mut args: LogsArgs, context: &Context) -> Result<()> {
     CliError::all(errors)
 }
 
-/// Prints all that one container has said.
+/// Prints the whole log of one container.
 pub(super) async fn of_container(pod: &str, container: &str, context: &Context) -> Result<()> {
     let source = Source { pod: pod.to_owned(), container: container.to_owned() };
     print(&LogsArgs::default(), &source, context).await

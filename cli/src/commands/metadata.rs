@@ -1,4 +1,4 @@
-//! What `label` and `annotate` have in common, which is nearly all.
+//! The shared implementation of `label` and `annotate`.
 
 use super::change::ChangeArgs;
 use super::key_values::KeyValues;
@@ -33,7 +33,7 @@ impl Field {
         if self == Field::Labels { "kubectl-label" } else { "kubectl-annotate" }
     }
 
-    /// Refuses to replace values without being told so.
+    /// Fails if existing values would be replaced without `--overwrite`.
     fn refuse_conflicts(self, conflicts: &[(&str, &str)]) -> Result<()> {
         let texts: Vec<String> =
             conflicts.iter().map(|(key, old)| format!("'{key}' already has a value ({old})")).collect();
@@ -46,7 +46,8 @@ impl Field {
         }
     }
 
-    /// What was done. A label that goes is one too, as in the documents: newer kubectls say `unlabeled`.
+    /// The verb to report. Removing a label also reports `labeled`, as in the Kubernetes documentation; newer kubectl
+    /// prints `unlabeled`.
     fn done(self, before: &Value, after: &Value) -> &'static str {
         match self {
             Field::Annotations => "annotated",

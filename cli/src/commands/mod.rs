@@ -1,4 +1,4 @@
-//! One file a command.
+//! The kubectl-compatible commands, one module each.
 
 pub mod annotate;
 pub mod api_resources;

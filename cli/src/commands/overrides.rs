@@ -1,4 +1,4 @@
-//! `--overrides`: a patch of what a command makes, for fields that have no flag.
+//! `--overrides`: patches a generated object, for fields that have no flag.
 
 use crate::error::{CliError, Result};
 use crate::fail;

@@ -1,4 +1,4 @@
-//! Programs that add commands: `kubus foo bar` runs `kubus-foo-bar` or `kubectl-foo-bar` from the PATH.
+//! Plugins: `kubus foo bar` runs `kubus-foo-bar` or `kubectl-foo-bar` from `PATH`.
 //! <https://kubernetes.io/docs/tasks/extend-kubectl/kubectl-plugins/>
 
 use crate::cluster::Home;
@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
-/// What the names of such programs begin with, ours before kubectl's.
+/// Name prefixes of plugins, in lookup order.
 const PREFIXES: [&str; 2] = ["kubus-", "kubectl-"];
 
 /// Inspect the plugins that add commands to kubus
@@ -33,7 +33,8 @@ enum PluginCommand {
     },
 }
 
-/// Becomes the program that adds the command in `words`. Comes back where there is none, or with why it does not start.
+/// Replaces this process with the plugin for `words`. Returns `None` if there is no such plugin, or the error if it
+/// cannot start.
 pub fn replace(words: &[OsString]) -> Option<CliError> {
     let path = std::env::var_os("PATH")?;
     let (program, taken) = find(words, |name| {
@@ -51,7 +52,7 @@ pub fn replace(words: &[OsString]) -> Option<CliError> {
     Some(CliError::message(format!("{}: {}", program.display(), go_error_text(&error))))
 }
 
-/// The program for the most words, and how many they are. A dash in a word is an underscore in the name.
+/// The plugin that matches the most words, and their count. A dash in a word is an underscore in the file name.
 fn find(words: &[OsString], in_path: impl Fn(&str) -> Option<PathBuf>) -> Option<(PathBuf, usize)> {
     let parts: Vec<String> = words
         .iter()
@@ -134,7 +135,7 @@ fn warnings_of(name: &str, file: &Path, seen: &mut HashMap<String, PathBuf>) -> 
     warnings
 }
 
-/// The command of this program that hides a program of that name.
+/// The built-in command that shadows a plugin of this name.
 fn command_of(name: &str) -> Option<String> {
     let grammar = grammar::command();
     let mut command = &grammar;

@@ -1,4 +1,4 @@
-//! The pods and containers that `logs` and `exec` mean: by name, through a workload, or by label.
+//! Resolves the pods and containers of `logs`, `exec` and similar commands: by name, by workload or by label.
 
 use crate::context::{Context, Query};
 use crate::describe::selector_text;
@@ -62,7 +62,7 @@ pub(super) async fn of_workload(
     if let Some(limit) = pod_timeout.pod_running_timeout {
         let query = Query::new().with("labelSelector", &selector);
         let waiting = wait_for_any(context, &pod::ROW, context.namespace(), query);
-        // That none has come in time is said below.
+        // A timeout is reported below.
         if let Ok(ended) = tokio::time::timeout(limit, waiting).await {
             ended?;
         }
@@ -71,7 +71,7 @@ pub(super) async fn of_workload(
     if pods.is_empty() {
         fail!("timed out waiting for the condition: {word} has no pods");
     }
-    // A pod that runs says more than one that waits.
+    // Prefer running pods.
     pods.sort_by_key(|pod| (pod["status"]["phase"] != "Running", pod["metadata"]["name"].to_string()));
     Ok(pods)
 }
@@ -98,7 +98,7 @@ pub(super) fn containers(pod: &Value, with_init: bool) -> Vec<String> {
         .collect()
 }
 
-/// The container that is meant: the named one, the annotated one, or the first, which is said where there are others.
+/// Chooses the named container, the annotated default, or the first one, which is reported if there are others.
 pub(super) fn container(pod: &Value, named: Option<&str>, quiet: bool, context: &Context) -> Result<String> {
     let all = containers(pod, true);
     if let Some(named) = named {

@@ -75,7 +75,7 @@ pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
         interrupted = tokio::signal::ctrl_c() => interrupted.map_err(CliError::from),
         _ = losses.recv() => Err(CliError::message("lost connection to pod")),
     };
-    // Everybody hears it; who is done already needs not.
+    // Stops all connections; it fails only if they have all finished.
     let _ = stop.send(true);
     let goodbyes = async { while serving.join_next().await.is_some() {} };
     let _ = tokio::time::timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), goodbyes).await;
@@ -153,7 +153,7 @@ struct End {
     stopping: watch::Receiver<bool>,
 }
 
-/// Serves one socket; tells `lost` when the pod is no more.
+/// Accepts connections on one socket, and signals `lost` when the pod is gone.
 async fn serve(socket: TcpListener, end: End, lost: tokio::sync::mpsc::Sender<()>) {
     let mut connections = JoinSet::new();
     let mut stopping = end.stopping.clone();
@@ -191,14 +191,14 @@ async fn connection(local: TcpStream, end: End, lost: tokio::sync::mpsc::Sender<
             };
             end.context.console.error_line(&format!("an error occurred forwarding {from} -> {remote}: {text}"));
             if error.is(Reason::NotFound) {
-                // Somebody else may have said so already.
+                // Another connection may have signalled it already.
                 let _ = lost.try_send(());
             }
         }
     }
 }
 
-/// Carries bytes both ways until both sides have said everything, or one is gone.
+/// Relays bytes in both directions until both sides close or one fails.
 async fn carry(mut local: TcpStream, (mut writer, mut reader): Duplex, mut stopping: watch::Receiver<bool>) {
     let (mut read, mut write) = local.split();
     let up = async {

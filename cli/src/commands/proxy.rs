@@ -1,4 +1,4 @@
-//! `kubus proxy`: the API on a local port, for curl and browsers. It is a gateway of one's own that speaks for its user.
+//! `kubus proxy`: a local gateway that serves the API with the user's credentials, for curl and browsers.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_proxy/>
 
 mod files;
@@ -59,7 +59,7 @@ struct Proxy {
     prefix: Prefix,
     /// What is served beside the API.
     files: Option<Files>,
-    /// Who is meant where a request does not say.
+    /// Authentication and impersonation headers for requests that have none.
     headers: HeaderMap,
 }
 
@@ -79,7 +79,7 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
     let proxy = Arc::new(Proxy { gateway, filter, prefix, files, headers });
     let interrupted = tokio::signal::ctrl_c();
     if let Some(path) = &args.unix_socket {
-        // A socket that nobody serves any more is in the way.
+        // Remove a stale socket file.
         let _ = std::fs::remove_file(path);
         let socket = UnixListener::bind(path).map_err(|error| cannot_listen(&path.display(), &error))?;
         context.console.line(&format!("Starting to serve on {}", path.display()));
@@ -109,7 +109,7 @@ fn cannot_listen(address: &dyn std::fmt::Display, error: &std::io::Error) -> Cli
     CliError::message(format!("listen {address}: {}", crate::error::go_error_text(error)))
 }
 
-/// What HTTP says of who asks.
+/// The HTTP headers that identify the user.
 fn headers_of(on_behalf: &OnBehalf) -> Result<HeaderMap> {
     let mut pairs: Vec<(String, &str)> = Vec::new();
     let authorization = match &on_behalf.credential {
@@ -168,7 +168,7 @@ impl Proxy {
         *request.uri_mut() = uri;
         let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
         let host = host.or_else(|| request.uri().host()).unwrap_or_default();
-        // Only browsers say where a request comes from, and only WebSockets are not guarded by them.
+        // Only browsers send `Origin`, and they enforce the same-origin policy for everything but WebSockets.
         let page = request.headers().get(header::ORIGIN).filter(|_| request.headers().contains_key(header::UPGRADE));
         let passes = |filter: &Filter| {
             filter.accepts(request.method().as_str(), request.uri().path(), host)

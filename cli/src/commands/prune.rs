@@ -1,4 +1,4 @@
-//! Objects that were applied once and that no file names any more: what `apply --prune` deletes and `diff --prune` shows.
+//! Finds applied objects that are no longer in any manifest, for `apply --prune` and `diff --prune`.
 
 use super::apply::LAST_APPLIED;
 use crate::context::{Context, Query};
@@ -9,7 +9,7 @@ use kubus_proto::{KindRow, kinds};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Kinds that are looked through where nobody names others.
+/// Kinds that are pruned unless `--prune-allowlist` is given.
 const KINDS: [(&str, &str); 16] = [
     ("v1", "ConfigMap"),
     ("v1", "Endpoints"),

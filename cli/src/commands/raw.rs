@@ -1,4 +1,4 @@
-//! `--raw`: an address of the API as it is, and its answer as it comes.
+//! `--raw`: sends a request to an API path and prints the response unchanged.
 
 mod streams;
 
@@ -14,7 +14,7 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use serde_json::Value;
 
-/// Asks for `address` (a path with or without a query) and prints the answer.
+/// Sends a `GET` for `address`, a path with an optional query, and prints the response.
 pub async fn get(address: &str, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
     if asks_to_watch(query) && ProxyPath::cut(path).is_none() {
@@ -63,7 +63,7 @@ pub async fn send_file(
     send(method, address, documents.pop(), context).await
 }
 
-/// Sends a request and prints the answer.
+/// Sends a request and prints the response.
 pub async fn send(method: Method, address: &str, body: Option<Value>, context: &Context) -> Result<()> {
     let (path, query) = checked(address)?;
     if let Some(cut) = ProxyPath::cut(path) {

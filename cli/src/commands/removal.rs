@@ -1,4 +1,4 @@
-//! How objects are deleted: by `delete`, and by commands that delete one to create it anew.
+//! Deletion, shared by `delete` and the commands that delete and recreate an object.
 
 use super::dry_run::DryRunArgs;
 use crate::context::{Context, Target};
@@ -47,7 +47,7 @@ impl RemovalArgs {
         self.options_with(self.grace()?, context)
     }
 
-    /// The same where the object is created anew: that waits until the old one has ended in its own time.
+    /// Delete options for recreating an object, which waits for the old one to terminate gracefully.
     pub fn options_to_recreate(&self, context: &Context) -> Result<Value> {
         self.options_with(Some(self.grace_period.max(1)).filter(|_| self.grace_period >= 0), context)
     }
@@ -103,7 +103,7 @@ pub async fn wait_until_gone(
     .map(|_| ())
 }
 
-/// Says that an object is deleted, in the documents' words: newer kubectls add the namespace.
+/// Reports a deletion as the Kubernetes documentation shows it; newer kubectl adds the namespace.
 pub fn report_deletion(
     target: &Target<'_>,
     is_forced: bool,

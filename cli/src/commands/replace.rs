@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Field manager of what was replaced.
 const MANAGER: &str = "kubectl-replace";
-/// How long an object that is replaced by force may take to go, where nobody says.
+/// Default timeout for the deletion in `replace --force`.
 const GONE_LIMIT: Duration = Duration::from_secs(300);
 
 /// Replace existing resources with the contents of manifests
@@ -84,7 +84,7 @@ async fn one(args: &ReplaceArgs, manifest: &Manifest, context: &Context) -> Resu
         let target =
             Target::of(row, &namespace, manifest.name()).in_version_of(&manifest.object).subresource(&args.subresource);
         if object["metadata"]["resourceVersion"].as_str().is_none_or(str::is_empty) {
-            // A file that does not say which version it means replaces whichever is there.
+            // A manifest without a resourceVersion replaces the current version.
             match context.get_as(&target).await {
                 Ok(there) => object["metadata"]["resourceVersion"] = there["metadata"]["resourceVersion"].clone(),
                 Err(error) if error.is(Reason::NotFound) => {}
@@ -97,9 +97,9 @@ async fn one(args: &ReplaceArgs, manifest: &Manifest, context: &Context) -> Resu
     args.change.report(row, &object, "replaced", context)
 }
 
-/// Deletes every object, waits until it is gone, and creates it anew.
+/// Deletes every object, waits until it is gone, and recreates it.
 async fn by_force(args: &ReplaceArgs, manifests: &[Manifest], context: &Context) -> Result<()> {
-    // Told before anything is deleted, which could not be created anew afterwards.
+    // Check before deleting anything, since an object without a name could not be recreated.
     if let Some(manifest) = manifests.iter().find(|manifest| manifest.name().is_empty()) {
         fail!("error when deleting {:?}: {EMPTY_NAME}", manifest.source);
     }

@@ -96,7 +96,7 @@ impl TargetArgs {
         Ok((found.collect(), errors))
     }
 
-    /// Changes every object that is named; `done` says so (`image updated`).
+    /// Changes every selected object; `done` is the verb to report (`image updated`).
     async fn change(
         &self,
         words: &[String],

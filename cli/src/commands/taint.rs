@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// Field manager of taints.
 const MANAGER: &str = "kubectl-taint";
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
-/// How often a node that somebody else changes meanwhile is read again.
+/// Maximum attempts to update a node that is modified concurrently.
 const ATTEMPT_LIMIT: usize = 8;
 
 /// Add, change or remove taints on nodes
@@ -120,7 +120,7 @@ fn parse(words: &[String]) -> Result<Changes> {
     Ok(changes)
 }
 
-/// Changes a node's taints; says what was done.
+/// Changes a node's taints, and returns the verb to report.
 fn apply(node: &mut Value, changes: &Changes, overwrite: bool) -> Result<&'static str> {
     let mut taints = node["spec"]["taints"].as_array().cloned().unwrap_or_default();
     let is = |taint: &Value, wanted: &Taint| {

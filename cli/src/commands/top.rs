@@ -1,5 +1,4 @@
-//! `kubus top node|pod`: what nodes and pods use.
-//! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_top/>
+//! `kubus top node|pod`: CPU and memory usage. <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_top/>
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -16,7 +15,7 @@ use serde_json::Value;
 
 /// A pod that is older than this should have metrics.
 const METRICS_DELAY: SignedDuration = SignedDuration::from_mins(2);
-/// What stands for a number that nobody knows.
+/// Placeholder for a missing metric.
 const UNKNOWN: &str = "<unknown>";
 
 /// Show the CPU and memory usage of nodes or pods
@@ -245,7 +244,7 @@ async fn pods(args: PodArgs, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Says why there is nothing to show.
+/// Explains why there are no metrics to show.
 async fn nothing(args: &PodArgs, namespace: &str, context: &Context) -> Result<()> {
     let pods = list_all(context, &pod::ROW, namespace, args.selectors.query()?, CHUNK_SIZE).await?.items;
     if pods.is_empty() {

@@ -38,6 +38,6 @@ pub async fn run(args: VersionArgs, context: &Context) -> Result<()> {
         Output::Yaml | Output::Json => context.console.print(&output.render(&version)?),
         _ => fail!("--output must be 'yaml' or 'json'"),
     }
-    // The client's version is told even where no server answers.
+    // The client version is printed even if the API server does not respond.
     server.map(|_| ())
 }

@@ -80,7 +80,7 @@ impl Condition {
             Condition::Status { name, value } => {
                 object["status"]["conditions"].as_array().into_iter().flatten().any(|condition| {
                     let text = |key: &str| condition[key].as_str().unwrap_or_default().to_lowercase();
-                    // What was observed before the object changed says nothing about it.
+                    // A condition that was observed at an older generation does not count.
                     let observed = condition["observedGeneration"].as_i64();
                     let observed = observed.or(object["status"]["observedGeneration"].as_i64());
                     let is_late = observed < object["metadata"]["generation"].as_i64() && observed.is_some();

@@ -1,4 +1,4 @@
-//! `kubus why`: what keeps a resource from being as it should be. kubectl has nothing like it.
+//! `kubus why`: diagnoses unhealthy resources. kubectl has no equivalent.
 
 use crate::context::Context;
 use crate::error::{CliError, Result};

@@ -55,7 +55,7 @@ pub(super) fn describe_role(role: &Value, out: &mut Description) {
     }
 }
 
-/// Each resource of each rule by itself, with the verbs that all rules give for it.
+/// One line per resource, with the verbs that all rules grant on it.
 fn lines(rules: &[Value]) -> Vec<Line> {
     let texts = |value: &Value| list(value).iter().map(text).collect::<Vec<String>>();
     let mut resources: BTreeMap<[String; 3], Vec<String>> = BTreeMap::new();

@@ -1,9 +1,9 @@
-//! Description of kinds that have none of their own: every field, with words for its name.
+//! The fallback description for other kinds: every field, with its name split into words.
 
 use super::writer::{Description, text};
 use serde_json::Value;
 
-/// Fields that stand at the top or say nothing to a reader.
+/// Metadata fields that are printed in the header or hidden.
 const SKIPPED: [&str; 5] = ["name", "namespace", "labels", "annotations", "managedFields"];
 
 /// Keys whose words are not those of their letters.

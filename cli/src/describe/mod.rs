@@ -1,4 +1,4 @@
-//! What `describe` prints, one file a kind: pure texts of objects that were read before.
+//! The output of `describe`, one module per kind. The modules format objects that were already fetched.
 
 mod access;
 mod batch;

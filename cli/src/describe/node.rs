@@ -1,4 +1,4 @@
-//! Description of a Node: what it is, what it has, and who uses it.
+//! Description of a Node: its system information, capacity and pods.
 
 use super::pod::is_terminated;
 use super::writer::{Description, list, map, or_none, text};
@@ -69,7 +69,7 @@ pub(super) fn describe(node: &Value, lease: Option<&Value>, pods: &[Value], out:
     describe_pods(status, &pods, out);
 }
 
-/// What the ROLES column says.
+/// The value of the ROLES column.
 fn roles(object: &Value, out: &Description) -> String {
     let column = node::ROW.columns.iter().position(|column| column.name == "Roles");
     let cells = (node::ROW.cells)(object, out.now);

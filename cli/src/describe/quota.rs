@@ -74,7 +74,7 @@ fn describe_ranges(ranges: &[&Value], indent: &str, out: &mut Description) {
     }
 }
 
-/// Adds what the quotas and limit ranges of a namespace say to its description.
+/// Adds a namespace's ResourceQuotas and LimitRanges to its description.
 pub(super) fn describe_budgets(quotas: &[Value], ranges: &[Value], out: &mut Description) {
     out.line(0, "");
     if quotas.is_empty() {

@@ -1,4 +1,4 @@
-//! What belongs to a described object: its events, what it controls, what it names.
+//! Fetches the objects related to a described one: its events, dependents and references.
 
 use super::ingress::Backends;
 use super::writer::{list, selector_text, text};

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// Addresses that are named; of the others only the number.
 const ADDRESS_LIMIT: usize = 3;
 
-/// Adds the service; `slices` say where it leads to.
+/// Describes a Service; `slices` are its EndpointSlices.
 pub(super) fn describe(service: &Value, slices: &[Value], out: &mut Description) {
     let spec = &service["spec"];
     out.head(service);

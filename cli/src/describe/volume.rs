@@ -4,7 +4,7 @@ use super::container::Indent;
 use super::writer::{Description, list, or_none, text};
 use serde_json::Value;
 
-/// What a kind of volume says: its key, what it is, and its fields with their keys and what stands for nothing.
+/// A volume type: its key, its description, and its fields, each with a key and a placeholder for when it is unset.
 type Row = (&'static str, &'static str, &'static [(&'static str, &'static str, &'static str)]);
 
 const VOLUMES: &[Row] = &[

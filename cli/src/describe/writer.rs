@@ -1,4 +1,4 @@
-//! The text under construction: levels, aligned columns, labels, annotations, times.
+//! Builds a description: indentation, aligned columns, labels, annotations and times.
 
 use crate::context::Context;
 use crate::printer::tabwriter::TabWriter;

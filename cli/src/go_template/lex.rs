@@ -1,4 +1,4 @@
-//! Cuts a template into tokens.
+//! The template lexer.
 
 use kubus_proto::go_format::quoted;
 
@@ -45,7 +45,7 @@ pub(super) enum Kind {
     Assign,
     /// Nothing follows.
     End,
-    /// The text says what is wrong; nothing follows.
+    /// A lexing error, with the message as its text. It is the last token.
     Wrong,
 }
 
@@ -181,7 +181,7 @@ impl<'t> Lexer<'t> {
         rest.starts_with("}}").then_some((2, false))
     }
 
-    /// Everything up to the closing braces; gives whether they take the blanks behind them away.
+    /// Lexes up to the closing braces, and returns whether they trim the whitespace that follows.
     fn action(&mut self) -> Result<bool, String> {
         self.parens = 0;
         loop {

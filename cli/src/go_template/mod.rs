@@ -1,6 +1,6 @@
-//! Go's templates, for `-o go-template=…`: <https://pkg.go.dev/text/template>.
+//! Go templates, for `-o go-template=…`: <https://pkg.go.dev/text/template>.
 //!
-//! Own code: no crate that is kept up reads them with text/template's rules and words for errors, on which scripts rely.
+//! Implemented here because no maintained crate has text/template's rules and error messages, which scripts rely on.
 
 mod format;
 mod functions;

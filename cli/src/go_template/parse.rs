@@ -1,4 +1,4 @@
-//! Turns tokens into a tree.
+//! The template parser.
 
 use super::TemplateError;
 use super::functions::is_function;
@@ -51,7 +51,7 @@ fn number(text: &str) -> Option<Number> {
 /// What stands between two texts.
 enum Parsed {
     Node(Node),
-    /// A definition, which prints nothing.
+    /// A `define` block, which produces no output.
     Nothing,
     Else,
     End,

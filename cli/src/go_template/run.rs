@@ -1,4 +1,4 @@
-//! Fills templates in.
+//! Executes templates.
 
 use super::TemplateError;
 use super::functions::{Function, function};

@@ -1,4 +1,4 @@
-//! What a template consists of, and how errors quote it.
+//! The template syntax tree, and its formatting in error messages.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Formatter, Result};
@@ -57,7 +57,7 @@ pub(super) struct Command {
 /// A value.
 #[derive(Clone, Debug)]
 pub(super) struct Operand {
-    /// Where errors say it is.
+    /// The position that errors report.
     pub at: usize,
     pub term: Term,
 }

@@ -1,4 +1,4 @@
-//! What templates work with: values of the object, and those that the template makes.
+//! Template values: data from the object, and values that the template computes.
 
 use kubus_proto::go_format;
 use serde_json::{Map, Value as Json};

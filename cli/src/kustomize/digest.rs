@@ -1,4 +1,4 @@
-//! The hash at the end of a generated name: with the content the name changes, so that pods which use it are replaced.
+//! The hash suffix of generated names. It changes with the content, so that pods that use the object are replaced.
 
 use super::names;
 use super::resource::Resource;

@@ -1,31 +1,31 @@
-//! A folder that a kustomization reads from: nothing remote, and nothing outside of it but other kustomizations, unless
-//! the user says so.
+//! The directory of a kustomization. Remote resources are rejected, and so are files outside it unless the load
+//! restrictor is off. Other kustomizations may be anywhere.
 
 use super::KustomizeError;
 use super::file::{self, Kustomization};
 use std::path::{Path, PathBuf};
 
-/// What the file may be called.
+/// Accepted names of the kustomization file.
 const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 
-/// One folder.
+/// A kustomization's directory.
 pub(super) struct Directory {
-    /// Without links in it.
+    /// Its canonical path.
     pub(super) path: PathBuf,
-    /// Whether files may lie outside of it.
+    /// Whether files outside it may be read.
     is_open: bool,
 }
 
-/// What a kustomization names as a resource.
+/// An entry of `resources` or `components`.
 pub(super) enum Entry {
-    /// Text of a file with objects.
+    /// The content of a manifest file.
     File(String),
     /// Another kustomization.
     Directory(Directory),
 }
 
 impl Directory {
-    /// The folder at a path; where it `is_open`, files may lie outside of it.
+    /// Opens the directory at `path`. If it `is_open`, files outside it may be read.
     pub(super) fn at(path: &Path, is_open: bool) -> Result<Self, KustomizeError> {
         let wrong = |reason: String| KustomizeError::NotAFolder(format!("'{}': {reason}", path.display()));
         let path = path.canonicalize().map_err(|error| wrong(error.to_string()))?;
@@ -35,7 +35,7 @@ impl Directory {
         Ok(Self { path, is_open })
     }
 
-    /// Its `kustomization.yaml`.
+    /// Reads its `kustomization.yaml`.
     pub(super) fn kustomization(&self) -> Result<Kustomization, KustomizeError> {
         let shown = self.path.display().to_string();
         let there: Vec<&str> = FILE_NAMES.into_iter().filter(|name| self.path.join(name).is_file()).collect();
@@ -46,7 +46,7 @@ impl Directory {
         }
     }
 
-    /// What `resources` or `components` names.
+    /// Resolves an entry of `resources` or `components`.
     pub(super) fn entry(&self, name: &str) -> Result<Entry, KustomizeError> {
         let path = self.path.join(name);
         if path.is_dir() {
@@ -58,12 +58,12 @@ impl Directory {
         self.text("accumulating resources", name).map(Entry::File)
     }
 
-    /// Whether `name` is a file here.
+    /// Whether `name` is a file in this directory.
     pub(super) fn has(&self, name: &str) -> bool {
         self.path.join(name).is_file()
     }
 
-    /// Bytes of a file in the folder or below.
+    /// Reads a file in or below the directory.
     pub(super) fn bytes(&self, doing: &'static str, name: &str) -> Result<Vec<u8>, KustomizeError> {
         let wrong = |reason: String| KustomizeError::File { doing, file: name.to_owned(), reason };
         let path = self.path.join(name).canonicalize().map_err(|error| wrong(error.to_string()))?;
@@ -73,7 +73,7 @@ impl Directory {
         std::fs::read(path).map_err(|error| wrong(error.to_string()))
     }
 
-    /// Text of a file in the folder or below.
+    /// Reads a UTF-8 file in or below the directory.
     pub(super) fn text(&self, doing: &'static str, name: &str) -> Result<String, KustomizeError> {
         String::from_utf8(self.bytes(doing, name)?).map_err(|_| KustomizeError::File {
             doing,
@@ -83,7 +83,7 @@ impl Directory {
     }
 }
 
-/// Whether a name is that of a repository or page and not of a file: `https://…`, `git@…`, `github.com/…`, `…?ref=…`.
+/// Whether a name is a Git repository or URL: `https://…`, `git@…`, `github.com/…`, `…?ref=…`.
 fn is_remote(name: &str) -> bool {
     let host = name.split('/').next().unwrap_or_default();
     let known_host = ["github.com", "gitlab.com", "bitbucket.org"].iter().any(|known| host.ends_with(known));

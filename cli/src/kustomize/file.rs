@@ -1,4 +1,4 @@
-//! What stands in a `kustomization.yaml`.
+//! The schema of `kustomization.yaml`.
 
 use super::KustomizeError;
 use crate::resource_args::closest_match;
@@ -20,7 +20,7 @@ pub(super) struct Kustomization {
     #[serde(rename = "metadata")]
     _metadata: Value,
     pub(super) resources: Vec<String>,
-    /// An old word for folders among `resources`.
+    /// Deprecated form of directories in `resources`.
     pub(super) bases: Vec<String>,
     pub(super) components: Vec<String>,
     pub(super) namespace: String,
@@ -141,7 +141,7 @@ pub(super) enum Behavior {
     Create,
     /// Its data goes.
     Replace,
-    /// Its data stays where nothing new is said.
+    /// Merges the new keys into the existing data.
     Merge,
 }
 

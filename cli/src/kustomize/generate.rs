@@ -1,4 +1,4 @@
-//! Config maps and secrets that a kustomization makes of files and texts.
+//! The ConfigMap and Secret generators.
 
 use super::directory::Directory;
 use super::file::{Behavior, Generator, GeneratorOptions, Kustomization, Texts};
@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 /// Longest line of a secret's value.
 const BASE64_LINE: usize = 70;
 
-/// Makes what the generators say, or changes what is there.
+/// Runs the generators, which create objects or change existing ones.
 pub(super) fn add(
     file: &Kustomization,
     directory: &Directory,

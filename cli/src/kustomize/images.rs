@@ -4,10 +4,10 @@ use super::file::Image;
 use super::resource::Resource;
 use serde_json::{Value, json};
 
-/// Sets images wherever containers or volumes are listed, those of custom kinds among them.
+/// Sets images in every list of containers or volumes, including those of custom resources.
 pub(super) fn set(images: &[Image], resources: &mut [Resource]) {
     for image in images {
-        // A definition speaks of containers without having any.
+        // A CRD's schema has `containers` fields that are not containers.
         let others = resources.iter_mut().filter(|resource| resource.kind() != "CustomResourceDefinition");
         others.for_each(|resource| set_below(image, &mut resource.object));
     }

@@ -1,4 +1,4 @@
-//! One kustomization on top of those it names.
+//! Builds one kustomization on top of those that it references.
 
 use super::directory::{Directory, Entry};
 use super::file::Kustomization;
@@ -7,19 +7,20 @@ use super::{KustomizeError, generate, images, labels, names, patches, replicas};
 use crate::yaml::parse_documents_1_2;
 use std::path::PathBuf;
 
-/// The resources of a folder's kustomization, changed as it says.
+/// Builds the resources of a directory's kustomization.
 pub(super) fn build(directory: &Directory, warnings: &mut Vec<String>) -> Result<Vec<Resource>, KustomizeError> {
     Builder { open: Vec::new(), warnings }.add(directory, Vec::new())
 }
 
 struct Builder<'a> {
-    /// Folders whose kustomizations are being read, the outermost first.
+    /// Directories that are being built, outermost first, for cycle detection.
     open: Vec<PathBuf>,
     warnings: &'a mut Vec<String>,
 }
 
 impl Builder<'_> {
-    /// What the kustomization of `folder` makes. A component starts with all that is there already and changes it too.
+    /// Builds the kustomization in `directory`. A component receives the resources built so far and transforms them
+    /// too.
     fn add(&mut self, directory: &Directory, mut resources: Vec<Resource>) -> Result<Vec<Resource>, KustomizeError> {
         if self.open.contains(&directory.path) {
             return Err(KustomizeError::Cycle(directory.path.display().to_string()));

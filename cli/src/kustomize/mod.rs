@@ -28,19 +28,19 @@ use std::path::Path;
 /// Why a kustomization cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum KustomizeError {
-    /// There is no such folder.
+    /// The path is not a directory.
     #[error("must build at directory: not a valid directory: {0}")]
     NotAFolder(String),
-    /// The folder holds no kustomization.
+    /// The directory has no kustomization file.
     #[error("unable to find one of 'kustomization.yaml', 'kustomization.yml' or 'Kustomization' in directory '{0}'")]
     NoKustomization(String),
-    /// The folder holds several kustomizations.
+    /// The directory has several kustomization files.
     #[error("Found multiple kustomization files: {0}")]
     SeveralKustomizations(String),
-    /// It says nothing.
+    /// The kustomization file is empty.
     #[error("{0} is empty")]
     Empty(String),
-    /// It says something that is not understood.
+    /// The kustomization file is invalid.
     #[error("invalid Kustomization: {0}")]
     Invalid(String),
     /// It names something on another machine.
@@ -65,7 +65,7 @@ pub enum KustomizeError {
     /// Two objects are called the same.
     #[error("may not add resource with an already registered id: {0}")]
     Twice(String),
-    /// A generator cannot do what it is told.
+    /// A generator failed.
     #[error("{kind} generator {name:?}: {reason}")]
     Generator {
         /// What it makes.
@@ -100,12 +100,12 @@ pub struct Built {
     pub warnings: Vec<String>,
 }
 
-/// Builds the kustomization of a folder.
+/// Builds the kustomization in a directory.
 pub fn build(directory: &Path) -> Result<Built, KustomizeError> {
     build_in(&Directory::at(directory, false)?)
 }
 
-/// The same for one that names files outside of its folder, which one must trust.
+/// Like [`build`], but allows files outside the directory. Use it only for trusted kustomizations.
 pub fn build_unrestricted(directory: &Path) -> Result<Built, KustomizeError> {
     build_in(&Directory::at(directory, true)?)
 }

@@ -1,4 +1,4 @@
-//! Names and namespaces that a kustomization changes, and all that refers to them.
+//! Changes names and namespaces, and updates the references to them.
 
 use super::file::Kustomization;
 use super::path::{self, visit};

@@ -1,4 +1,4 @@
-//! The order in which objects are created: what others need comes first.
+//! The order in which objects are created: dependencies first.
 
 use super::resource::Resource;
 
@@ -27,7 +27,7 @@ const FIRST: [&str; 22] = [
     "CronJob",
     "PodDisruptionBudget",
 ];
-/// Kinds that would refuse the others while whoever they ask is not there.
+/// Webhook configurations come last, because they would reject other objects while their backend is not running.
 const LAST: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 
 /// Sorts by kind, then by group, version, namespace and name; what has none of one comes after those that have.

@@ -1,4 +1,4 @@
-//! Patches of a kustomization: pieces of objects, and lists of JSON patch operations (RFC 6902).
+//! Patches of a kustomization: strategic merge patches and JSON patches (RFC 6902).
 
 use super::KustomizeError;
 use super::directory::Directory;
@@ -79,7 +79,7 @@ fn wrong(patch: &str, reason: &str) -> KustomizeError {
     KustomizeError::Patch { patch: patch.to_owned(), reason: reason.to_owned() }
 }
 
-/// Merges a piece of an object into a resource, which becomes null where the patch says to delete it.
+/// Applies a strategic merge patch to a resource, which becomes null if the patch deletes it.
 fn merge_into(
     resource: &mut Resource,
     patch: &Value,

@@ -1,4 +1,4 @@
-//! Reaches into objects by paths such as `spec/template/spec/containers[]/image`.
+//! Accesses fields by paths such as `spec/template/spec/containers[]/image`.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! Where objects refer to others by name.
+//! The fields in which objects reference others by name.
 
 /// How a reference is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-//! An object on its way through the layers, with what it was called in those below.
+//! An object being built, with the names that it had in lower layers.
 
 use super::path;
 use serde_json::{Value, json};
 
-/// What tells objects of one kind apart.
+/// Identifies an object among those of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Id {
     pub(super) name: String,

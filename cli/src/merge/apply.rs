@@ -1,4 +1,4 @@
-//! Strategic merge patches applied here: to files (`patch --local`, kustomizations) and in dry runs.
+//! Applies strategic merge patches locally: for `patch --local`, kustomizations and client-side dry runs.
 //! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md>
 
 use kubus_proto::merge_keys::{MergeType, Rule};
@@ -13,7 +13,7 @@ pub enum PatchError {
     /// `$patch: …`
     #[error("unknown patch type: {0}")]
     Directive(String),
-    /// An item that cannot be told from others.
+    /// A list item lacks its merge key.
     #[error("{item} does not contain declared merge key: {key}")]
     NoMergeKey {
         /// The item of the patch.
@@ -151,7 +151,7 @@ impl Merger {
         Ok(first)
     }
 
-    /// Whether two items are one. The apiserver tells ports apart by their number alone, kustomize by the protocol too.
+    /// Whether two list items are the same. The API server matches ports by number alone, kustomize also by protocol.
     fn is_same(&self, key: &str, old: &Value, new: &Value) -> bool {
         let protocol = |item: &Value| item["protocol"].as_str().unwrap_or("TCP").to_owned();
         let looks_closer = self.new_items == NewItems::First && matches!(key, "port" | "containerPort");

@@ -77,7 +77,7 @@ fn diff_field(
             let items = diff_lists(merge_key, item, retain_keys, old, new, direction);
             let order =
                 |items: &[Value]| -> Vec<Value> { items.iter().map(|i| json!({merge_key: i[merge_key]})).collect() };
-            // The order is said only by those who say what the list holds, and where it is another than before.
+            // Emit the order only in a patch that has additions, and only if the order changed.
             let ordered_differently = direction.additions() && {
                 let kept: Vec<Value> = order(old).into_iter().filter(|i| order(new).contains(i)).collect();
                 kept != order(new)
@@ -174,7 +174,7 @@ pub(super) fn combine(kind: &MergeType, patch: &mut Map<String, Value>, deletion
                     }
                 }
             }
-            // Said by both: the addition knows better (a set's order, a value that was replaced).
+            // If both patches have the key, the addition wins (a list's order, a replaced value).
             _ => {}
         }
     }

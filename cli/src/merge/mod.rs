@@ -16,8 +16,7 @@ use serde_json::Value;
 #[doc(hidden)]
 pub use crate::compat::merge::*;
 
-/// The language of the patches that are made here: nobody says how the lists of custom kinds merge, so theirs are plain
-/// merge patches.
+/// The patch type for a kind. Custom resources have no merge keys, so they get JSON merge patches.
 pub fn language(row: &KindRow) -> PatchKind {
     if custom::of(row).is_some() { PatchKind::Merge } else { PatchKind::Strategic }
 }
@@ -26,8 +25,8 @@ fn merge_type(row: &KindRow) -> &'static MergeType {
     if language(row) == PatchKind::Merge { &merge_keys::PLAIN } else { merge_keys::of_kind(row.group, row.kind) }
 }
 
-/// The patch that brings `current` to `modified` where `modified` says something, and takes away what `original` said
-/// and `modified` does not: what `apply` sends. An empty map says that nothing is to be done.
+/// The patch that `apply` sends: it sets the fields of `modified` on `current`, and deletes those that are in
+/// `original` but not in `modified`. An empty map means no change.
 pub fn three_way(row: &KindRow, original: &Value, modified: &Value, current: &Value) -> Value {
     let kind = merge_type(row);
     let mut patch = diff_maps(kind, current, modified, Direction::Additions);
@@ -36,7 +35,7 @@ pub fn three_way(row: &KindRow, original: &Value, modified: &Value, current: &Va
     Value::Object(patch)
 }
 
-/// The patch that turns `original` into `modified`. An empty map says that they are the same.
+/// The patch that turns `original` into `modified`. An empty map means that they are equal.
 pub fn two_way(row: &KindRow, original: &Value, modified: &Value) -> Value {
     Value::Object(diff_maps(merge_type(row), original, modified, Direction::Both))
 }

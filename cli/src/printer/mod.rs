@@ -182,7 +182,7 @@ pub fn sorted(value: &Value) -> Value {
     }
 }
 
-/// Takes out who owns which field, which nobody reads unless they ask for it.
+/// Removes `managedFields`, which are hidden unless requested.
 pub fn without_managed_fields(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");

@@ -1,4 +1,4 @@
-//! The flags by which commands are told how to print objects.
+//! The output format flags.
 
 use super::{Output, without_managed_fields};
 use crate::error::Result;
@@ -40,7 +40,7 @@ impl OutputArgs {
         Output::with_template(self.output.as_deref().unwrap_or_default(), template, missing)
     }
 
-    /// The object, or the List, without what nobody asked to see. Templates see everything.
+    /// The object or List without `managedFields`, unless they were requested. Templates always see them.
     pub fn shown(&self, mut object: Value) -> Value {
         let is_whole = matches!(self.output.as_deref(), Some("json" | "yaml" | "kyaml"));
         if is_whole && !self.show_managed_fields {

@@ -102,8 +102,8 @@ impl TablePrinter {
     }
 }
 
-/// The Table of objects that came without one, as changes do. `row` must be the server's own for columns that a custom
-/// kind defines.
+/// Builds a Table for objects that arrive without one, such as watch events. For a custom resource, `row` must come
+/// from the API server, which knows the printer columns.
 pub fn table_of(row: &KindRow, objects: &[Value], now: Timestamp) -> Value {
     let rows = objects.iter().map(|object| (row.cells_of(object, now), object.clone())).collect();
     table(row.columns, rows, "", json!({}))

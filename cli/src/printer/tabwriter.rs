@@ -42,7 +42,7 @@ impl TabWriter {
         }
     }
 
-    /// Gives out what was written since the last flush, aligned.
+    /// Returns the aligned text written since the last flush.
     pub fn flush(&mut self) -> String {
         let lines = std::mem::replace(&mut self.lines, vec![Vec::new()]);
         let mut out = String::new();

@@ -1,5 +1,4 @@
-//! Writes KYAML, the form of YAML that no reader can take for something else:
-//! <https://kubernetes.io/docs/reference/encodings/kyaml/>.
+//! Writes KYAML, an unambiguous subset of YAML: <https://kubernetes.io/docs/reference/encodings/kyaml/>.
 
 use super::{emit, style};
 use kubus_proto::go_format::sorted;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// A text is not YAML; says on which line.
+/// A YAML syntax error, with its line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("error converting YAML to JSON: yaml: line {line}: {reason}")]
 pub struct YamlError {
@@ -35,7 +35,7 @@ fn parse(text: &str, strict_booleans: bool) -> Result<Vec<Value>, YamlError> {
         let error = error.without_snippet();
         let (line, column) = error.location().map_or((1, 1), |l| (l.line(), l.column()));
         let text = error.to_string();
-        // The crate says where at the end of its text, kubectl at the beginning.
+        // The parser puts the position at the end of its message, kubectl at the beginning.
         let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason).trim_end_matches(',');
         YamlError { line, column, reason: format!("{reason} (column {column})") }
     })?;

@@ -1,4 +1,4 @@
-//! `kubus apply view-last-applied`, `set-last-applied`, `edit-last-applied`: what the next `apply` compares with.
+//! `kubus apply view-last-applied`, `set-last-applied` and `edit-last-applied`.
 
 use super::last_applied::{LAST_APPLIED, last_applied, without_last_applied};
 use crate::commands::change::ChangeArgs;

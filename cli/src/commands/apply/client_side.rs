@@ -1,4 +1,5 @@
-//! Apply as the client does it: the difference of the file, the file before it, and the object is sent as a patch.
+//! Client-side apply: sends a three-way merge patch of the manifest, the last-applied configuration and the live
+//! object.
 
 use super::last_applied::{LAST_APPLIED, last_applied, with_last_applied};
 use super::{Applied, ApplyArgs, field_validation};
@@ -74,7 +75,7 @@ pub(super) async fn apply(
     }
 }
 
-/// Patches an object, anew when someone else was faster; gives the last patch and what became of it.
+/// Patches an object, retrying on conflicts. Returns the last patch and its result.
 async fn patch(
     args: &ApplyArgs,
     target: &Target<'_>,
@@ -124,7 +125,7 @@ fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()>
     Ok(())
 }
 
-/// Deletes an object and creates it as the file says, for changes that no patch can make.
+/// Deletes an object and recreates it from the manifest, for changes that cannot be patched.
 async fn recreate(args: &ApplyArgs, target: &Target<'_>, modified: &Value, context: &Context) -> Result<Value> {
     let Target { row, namespace, name, .. } = *target;
     let original = context.get_as(target).await?;

@@ -1,5 +1,4 @@
-//! The annotation that holds an object as it was applied last, so that the next `apply` knows what was taken out of its
-//! file.
+//! The last-applied-configuration annotation, which tells the next `apply` which fields were removed from the manifest.
 
 use crate::printer::sorted;
 use serde_json::{Value, json};
@@ -14,7 +13,7 @@ pub fn with_last_applied(object: &Value, namespace: &str) -> Value {
         object["metadata"]["annotations"] = json!({});
     }
     if !object["metadata"]["annotations"].is_object() {
-        // The server says what is wrong with them.
+        // The API server reports the validation error.
         return object;
     }
     let text = format!("{}\n", sorted(&object));

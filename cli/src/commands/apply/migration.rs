@@ -1,5 +1,5 @@
-//! The way from client-side to server-side apply: what a client-side manager owned goes to the server-side one, since
-//! otherwise a field that is taken out of the file would stay for ever, owned by someone who never comes back.
+//! Migration from client-side to server-side apply. The client-side manager's fields move to the server-side manager;
+//! otherwise a field removed from the manifest would stay forever, owned by a manager that no longer applies.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#upgrading-from-client-side-apply-to-server-side-apply>
 
 use super::last_applied::LAST_APPLIED;
@@ -24,7 +24,7 @@ fn is_of(entry: &Value, manager: &str, operation: &str) -> bool {
     entry["manager"] == manager && entry["operation"] == operation && is_whole
 }
 
-/// The JSON patch that gives `manager` the fields of those who applied on the client's side; `None` where nobody did.
+/// The JSON patch that transfers the client-side apply managers' fields to `manager`; `None` if there are none.
 pub fn patch(object: &Value, manager: &str) -> Option<Value> {
     let all: Vec<Value> = entries(object).cloned().collect();
     let before: Vec<&str> = all

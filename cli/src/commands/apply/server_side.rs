@@ -1,4 +1,4 @@
-//! Apply as the server does it: the whole file is sent, and the server knows who owns which field.
+//! Server-side apply: sends the whole manifest, and the API server tracks field ownership.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
 use super::last_applied::LAST_APPLIED;
@@ -9,7 +9,7 @@ use crate::manifest::Manifest;
 use kubus_proto::Reason;
 use serde_json::{Value, json};
 
-/// Who owns applied fields where nobody says otherwise.
+/// Default field manager of server-side apply.
 pub const MANAGER: &str = "kubectl";
 /// Who keeps the annotation of client-side apply, so that one can go back to it.
 const ANNOTATION_MANAGER: &str = "kubectl-last-applied";
@@ -38,7 +38,7 @@ pub struct Request<'a> {
     pub is_forced: bool,
     /// Part of the object, empty for all of it.
     pub subresource: &'a str,
-    /// What the requests say besides.
+    /// Additional query parameters.
     pub query: Query,
 }
 
@@ -67,7 +67,7 @@ impl Request<'_> {
     }
 }
 
-/// Applies a manifest and gives the object as it is then.
+/// Applies a manifest and returns the resulting object.
 pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, context: &Context) -> Result<Value> {
     let (target, wanted) = request.wanted(manifest, namespace);
     let manager = request.manager;
@@ -104,14 +104,14 @@ pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, 
     Ok(object)
 }
 
-/// The annotation of client-side apply where nobody would keep it.
+/// The last-applied annotation, if no other field manager would retain it.
 fn unowned_annotation(object: &Value, manager: &str) -> Option<Value> {
     let annotation = &object["metadata"]["annotations"][LAST_APPLIED];
     let is_kept = manager != MANAGER || annotation.is_null() || migration::is_annotation_owned(object, "Apply");
     (!is_kept).then(|| annotation.clone())
 }
 
-/// Hands the fields of client-side apply over to the manager of the request; says whether there were any.
+/// Transfers the fields of client-side apply to the request's manager, and returns whether there were any.
 async fn migrate(target: &Target<'_>, object: &mut Value, request: &Request<'_>, context: &Context) -> Result<bool> {
     let mut tries = 0;
     while let Some(patch) = migration::patch(object, request.manager) {

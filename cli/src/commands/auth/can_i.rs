@@ -1,4 +1,4 @@
-//! `kubus auth can-i`: whether you, or whom you act as, may do something; or all that it is.
+//! `kubus auth can-i`: checks one permission of the current or impersonated user, or lists all of them.
 
 use super::review;
 use crate::context::Context;
@@ -57,7 +57,7 @@ pub(super) struct CanIArgs {
     subresource: String,
 }
 
-/// Runs the command; the exit code is 1 where the answer is no.
+/// Runs the command; the exit code is 1 if the action is denied.
 pub(super) async fn run(args: CanIArgs, context: &Context) -> Result<()> {
     if args.list {
         return list(&args, context).await;

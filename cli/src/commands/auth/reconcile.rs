@@ -1,4 +1,4 @@
-//! `kubus auth reconcile`: roles and bindings get what files say they need, by meaning and not by text.
+//! `kubus auth reconcile`: updates roles and bindings by comparing their permissions and subjects, not their text.
 
 mod plan;
 
@@ -78,7 +78,7 @@ async fn reconcile(manifest: &Manifest, args: &ReconcileArgs, context: &Context)
         if !args.dry_run.is_client() && !plan.protected {
             match execute(&plan, row, &namespace, context).await {
                 Ok(stored) => plan.object = stored,
-                // Somebody else made or deleted it meanwhile.
+                // Another client created or deleted it meanwhile.
                 Err(error) if error.is(Reason::AlreadyExists) || error.is(Reason::NotFound) => continue,
                 Err(error) => return Err(error),
             }
@@ -100,7 +100,7 @@ async fn execute(plan: &Plan, row: &KindRow, namespace: &str, context: &Context)
         Operation::Create if !namespace.is_empty() => {
             let home = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
             match context.create(&namespace::ROW, "", &home, Query::new()).await {
-                // Whoever may not make namespaces may still make what goes into one.
+                // A user who may not create namespaces may still create objects in an existing one.
                 Err(error) if !(error.is(Reason::AlreadyExists) || error.is(Reason::Forbidden)) => return Err(error),
                 _ => {}
             }

@@ -1,4 +1,4 @@
-//! `kubus cluster-info dump`: nodes, and what is in the namespaces with the logs of their pods.
+//! `kubus cluster-info dump`: dumps the nodes, and the namespaces' objects and pod logs.
 
 use crate::commands::{logs, pod_of};
 use crate::console::Console;
@@ -89,7 +89,7 @@ pub(super) async fn run(args: &DumpArgs, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// What the containers of a pod have said; where that cannot be had, why not.
+/// The logs of all containers of a pod, with errors in place of those that cannot be read.
 async fn logs_of(pod: &Value, namespace: &str, context: &Context) -> String {
     let mut text = String::new();
     for container in pod_of::containers(pod, true) {

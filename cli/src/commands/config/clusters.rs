@@ -31,7 +31,7 @@ pub(super) struct SetClusterArgs {
     tls_server_name: Option<String>,
 }
 
-/// Changes a cluster and says so.
+/// Updates a cluster entry and returns the message to print.
 pub(super) fn set(args: &SetClusterArgs, global: &GlobalArgs, config: &mut Kubeconfig) -> Result<String> {
     let (name, authority) = (&args.name, &args.certificate_authority);
     for (is_wrong, text) in [
@@ -69,7 +69,8 @@ pub(super) fn set(args: &SetClusterArgs, global: &GlobalArgs, config: &mut Kubec
     Ok(format!("Cluster {name:?} set."))
 }
 
-/// What `--server` says. KUBUS_SERVER says it too, but means the bus, which no reader of a kubeconfig can speak to.
+/// The value of `--server`, unless it came from KUBUS_SERVER: that names NATS servers, which kubeconfig clients cannot
+/// use.
 fn address(global: &GlobalArgs) -> Option<String> {
     let address = global.server.join(",");
     let is_of_bus = std::env::var("KUBUS_SERVER").is_ok_and(|bus| bus == address);

@@ -73,7 +73,7 @@ pub(super) fn get(args: &GetContextsArgs, config: &Kubeconfig, context: &Context
     CliError::all(missing)
 }
 
-/// Changes a context and says so.
+/// Updates a context and returns the message to print.
 pub(super) fn set(args: &SetContextArgs, namespace: Option<&str>, config: &mut Kubeconfig) -> Result<String> {
     let name = match (args.name.as_deref().filter(|name| !name.is_empty()), args.current) {
         (Some(_), true) => fail!("you cannot specify both a context name and --current"),

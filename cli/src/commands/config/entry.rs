@@ -1,4 +1,4 @@
-//! Entries of the kubeconfig as flags change them: texts, and files by their name or by what is in them.
+//! Applies flags to kubeconfig entries: text fields, and files that are referenced by path or embedded.
 
 use crate::error::{CliError, Result, go_error_text};
 use crate::kubeconfig::{Kubeconfig, Section};
@@ -55,14 +55,14 @@ pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool)
         fields.insert(data, json!(STANDARD.encode(content)));
         fields.remove(key);
     } else {
-        // It must be found from every folder.
+        // The path must be valid from any working directory.
         fields.insert(key.to_owned(), json!(std::path::absolute(path)?.display().to_string()));
         fields.remove(&data);
     }
     Ok(())
 }
 
-/// Puts what is in the files that an entry names in the place of their names, which are meant from `folder`.
+/// Replaces an entry's file references with the files' content. Relative paths are resolved against `directory`.
 pub(super) fn embed_files(entry: &mut Value, directory: &Path) -> Result<()> {
     let Some(fields) = entry.as_object_mut() else { return Ok(()) };
     for key in FILES {

@@ -83,7 +83,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Sets a field and says so.
+/// Sets a field and returns the message to print.
 pub(super) fn set(args: &SetArgs, config: &mut Kubeconfig) -> Result<String> {
     let (property, value) = (&args.property, &args.value);
     let place = Place::parse(property)?;
@@ -102,7 +102,7 @@ pub(super) fn set(args: &SetArgs, config: &mut Kubeconfig) -> Result<String> {
     Ok(format!("Property {property:?} set."))
 }
 
-/// Takes a field, an entry or a whole section away and says so.
+/// Removes a field, an entry or a whole section, and returns the message to print.
 pub(super) fn unset(property: &str, config: &mut Kubeconfig) -> Result<String> {
     match Place::parse(property)? {
         Place::CurrentContext => config.set_current(""),

@@ -31,7 +31,7 @@ pub(super) struct SetCredentialsArgs {
     password: Option<String>,
 }
 
-/// Changes a user and says so.
+/// Updates a user entry and returns the message to print.
 pub(super) fn set(args: &SetCredentialsArgs, global: &GlobalArgs, config: &mut Kubeconfig) -> Result<String> {
     let name = &args.name;
     let is_given = |text: &Option<String>| text.as_ref().is_some_and(|text| !text.is_empty());

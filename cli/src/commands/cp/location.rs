@@ -1,10 +1,10 @@
-//! Places of files: here, or in a container. Pure.
+//! Parses the source and destination of `kubus cp`.
 
 use crate::error::Result;
 use crate::fail;
 use std::path::PathBuf;
 
-/// Where files are.
+/// A local or remote path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
     /// On this machine.
@@ -13,10 +13,10 @@ pub enum Location {
     Remote(Remote),
 }
 
-/// Where files are in a container.
+/// A path in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// The pod's namespace; that of the command where none is given.
+    /// The pod's namespace; `None` for the command's.
     pub namespace: Option<String>,
     /// The pod.
     pub pod: String,
@@ -25,7 +25,8 @@ pub struct Remote {
 }
 
 impl Location {
-    /// Reads `path`, `pod:path` or `namespace/pod:path`. A colon behind a dot or a slash belongs to a local path.
+    /// Parses `path`, `pod:path` or `namespace/pod:path`. Text that starts with a dot or a slash is a local path, even
+    /// with a colon.
     pub fn parse(text: &str) -> Result<Self> {
         let Some((before, path)) = text.split_once(':') else { return Ok(Location::Local(text.into())) };
         if before.is_empty() {
@@ -46,18 +47,18 @@ impl Location {
     }
 }
 
-/// The last part of a path; of a root or a dot, nothing.
+/// The last component of a path; empty for the root, `.` and `..`.
 pub fn base_name(path: &str) -> String {
     let last = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     if matches!(last, "." | "..") { String::new() } else { last.to_owned() }
 }
 
-/// A name in a folder.
+/// Appends a name to a directory path.
 pub fn join(directory: &str, name: &str) -> String {
     format!("{}/{name}", directory.trim_end_matches('/'))
 }
 
-/// Folder and name of a path in a container.
+/// Splits a container path into its directory and file name.
 pub fn split(path: &str) -> (String, String) {
     let path = path.trim_end_matches('/');
     match path.rsplit_once('/') {

@@ -1,4 +1,4 @@
-//! Local files as an archive, made while it is sent.
+//! Streams local files as a tar archive.
 
 use bytes::Bytes;
 use std::io::{self, Write};
@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 /// Bytes of a piece.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// Packs a file or folder under `name` and sends the archive in pieces. Fails where something cannot be read, or nobody
-/// takes the pieces.
+/// Archives a file or directory under `name` and sends it in chunks. Fails if a file is unreadable or the receiver is
+/// dropped.
 pub fn pack(source: &Path, name: &str, pieces: mpsc::Sender<Bytes>) -> io::Result<()> {
     let out = io::BufWriter::with_capacity(PIECE_BYTES, Pieces(pieces));
     let mut archive = Builder::new(out);
@@ -24,7 +24,7 @@ fn add(archive: &mut Builder<impl Write>, source: &Path, name: &Path) -> io::Res
     if metadata.is_dir() {
         archive.append_dir(name, source)?;
         let mut entries = std::fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
-        // The same folder makes the same archive.
+        // Sort, so that the archive is reproducible.
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
             add(archive, &entry.path(), &name.join(entry.file_name()))?;

@@ -1,4 +1,4 @@
-//! An archive of a container as local files. Nothing in it may write outside of its destination.
+//! Extracts a tar archive from a container. No entry may write outside the destination.
 
 use bytes::{Buf, Bytes};
 use std::io::{self, Read};
@@ -6,8 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use tar::{Archive, EntryType};
 use tokio::sync::mpsc;
 
-/// Unpacks what comes in pieces: members below `prefix` go below `to`, and a single file into it where it is a folder.
-/// Gives warnings about what was left out.
+/// Extracts the entries below `prefix` into `to`; a single file goes inside `to` if that is a directory. Returns
+/// warnings about skipped entries.
 pub fn unpack(pieces: mpsc::Receiver<Bytes>, prefix: &str, to: &Path) -> io::Result<Vec<String>> {
     let mut archive = Archive::new(Pieces { queue: pieces, rest: Bytes::new() });
     let mut warnings = Vec::new();

@@ -1,4 +1,4 @@
-//! `kubus create job NAME --image=IMAGE [-- COMMAND…]`, or a run of a cron job out of turn with `--from`.
+//! `kubus create job NAME --image=IMAGE [-- COMMAND…]`, or a manual run of a CronJob with `--from`.
 
 use crate::context::Context;
 use crate::error::Result;

@@ -32,7 +32,7 @@ pub(super) struct MapArgs {
 
 type Entries = BTreeMap<String, Vec<u8>>;
 
-/// Everything the flags name; `twice` says what is wrong with a key that is named again.
+/// Collects the entries from all flags. `twice` formats the error for a duplicate key.
 fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
     let mut entries = Entries::new();
     let mut add = |key: &str, value: Vec<u8>| -> Result<()> {

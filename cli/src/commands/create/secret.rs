@@ -1,4 +1,4 @@
-//! `kubus create secret tls|docker-registry`: secrets with a form of their own.
+//! `kubus create secret tls|docker-registry`: Secrets with a fixed set of keys.
 
 use super::map::with_hash;
 use crate::error::{CliError, Result, go_error_text};

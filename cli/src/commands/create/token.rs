@@ -1,4 +1,4 @@
-//! `kubus create token ACCOUNT`: a token that lets its holder in as a service account.
+//! `kubus create token NAME`: requests a ServiceAccount token.
 
 use crate::context::{Context, Target};
 use crate::error::Result;

@@ -1,4 +1,4 @@
-//! A copy of a pod that may be changed, with another container or other images.
+//! `kubus debug --copy-to`: a copy of a pod with an extra container or different images.
 
 use super::{Made, ROW, Work};
 use crate::context::{Query, Target};
@@ -56,7 +56,7 @@ impl CopyArgs {
         flags.into_iter().find(|(_, given)| *given).map(|(flag, _)| flag)
     }
 
-    /// What a copy is without the pod's place in the world: nobody sends it requests or stops it for its silence.
+    /// Removes labels, probes and the like, so that the copy gets no traffic and is not restarted by failing probes.
     fn strip(&self, metadata: &mut Map<String, Value>, spec: &mut Map<String, Value>) {
         for (key, kept) in [("labels", self.keep_labels), ("annotations", self.keep_annotations)] {
             if !kept {

@@ -1,4 +1,5 @@
-//! A container added to a pod that runs: <https://kubernetes.io/docs/concepts/workloads/pods/ephemeral-containers/>.
+//! Adds an ephemeral container to a running pod:
+//! <https://kubernetes.io/docs/concepts/workloads/pods/ephemeral-containers/>.
 
 use super::{Made, ROW, Work};
 use crate::context::{PatchKind, Query, Target};

@@ -1,4 +1,4 @@
-//! A pod in the namespaces of a node, with the node's files at `/host`.
+//! A debugging pod in a node's host namespaces, with the node's file system at `/host`.
 
 use super::{Made, Work};
 use crate::error::Result;

@@ -1,4 +1,5 @@
-//! What a container for debugging may do: <https://kubernetes.io/docs/tasks/debug/debug-application/debug-running-pod/>.
+//! Security profiles of debug containers:
+//! <https://kubernetes.io/docs/tasks/debug/debug-application/debug-running-pod/>.
 
 use super::Work;
 use crate::error::{CliError, Result};
@@ -55,7 +56,7 @@ impl Profile {
         }
     }
 
-    /// Changes a container of a copy, which may have rights of its own.
+    /// Applies the profile to a container of a copy, which may already have a security context.
     pub fn in_copy(self, container: &mut Value) {
         let Some(security_context) = self.security_context() else {
             if let Some(container) = container.as_object_mut() {

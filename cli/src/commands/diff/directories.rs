@@ -1,4 +1,4 @@
-//! The folders `LIVE` and `MERGED` with a file for each object, and the program that compares them.
+//! The temporary directories `LIVE` and `MERGED`, with one file per object, and the diff tool that compares them.
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -9,10 +9,10 @@ use serde_json::Value;
 use std::process::Command;
 use tempfile::TempDir;
 
-/// Names another program, with flags.
+/// Environment variable that selects another diff tool, with flags.
 const PROGRAM: &str = "KUBECTL_EXTERNAL_DIFF";
 
-/// Both folders; they go when it does.
+/// Both directories, deleted on drop.
 pub(super) struct Directories {
     live: TempDir,
     merged: TempDir,
@@ -24,7 +24,8 @@ impl Directories {
         Ok(Self { live: directory("LIVE-")?, merged: directory("MERGED-")? })
     }
 
-    /// Writes an object as it is and as it would be. One that is not there yet has an empty file, one that would go none.
+    /// Writes the live and merged versions of an object. A new object has an empty live file, and a pruned one has no
+    /// merged file.
     pub(super) fn write(&self, row: &KindRow, live: Option<&Value>, merged: Option<&Value>) -> Result<()> {
         for (directory, object) in [(&self.live, live), (&self.merged, merged)] {
             if object.is_none() && merged.is_none() {
@@ -39,7 +40,7 @@ impl Directories {
         Ok(())
     }
 
-    /// Runs the program and prints what it says; 1 is its word for differences.
+    /// Runs the diff tool and prints its output. Exit code 1 means that there are differences.
     pub(super) fn compare(&self, context: &Context) -> Result<()> {
         let (program, flags) = program(&std::env::var(PROGRAM).unwrap_or_default(), context);
         let ran = Command::new(&program).args(flags).arg(self.live.path()).arg(self.merged.path()).output();
@@ -54,7 +55,7 @@ impl Directories {
     }
 }
 
-/// The program and its flags. Words that are no flags are left out: the variable names a program and is no script.
+/// The diff tool and its flags. Other words are dropped, because the variable is a command, not a shell script.
 fn program(text: &str, context: &Context) -> (String, Vec<String>) {
     let mut words = text.split(' ').filter(|word| !word.is_empty()).map(str::to_owned);
     let Some(program) = words.next() else { return ("diff".to_owned(), vec!["-u".to_owned(), "-N".to_owned()]) };

@@ -1,4 +1,4 @@
-//! Values of secrets, hidden so that one still sees which of them change.
+//! Masks Secret values in a way that still shows which of them change.
 
 use serde_json::{Map, Value, json};
 

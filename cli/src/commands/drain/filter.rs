@@ -1,4 +1,4 @@
-//! Decides which pods of a node a drain evicts, which it leaves, and which keep it from beginning. Pure.
+//! Decides which pods a drain evicts, which it skips, and which block it. Performs no I/O.
 
 use kubus_proto::static_pod::is_mirror;
 use serde_json::Value;
@@ -8,7 +8,7 @@ use serde_json::Value;
 pub(super) struct Pods {
     /// Those that go.
     pub evicted: Vec<Value>,
-    /// What the user is told of the others.
+    /// Warnings to print about the pods.
     pub warnings: Vec<String>,
     /// Why it does not begin, empty where it does.
     pub refused: Vec<String>,

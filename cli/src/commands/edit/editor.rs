@@ -1,4 +1,4 @@
-//! The user's editor: which one it is, and what it is run on.
+//! Finds the user's editor and runs it on a temporary file.
 
 use crate::error::{CliError, Result};
 use crate::fail;

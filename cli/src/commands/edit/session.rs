@@ -1,4 +1,4 @@
-//! Objects as a text in an editor, opened again with the reasons until it is taken or given up.
+//! An edit session: reopens the editor with the errors until the change is accepted or cancelled.
 
 use super::editor;
 use crate::context::Context;
@@ -50,7 +50,7 @@ pub(in crate::commands) fn read_objects(text: &str) -> Result<Vec<Value>, Refusa
 }
 
 impl Edit {
-    /// Lets the user edit `objects` and gives what comes out to `save`, again and again until that takes it.
+    /// Opens `objects` in the editor and passes the result to `save`, repeating until `save` accepts it.
     pub async fn run(
         &self,
         objects: &[Value],

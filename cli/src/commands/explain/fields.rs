@@ -1,4 +1,4 @@
-//! Schemas of an OpenAPI v3 document, as both forms of output walk them.
+//! Schema lookup in an OpenAPI v3 document, shared by both output formats.
 
 use serde_json::{Map, Value};
 

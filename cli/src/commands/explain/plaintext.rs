@@ -13,7 +13,7 @@ const INDENT: usize = 4;
 /// Most values of a field that are named in a list of fields.
 const VALUES_LIMIT: usize = 4;
 
-/// Prints what the subject is, or says that its field is not there.
+/// Prints the subject's documentation, or fails if its field does not exist.
 pub fn print(subject: &Subject, document: &Document, schema: &Value, recursive: bool, out: &mut String) -> Result<()> {
     if !subject.group.is_empty() {
         out.push_str(&format!("GROUP:      {}\n", subject.group));
@@ -30,8 +30,8 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    /// Prints what `fields` lead to from `schema`; says whether there is such a field. `seen` are the references that led
-    /// here.
+    /// Follows `fields` from `schema` and prints the result; returns whether the field exists. `seen` holds the
+    /// references followed so far.
     fn descend(&mut self, schema: &'a Value, fields: &[String], seen: &mut Vec<&'a str>) -> bool {
         let resolved = self.document.resolve(schema);
         let Some((field, rest)) = fields.split_first() else {

@@ -13,7 +13,7 @@ const INDENT: usize = 5;
 /// Lines that begin so are code.
 const CODE: &str = "    ";
 
-/// Prints what the subject is, or says that its field is not there.
+/// Prints the subject's documentation, or fails if its field does not exist.
 pub fn print(subject: &Subject, document: &Document, schema: &Value, recursive: bool, out: &mut String) -> Result<()> {
     let mut here = schema;
     let mut owner = None;
@@ -67,7 +67,7 @@ fn descriptions<'a>(document: &'a Document, schema: &'a Value, texts: &mut Vec<&
     texts.extend(resolved["description"].as_str().filter(|text| !text.is_empty()));
     let below = item(resolved).into_iter().chain(resolved["allOf"].as_array().into_iter().flatten());
     for part in below {
-        // What has no name of its own says nothing of its own here.
+        // An anonymous schema contributes no description here.
         if part.get("$ref").is_some() || part.get("allOf").is_some() {
             descriptions(document, part, texts);
         }

@@ -1,4 +1,4 @@
-//! Breaking text into lines: words go to the next line where they do not fit, blanks and breaks stay as they are.
+//! Word wrapping that preserves spaces and line breaks.
 
 /// Breaks `text` into lines of at most `limit` characters where its words allow it.
 pub fn wrap(text: &str, limit: usize) -> String {

@@ -1,4 +1,4 @@
-//! `kubus get --watch`: what there is, and then each change as it comes.
+//! `kubus get --watch`: lists objects, then prints each change.
 
 use super::{GetArgs, Group, collection, printed_here, table_options};
 use crate::context::{Context, Query};
@@ -12,17 +12,17 @@ use kubus_proto::path::ResourcePath;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 
-/// How often a watch that ended is begun anew.
+/// Maximum number of times that the watch is restarted.
 const RESTART_LIMIT: usize = 1_000;
 
-/// Prints what is there (unless `--watch-only`) and then each change as it comes.
+/// Prints the current objects (unless `--watch-only`) and then each change.
 pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, groups: &[Group]) -> Result<()> {
     let [group] = groups else { fail!("you may only specify a single resource type") };
     let mut query = args.selectors.query()?;
     match group.names.as_slice() {
         [] => {}
         [name] => {
-            // An object that is not there is an error, as without a watch.
+            // A missing object is an error, as it is without a watch.
             context.get(group.row, &group.namespace, name).await?;
             query = Query::new().with("fieldSelector", format!("metadata.name={name}"));
         }
@@ -36,7 +36,7 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
         let watched = query.clone().with("watch", "true").with("resourceVersion", &version).into_string();
         match watcher.follow(&path, watched, &mut version).await {
             Err(error) if error.is(Reason::Expired) || error.is(Reason::Gone) => {
-                // The change log does not reach back that far: what is newer than what was seen is printed at once.
+                // The resourceVersion was compacted: list again, and print the objects that changed since.
                 let revision = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
                 let seen = revision(Some(version.as_str()));
                 let is_newer = |metadata: &Value| revision(metadata["resourceVersion"].as_str()) > seen;
@@ -51,7 +51,7 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
     Ok(())
 }
 
-/// Prints objects as they are told: as rows of one table, or whole.
+/// Prints watched objects as table rows or in the chosen output format.
 struct ChangePrinter<'a> {
     args: &'a GetArgs,
     context: &'a Context,
@@ -60,7 +60,7 @@ struct ChangePrinter<'a> {
 }
 
 impl ChangePrinter<'_> {
-    /// Prints the objects there are whose metadata is wanted; gives the revision to go on from.
+    /// Lists and prints the objects whose metadata `is_wanted`. Returns the resourceVersion to watch from.
     async fn list(
         &mut self,
         group: &Group,
@@ -84,7 +84,7 @@ impl ChangePrinter<'_> {
         Ok(table["metadata"]["resourceVersion"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Prints changes until the watch ends; `version` is that of the last one.
+    /// Prints changes until the watch ends, and keeps `version` at the last one's resourceVersion.
     async fn follow(&mut self, path: &str, query: String, version: &mut String) -> Result<()> {
         let Watched { row, mut changes } = self.context.server.watch(path.to_owned(), query).await?;
         while let Some(change) = changes.next().await {

@@ -1,4 +1,4 @@
-//! Which local port leads to which port of a pod. Pure.
+//! Parses port mappings and resolves them to pod ports. Performs no I/O.
 
 use crate::error::Result;
 use crate::fail;

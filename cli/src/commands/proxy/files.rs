@@ -1,4 +1,5 @@
-//! Files of a folder that `kubus proxy` serves beside the API (`--www`). As in kubectl, the filter does not judge them.
+//! Static files that `kubus proxy --www` serves next to the API. As in kubectl, the request filter does not apply to
+//! them.
 
 use super::filter::Prefix;
 use super::text;
@@ -45,7 +46,7 @@ pub(super) struct FilesArgs {
     www_prefix: String,
 }
 
-/// The folder and its place among the paths.
+/// The served directory and its URL prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     directory: PathBuf,
@@ -54,13 +55,13 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Reads the flags; none where no folder is named.
+    /// Reads the flags; `None` without `--www`.
     pub fn new(args: &FilesArgs) -> Option<Self> {
         let directory = args.www.clone().filter(|directory| !directory.as_os_str().is_empty())?;
         Some(Self { directory, prefix: Prefix::new(&args.www_prefix) })
     }
 
-    /// The file or the folder at a path; none where the path does not lead here.
+    /// The response for a file or directory; `None` if the path is outside the prefix.
     pub async fn respond(&self, path: &str) -> Option<Response<Body>> {
         let rest = decode(self.prefix.rest(path)?);
         let found = self.find(path, &rest).await;
@@ -71,7 +72,7 @@ impl Files {
         let mut place = self.directory.clone();
         for part in rest.split('/').filter(|part| !part.is_empty() && *part != ".") {
             if part == ".." {
-                // No path leads out of the folder.
+                // Reject paths that escape the directory.
                 return Err(io::ErrorKind::NotFound.into());
             }
             place.push(part);
@@ -80,7 +81,7 @@ impl Files {
             return file(&place).await;
         }
         if !rest.ends_with('/') {
-            // Pages of a folder name their neighbours from its inside.
+            // Redirect to the trailing slash, so that relative links resolve inside the directory.
             return moved(path.rsplit('/').next().unwrap_or_default());
         }
         let index = place.join("index.html");
@@ -108,7 +109,7 @@ async fn file(path: &Path) -> io::Result<Response<Body>> {
     Ok(response)
 }
 
-/// A page with a link to everything in a folder.
+/// An HTML index of a directory.
 async fn listing(directory: &Path) -> io::Result<Response<Body>> {
     let mut entries = fs::read_dir(directory).await?;
     let mut links = Vec::new();

@@ -1,4 +1,4 @@
-//! Which requests `kubus proxy` lets pass: a web page in a browser of the same machine must not use it.
+//! The request filter of `kubus proxy`, which keeps web pages in a local browser from using the proxy.
 
 use crate::error::{CliError, Result};
 use clap::Args;
@@ -69,7 +69,7 @@ impl Filter {
             && any(&self.accept_hosts, without_port(host))
     }
 
-    /// Whether a page may open a WebSocket, which browsers let every page do and read; `origin` is where it comes from.
+    /// Whether a page from `origin` may open a WebSocket. Browsers do not apply the same-origin policy to WebSockets.
     pub fn accepts_origin(&self, origin: &str) -> bool {
         any(&self.accept_hosts, without_port(origin.split_once("://").map_or(origin, |(_, host)| host)))
     }
@@ -101,7 +101,7 @@ impl Prefix {
         path.strip_prefix(self.0.as_str()).filter(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// Whether it says more than another: of two that a path is below, the longer one is meant.
+    /// Whether this prefix is longer than `other`. If a path matches both, the longer one wins.
     pub fn is_longer_than(&self, other: &Self) -> bool {
         self.0.len() > other.0.len()
     }

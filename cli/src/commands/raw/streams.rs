@@ -1,5 +1,5 @@
-//! What `--raw` finds behind the API: logs of containers, and pages of whoever listens in a pod. As in `kubus proxy`, the
-//! apiserver only says whether they may be seen; the bytes come from the pod's node.
+//! `--raw` for paths that a node streams: container logs and the proxy subresource. As in `kubus proxy`, the API server
+//! only authorizes the request; the data comes from the pod's node.
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -22,10 +22,10 @@ use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::sync::Notify;
 
-/// Most of a refusal that is shown, in bytes.
+/// Maximum size of an error response body that is shown, in bytes.
 const ERROR_BODY_BYTES: usize = 2_048;
 
-/// Prints a container's log as it comes.
+/// Streams a container's log to stdout.
 pub(super) async fn log(request: ApiRequest, context: &Context) -> Result<()> {
     let (_writer, mut reader) = session::open(request, context).await?;
     while !context.console.is_closed() {
@@ -38,7 +38,7 @@ pub(super) async fn log(request: ApiRequest, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Asks whoever listens behind a proxy's path and prints the answer.
+/// Sends a request through the proxy subresource and prints the response.
 pub(super) async fn proxy(
     method: Method,
     cut: &ProxyPath<'_>,
@@ -72,7 +72,7 @@ pub(super) async fn proxy(
     done
 }
 
-/// The request as the pod gets it.
+/// Builds the HTTP request that the pod receives.
 fn build_request(
     method: Method,
     cut: &ProxyPath<'_>,
@@ -80,7 +80,7 @@ fn build_request(
     query: &str,
     body: Option<&Value>,
 ) -> Result<Request<String>> {
-    // Without its slash the path of a proxy leads to the same page: browsers need it, and are sent there.
+    // A proxy path without a trailing slash means `/`. Only browsers need the redirect.
     let path = if cut.rest.is_empty() { "/" } else { cut.rest };
     let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
     let host = if target.port.is_empty() { target.name.to_owned() } else { format!("{}:{}", target.name, target.port) };
@@ -101,7 +101,7 @@ fn unreachable_error(error: &dyn std::fmt::Display) -> CliError {
     CliError::Api(ApiError::new(Reason::ServiceUnavailable, format!("error trying to reach service: {error}")))
 }
 
-/// Tells of a stream that broke, or never began, as a gateway tells kubectl. What the apiserver refuses stays as it is.
+/// Words a stream failure as a gateway would for kubectl. API errors are passed through.
 fn stream_error(error: CliError) -> CliError {
     match error {
         CliError::Message(text) => unreachable_error(&text),
@@ -109,14 +109,14 @@ fn stream_error(error: CliError) -> CliError {
     }
 }
 
-/// Sends one request over a connection and prints what comes back.
+/// Sends one HTTP request over a connection and prints the response body.
 async fn send<C>(connection: C, request: Request<String>, context: &Context) -> Result<()>
 where
     C: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let (mut sender, driver) =
         http1::handshake(TokioIo::new(connection)).await.map_err(|error| unreachable_error(&error))?;
-    // It ends with the answer's body; what breaks it is told there.
+    // The connection task ends with the response body, which reports its errors.
     tokio::spawn(async move {
         let _ = driver.await;
     });
@@ -124,7 +124,7 @@ where
     let (head, mut body) = response.into_parts();
     let mut error_body = Vec::new();
     while let Some(frame) = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await {
-        // Trailers are nothing to print.
+        // Skip trailers.
         let Ok(data) = frame.map_err(|error| unreachable_error(&error))?.into_data() else { continue };
         if head.status.is_success() {
             context.console.write(&data);
@@ -141,7 +141,7 @@ where
     Err(CliError::Api(status_error(head.status, String::from_utf8_lossy(&error_body).trim())))
 }
 
-/// What kubectl makes of an answer that is no success.
+/// Converts an unsuccessful response to the error that kubectl would print.
 fn status_error(code: StatusCode, text: &str) -> ApiError {
     let (reason, message) = match code {
         StatusCode::FORBIDDEN => (Reason::Forbidden, text.to_owned()),
@@ -163,7 +163,7 @@ fn status_error(code: StatusCode, text: &str) -> ApiError {
     ApiError::new(reason, message)
 }
 
-/// Carries bytes between the stream and this side's connection; ready only when the stream breaks.
+/// Relays bytes between the stream and the local HTTP connection. Returns only if the stream fails.
 async fn relay(far: DuplexStream, writer: &mut dyn StreamWriter, reader: &mut dyn StreamReader) -> CliError {
     let (mut read, mut write) = tokio::io::split(far);
     let asked = Notify::new();
@@ -177,13 +177,13 @@ async fn relay(far: DuplexStream, writer: &mut dyn StreamWriter, reader: &mut dy
             };
             asked.notify_one();
             if !sent {
-                // How the stream ended is told by the other direction.
+                // The receiving half reports how the stream ended.
                 return pending::<CliError>().await;
             }
         }
     };
     let down = async {
-        // An answer before the question would be taken for noise.
+        // The HTTP client would reject a response that arrives before the request is sent.
         asked.notified().await;
         loop {
             let carried = match reader.next().await {
@@ -193,7 +193,7 @@ async fn relay(far: DuplexStream, writer: &mut dyn StreamWriter, reader: &mut dy
                 Err(error) => return error,
             };
             if carried.is_err() {
-                // Everything is said, or nobody listens any more: whoever asked knows it.
+                // The response is complete or the HTTP client is gone; either way the caller gets the result.
                 return pending::<CliError>().await;
             }
         }

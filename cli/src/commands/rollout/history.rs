@@ -1,5 +1,5 @@
-//! `kubus rollout history` and `kubus rollout undo`: the revisions that a deployment's replica sets hold, or the
-//! controller revisions of other sets.
+//! `kubus rollout history` and `kubus rollout undo`. Revisions are a Deployment's ReplicaSets, or the
+//! ControllerRevisions of other workloads.
 
 use super::MANAGER;
 use crate::commands::apply::LAST_APPLIED;
@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 
 /// Annotation with the revision of a deployment or of a replica set.
 pub const REVISION: &str = "deployment.kubernetes.io/revision";
-/// Label that tells the pods of one template from those of another.
+/// Label that distinguishes the pods of different templates.
 pub const TEMPLATE_HASH: &str = "pod-template-hash";
 
 /// Annotations that belong to an object and not to its revision.
@@ -53,7 +53,7 @@ async fn revisions(selected: &Selected, context: &Context) -> Result<Vec<(i64, V
 fn with_template(revision: &Value) -> (i64, Value) {
     let mut template = revision["data"]["spec"]["template"].clone();
     if let Some(fields) = template.as_object_mut() {
-        // Says how the revision is put back, and is no part of what it keeps.
+        // A patch directive, not part of the template.
         fields.remove("$patch");
     }
     let number = revision["revision"].as_i64().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! `kubus run -it`: a pod one works in, and that may go when one leaves.
+//! `kubus run -it`: attaches to the new pod, and optionally deletes it afterwards.
 
 use super::MANAGER;
 use crate::commands::attach::{self, AttachArgs};
@@ -65,7 +65,7 @@ impl AttachedArgs {
         Ok(())
     }
 
-    /// Gives the container a stdin and a terminal.
+    /// Enables stdin and a TTY on the container.
     pub(super) fn prepare(&self, container: &mut Value) {
         if self.stdin {
             container["stdin"] = json!(true);

@@ -1,4 +1,4 @@
-//! `kubus set resources`: what containers may take and are promised.
+//! `kubus set resources`: the requests and limits of containers.
 
 use super::{TargetArgs, containers, pod_spec};
 use crate::context::Context;

@@ -1,4 +1,4 @@
-//! `kubus set selector`: which pods a service leads to.
+//! `kubus set selector`: the label selector of a Service.
 
 use super::TargetArgs;
 use crate::context::Context;

@@ -1,4 +1,4 @@
-//! `kubus set serviceaccount`: as whom pods ask the cluster.
+//! `kubus set serviceaccount`: the ServiceAccount of a pod template.
 
 use super::{TargetArgs, pod_spec};
 use crate::context::Context;

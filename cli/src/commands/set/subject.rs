@@ -1,4 +1,4 @@
-//! `kubus set subject`: who else gets the role of a binding.
+//! `kubus set subject`: adds subjects to a RoleBinding or ClusterRoleBinding.
 
 use super::TargetArgs;
 use crate::commands::create::role_binding::of_flags;

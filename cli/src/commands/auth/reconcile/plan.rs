@@ -1,4 +1,4 @@
-//! What is to be done so that a role allows, or a binding binds, what is wanted. Pure.
+//! Computes the changes that make a role or binding match its manifest. Performs no I/O.
 
 use kubus_proto::KindRow;
 use kubus_proto::policy_rule::{PolicyRule, missing};
@@ -41,7 +41,7 @@ pub(super) struct Plan {
     pub differences: Vec<(&'static str, Vec<String>)>,
 }
 
-/// Compares what there is with what is wanted; with `removes`, what nobody named is taken away.
+/// Compares the live object with the desired one. With `removes`, entries that the manifest does not list are removed.
 pub(super) fn plan(row: &KindRow, existing: Option<&Value>, wanted: &Value, removes: bool) -> Plan {
     let is_binding = row.kind.ends_with("Binding");
     let Some(existing) = existing else {

@@ -1,4 +1,4 @@
-//! `kubus set env --list`: the environment as text, where asked for with values that come from elsewhere.
+//! `kubus set env --list`: prints the environment, optionally resolving `valueFrom` references.
 
 use super::{EnvArgs, containers, pod_spec, text};
 use crate::context::Context;
