@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn entries_are_kept_by_name() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("kubeconfig");
         let mut config = Kubeconfig::load(&path).expect("an empty one");
         for name in ["b", "c", "a"] {

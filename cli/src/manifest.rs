@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn folders_are_read_in_order() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let pod = |name: &str| format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\n");
         std::fs::create_dir(directory.path().join("inner")).expect("inner");
         for (file, name) in [("b.yml", "b"), ("a.yaml", "a"), ("inner/c.json", "c")] {

@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_file_is_made_once_and_for_its_owner_alone() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         ensure(&home).expect("made");

@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn it_is_a_kubeconfig_and_keeps_what_users_add() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut config = Kubeconfig::load(&directory.path().join("kubeconfig")).expect("an empty one");
         fill(&mut config, "kubus", "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
         let expected = json!({

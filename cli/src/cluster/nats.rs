@@ -140,7 +140,7 @@ mod tests {
         assert!(text.contains("operator: OP") && text.contains("ACC: TOKEN"), "{text}");
         assert!(text.contains("system_account: SYS") && text.contains("SYS: OWN"), "{text}");
         assert!(!text.contains("no_auth_user"));
-        // Whoever has nothing but a certificate, as users do, is no server.
+        // A certificate alone, which users have too, must not be enough to open a route.
         assert!(text.contains("authorization { user: \"kubus\", password: \"SESAME\" }"), "{text}");
         assert_eq!(text.matches("nats-route://kubus:SESAME@127.0.0.1:622").count(), 3, "{text}");
     }

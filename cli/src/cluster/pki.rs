@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_cluster_that_begins_with_saved_keys_names_its_own_address() {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().to_owned());
         home.create().expect("folders");
         let made = |address: [u8; 4]| {

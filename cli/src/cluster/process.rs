@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn processes_are_started_once_found_again_and_stopped() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let process = Process { name: "sleeper".into(), program: "sleep".into(), arguments: vec!["600".into()] };
@@ -329,11 +329,11 @@ mod tests {
 
     #[test]
     fn a_process_that_nobody_would_find_again_is_ended() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
-        // No file can take the place of a folder with something in it, as none can be written on a full disk.
-        std::fs::create_dir_all(home.pid("sleeper").join("full")).expect("a folder");
+        // A non-empty directory at the path makes the write fail, as a full disk would.
+        std::fs::create_dir_all(home.pid("sleeper").join("full")).expect("a directory");
         let seconds = format!("600.{}", std::process::id());
         let process = Process { name: "sleeper".into(), program: "sleep".into(), arguments: vec![seconds.clone()] };
         let error = start(&home, &process).expect_err("it cannot be noted").to_string();
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_process_whose_starter_was_killed_is_found_again() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let seconds = format!("601.{}", std::process::id());
@@ -355,7 +355,7 @@ mod tests {
         let mut child = Command::new("sleep").arg(&seconds).spawn().expect("starts");
         std::fs::write(home.starting("sleeper"), format!("sleep\0{seconds}\0")).expect("a file");
         assert_eq!(known(&home), ["sleeper"]);
-        // A new program has no command line for a moment.
+        // A new process briefly has no command line.
         assert!(wait_until(Duration::from_secs(5), || unrecorded_pid(&home, "sleeper").is_some()));
         assert!(!start(&home, &process).expect("runs already"));
         assert_eq!(recorded_pid(&home, "sleeper"), i32::try_from(child.id()).ok());
@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn what_ran_before_the_host_started_is_forgotten() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let id = i32::try_from(std::process::id()).expect("an id");
@@ -383,7 +383,7 @@ mod tests {
 
     #[test]
     fn a_pid_used_by_another_process_is_not_ours() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         std::fs::write(home.pid("old"), format!("{}\n", std::process::id())).expect("pid file");

@@ -483,7 +483,7 @@ mod tests {
 
     #[test]
     fn what_is_left_to_do_is_kept() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().to_owned());
         let spec =
             ClusterSpec { restore: Some("/backup".into()), awaits_vote: true, ..ClusterSpec::new("x".to_owned()) };

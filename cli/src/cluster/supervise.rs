@@ -325,10 +325,10 @@ mod tests {
 
     #[test]
     fn what_runs_follows_the_clusters_file() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().to_owned());
         let node = NodeSpec::new;
-        // A host without a control plane needs no bus server to be installed.
+        // A worker does not need nats-server to be installed.
         let mut spec = ClusterSpec {
             address: "10.0.0.2".parse().expect("an address"),
             control_planes: vec![ControlPlane::on_host(1, "10.0.0.1".parse().expect("an address"))],
@@ -349,7 +349,7 @@ mod tests {
 
     #[test]
     fn a_second_supervisor_leaves_the_first_ones_id() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().to_owned());
         std::fs::write(lock_file(&home), "a longer text that another has left\n").expect("a file");
         let first = acquire_lock(&home).expect("nobody is there");

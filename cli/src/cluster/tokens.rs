@@ -163,7 +163,7 @@ mod tests {
             credentials,
         };
         let token = URL_SAFE_NO_PAD.encode(codec::encode(&token).expect("a token"));
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("token");
         // As `kubus token create >FILE` leaves it.
         std::fs::write(&file, format!("kubus join {token}\n")).expect("a file");

@@ -352,7 +352,7 @@ mod tests {
 
     #[test]
     fn a_backup_that_cannot_be_read_begins_no_cluster() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().join("home"));
         home.create().expect("folders");
         let missing = directory.path().join("backup");

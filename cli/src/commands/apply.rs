@@ -64,13 +64,13 @@ pub struct ApplyArgs {
     change: ChangeArgs,
 }
 
-/// What became of an object.
+/// The result of applying one object.
 pub struct Applied {
     object: Value,
     done: &'static str,
 }
 
-/// `strict`, `true` and so on as the server's parameter.
+/// Converts a `--validate` value to the `fieldValidation` parameter.
 pub(super) fn field_validation(validate: &str) -> Result<&'static str> {
     match validate {
         "strict" | "true" => Ok("Strict"),
@@ -185,7 +185,7 @@ async fn apply(args: &ApplyArgs, manifest: &Manifest, context: &Context) -> Resu
     client_side::apply(args, manifest, &namespace, context).await
 }
 
-/// What is applied to an object on its way out goes with it.
+/// Warns that changes to an object that is being deleted will be lost.
 pub fn warn_if_deleting(object: &Value, context: &Context) {
     if !object["metadata"]["deletionTimestamp"].is_null() {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();

@@ -34,7 +34,7 @@ pub struct AttachArgs {
 }
 
 impl AttachArgs {
-    /// One container of a pod that is there, or the one it means; with or without input and a terminal.
+    /// Arguments for attaching to a container of an existing pod; `None` selects the default container.
     pub(super) fn to_container(pod: &str, container: Option<&str>, (stdin, tty): (bool, bool), quiet: bool) -> Self {
         let container = container.map(str::to_owned);
         Self { pod: pod.to_owned(), container, stdin, tty, quiet, pod_timeout: PodTimeoutArgs::default() }
@@ -60,7 +60,7 @@ pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
         .with("container", &container)
         .with("stdin", flag(args.stdin))
         .with("stdout", "true")
-        // A terminal has one output only.
+        // A TTY merges stderr into stdout.
         .with("stderr", flag(!tty))
         .with("tty", flag(tty));
     let name = pod_of::name_of(&target);
@@ -79,7 +79,7 @@ pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// The container of that name, among those of every kind.
+/// The spec of the named regular, init or ephemeral container.
 fn spec_of<'a>(pod: &'a Value, name: &str) -> &'a Value {
     let lists = ["containers", "initContainers", "ephemeralContainers"];
     let mut all = lists.iter().flat_map(|list| pod["spec"][*list].as_array().into_iter().flatten());

@@ -11,7 +11,7 @@ use clap::Args;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
-/// Field manager of what this command makes.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-autoscale";
 
 /// Create a HorizontalPodAutoscaler for a Deployment, ReplicaSet, StatefulSet or ReplicationController
@@ -92,7 +92,7 @@ fn metrics(args: &AutoscaleArgs) -> Result<Vec<Value>> {
         .collect()
 }
 
-/// `80%` is a share of what pods request, anything else an average over them; a number alone is in `unit`.
+/// `80%` is a utilization of the request and anything else an average value; a bare number is in `unit`.
 fn metric(name: &str, text: &str, unit: &str) -> Result<Value> {
     let target = if let Some(share) = text.strip_suffix('%') {
         let Some(percent) = share.parse::<i32>().ok().filter(|percent| *percent >= 0) else {

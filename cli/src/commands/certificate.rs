@@ -11,7 +11,7 @@ use kubus_proto::Reason;
 use kubus_proto::kinds::certificate_signing_request::ROW;
 use serde_json::{Value, json};
 
-/// How often a request may change under the command's hands.
+/// Maximum attempts to update a request that is modified concurrently.
 const ATTEMPT_LIMIT: usize = 10;
 
 /// Approve or deny certificate signing requests
@@ -43,7 +43,7 @@ struct DecisionArgs {
     output: OutputArgs,
 }
 
-/// One of the two decisions and what is written of it.
+/// Approval or denial, and the condition that records it.
 struct Decision {
     condition: &'static str,
     opposite: &'static str,

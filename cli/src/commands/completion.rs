@@ -7,7 +7,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
 
-/// Arguments that begin with the name of a kind.
+/// IDs of the arguments that start with a resource type.
 const KIND_ARGUMENTS: &[&str] = &["resource", "resources"];
 
 /// Generate a shell completion script
@@ -20,7 +20,7 @@ pub struct CompletionArgs {
 /// Runs the command. Shells run it at startup, so it sends no request and uses only built-in and cached resource types.
 pub fn run(args: CompletionArgs, context: &Context) -> Result<()> {
     let mut script = Vec::new();
-    // A grammar holds only what lives as long as the process, which ends after this.
+    // clap needs `'static` strings. Leaking them is harmless, since the process exits afterwards.
     let kinds: Vec<&str> = context.kinds.cached_plurals().into_iter().map(|kind| &*kind.leak()).collect();
     let kinds: &'static [&'static str] = kinds.leak();
     let mut grammar = with_kinds(Cli::command(), kinds);
@@ -36,7 +36,7 @@ fn names_a_kind(argument: &Arg) -> bool {
     argument.is_positional() && KIND_ARGUMENTS.contains(&argument.get_id().as_str())
 }
 
-/// What the generator leaves out for this shell: it writes nothing for arguments without a flag.
+/// Completions for positional arguments, which clap_complete does not generate for fish.
 fn fish_kinds(command: &Command, kinds: &[&str]) -> String {
     let commands = command.get_subcommands().filter(|command| command.get_arguments().any(names_a_kind));
     let line = |command: &Command| {

@@ -22,9 +22,9 @@ use location::{Location, Remote};
 use std::path::Path;
 use tokio::sync::mpsc;
 
-/// Pieces of an archive that wait on their way.
+/// Capacity of the queue of archive chunks.
 const PIECES_LIMIT: usize = 8;
-/// Longest text of the container's `tar` that is kept for an error, in bytes.
+/// Maximum captured stderr of the container's `tar`, in bytes.
 const STDERR_BYTES: usize = 8 * 1024;
 
 /// Copy files and directories between this machine and a container; the image must contain tar
@@ -119,7 +119,7 @@ impl Stderr {
         self.0.extend_from_slice(&data[..room]);
     }
 
-    /// An error for any code but 0.
+    /// Fails unless the exit code is 0.
     fn check(self, exit_code: Option<i32>, context: &Context) -> Result<()> {
         match exit_code.unwrap_or(0) {
             0 => Ok(()),
@@ -157,7 +157,7 @@ async fn upload(from: &Path, to: &str, no_preserve: bool, container: &Container<
                 return std::future::pending().await;
             }
         }
-        // An archive that broke off must not look whole.
+        // A truncated archive must not look complete.
         match packing.await {
             Ok(Ok(())) => match writer.close(channel::STDIN).await {
                 Ok(()) | Err(_) => std::future::pending().await,
@@ -198,11 +198,11 @@ async fn download(from: &str, to: &Path, retries: i32, container: &Container<'_>
     }
 }
 
-/// A copy whose stream came to its end.
+/// The outcome of a download whose stream ended.
 struct Copied {
     exit_code: Option<i32>,
     stderr: Stderr,
-    /// Warnings, or why it could not be written.
+    /// The extraction's warnings or error.
     unpacked: std::io::Result<Vec<String>>,
 }
 
@@ -219,7 +219,7 @@ impl Copied {
     }
 }
 
-/// Unpacks an archive while it comes; an error is one of the stream.
+/// Extracts an archive as it arrives. Only stream failures are returned as errors.
 async fn receive((_writer, mut reader): Duplex, from: &str, to: &Path) -> Result<Copied> {
     let to = to.to_owned();
     let (pieces, queue) = mpsc::channel::<Bytes>(PIECES_LIMIT);
@@ -255,7 +255,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_that_breaks_off_is_begun_anew() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let target = directory.path().join("notes");
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "default"},
             "spec": {"containers": [{"name": "c"}]}, "status": {"phase": "Running"}});

@@ -288,9 +288,9 @@ pub async fn run(args: CreateArgs, context: &Context) -> Result<()> {
     made(&object, MANAGER, "created", &common, context).await
 }
 
-/// Field manager of what this command makes.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-create";
-/// What kubectl writes into `status` of objects it makes, which the server takes no notice of.
+/// The empty `status` that kubectl prints for generated objects; the API server ignores it.
 const STATUSES: [(&str, &str); 9] = [
     ("CronJob", "{}"),
     ("Deployment", "{}"),
@@ -353,7 +353,7 @@ async fn from_files(args: &CreateArgs, context: &Context) -> Result<()> {
     CliError::all(errors)
 }
 
-/// Lets the user edit an object, and creates what comes out.
+/// Opens an object in the editor, and creates the result.
 async fn edited(manifest: &Manifest, common: &CommonArgs, context: &Context) -> Result<()> {
     let edit = Edit { introduction: INTRODUCTION, is_json: common.change.output.output.as_deref() == Some("json") };
     let save = async |text: &str| {
@@ -405,7 +405,7 @@ async fn submit(
     common.change.report(row, &object, done, context)
 }
 
-/// `a=b,c=d` as the selector of an object that has one.
+/// Parses `a=b,c=d` into a label selector.
 pub(super) fn match_labels(selector: &str) -> Result<Value> {
     let mut labels = json!({});
     for pair in selector.split(',').filter(|pair| !pair.is_empty()) {

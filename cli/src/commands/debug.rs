@@ -140,7 +140,7 @@ fn check(args: &DebugArgs) -> Result<()> {
     Ok(())
 }
 
-/// Kinds and objects that are to be looked into; a name alone is a pod's.
+/// The objects to debug; a bare name is a pod.
 async fn targets(args: &DebugArgs, context: &Context) -> Result<Vec<(&'static KindRow, Value)>> {
     let mut found = Vec::new();
     let qualified = |word: &String| if word.contains('/') { word.clone() } else { format!("pods/{word}") };
@@ -161,7 +161,7 @@ async fn targets(args: &DebugArgs, context: &Context) -> Result<Vec<(&'static Ki
     Ok(found)
 }
 
-/// What the three ways of looking need.
+/// State shared by the three debugging modes.
 struct Work<'a> {
     args: &'a DebugArgs,
     profile: Profile,
@@ -242,7 +242,7 @@ impl Work<'_> {
         self.context.create(&ROW, namespace, pod, Query::new().with("fieldManager", "kubectl-debug")).await
     }
 
-    /// Joins the terminal to the container once it runs; of one that has ended already the log is printed.
+    /// Attaches to the container once it runs, or prints its log if it has already terminated.
     async fn attach(&self, pod: &Value, container: &str) -> Result<()> {
         let target = Target::object(&ROW, pod);
         let status = |pod: &Value| {

@@ -88,7 +88,7 @@ pub async fn run(mut args: DeleteArgs, context: &Context) -> Result<()> {
     if args.interactive && !nothing && !confirmed(&deletions, context)? {
         return Ok(());
     }
-    // What was found by a list may be gone by now, deleted with its owner; only a name must be there.
+    // A listed object may have been deleted with its owner by now; only named objects must exist.
     let ignore_not_found = args.ignore_not_found || args.all || !args.selectors.is_empty();
     let mut going = Vec::new();
     for object in deletions {
@@ -112,7 +112,7 @@ pub async fn run(mut args: DeleteArgs, context: &Context) -> Result<()> {
     CliError::all(errors)
 }
 
-/// `--raw`, with the options of the deletion in a file.
+/// `--raw`, with optional DeleteOptions from a file.
 async fn by_address(args: &DeleteArgs, address: &str, context: &Context) -> Result<()> {
     if !args.resources.is_empty() {
         fail!("--raw and resource arguments are mutually exclusive");

@@ -42,7 +42,7 @@ pub async fn run(args: DescribeArgs, context: &Context) -> Result<()> {
         words: &args.resources,
         files: &args.files,
         selectors: &args.selectors,
-        // A kind alone means all of it.
+        // A type without names selects all of its objects.
         all: named.has_kinds(),
         all_namespaces: args.all_namespaces,
     };

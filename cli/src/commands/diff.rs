@@ -19,7 +19,7 @@ use kubus_proto::selector::Selector;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 
-/// How often an object that keeps changing is read again before it is compared without a lock.
+/// Attempts for an object that is modified concurrently, before comparing without optimistic locking.
 const CONFLICT_LIMIT: usize = 4;
 /// Exit code for errors; 1 means that there are differences.
 const FAILED: i32 = 2;
@@ -148,7 +148,7 @@ async fn merged(
     let mut modified = without_last_applied(&manifest.object, namespace);
     let Some(live) = live else { return context.create(row, namespace, &modified, query).await };
     if modified["metadata"]["annotations"].is_null() && live["metadata"]["annotations"].is_object() {
-        // As it was applied: without this, the annotations that others made would seem to go.
+        // Set empty annotations as apply would; otherwise those of other writers would appear as removed.
         modified["metadata"]["annotations"] = json!({});
     }
     let mut patch = difference(row, &modified, live);

@@ -20,11 +20,11 @@ use kubus_proto::{ApiRequest, Reason, codec};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Pods that are evicted at a time.
+/// Maximum concurrent evictions.
 const EVICTIONS_AT_ONCE: usize = 16;
-/// How long to wait before an eviction that a disruption budget refused is tried again.
+/// Delay before retrying an eviction that a PodDisruptionBudget rejected.
 const BUDGET_PAUSE: Duration = Duration::from_secs(5);
-/// How often it is tried where no timeout is given: more than a day.
+/// Maximum attempts without a timeout, which take more than a day.
 const BUDGET_ATTEMPT_LIMIT: usize = 20_000;
 
 /// Cordon nodes and evict their pods, e.g. before maintenance

@@ -34,12 +34,12 @@ impl DryRunArgs {
         self.dry_run == DryRun::Client
     }
 
-    /// The query of a changing request.
+    /// The query of a write request.
     pub fn query(&self) -> Query {
         Query::new().with("dryRun", if self.dry_run == DryRun::Server { "All" } else { "" })
     }
 
-    /// `configured` with what a dry run adds to it.
+    /// Appends the dry-run suffix to a result such as `configured`.
     pub fn message(&self, text: &str) -> String {
         match self.dry_run {
             DryRun::None => text.to_owned(),

@@ -19,9 +19,9 @@ use clap::Args;
 use kubus_proto::Reason;
 use serde_json::Value;
 
-/// Field manager of what was edited.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-edit";
-/// Parts of an object that can be edited.
+/// Subresources that can be edited.
 const SUBRESOURCES: [&str; 1] = ["status"];
 
 /// Edit resources in your editor (KUBE_EDITOR, EDITOR or vi)
@@ -85,7 +85,7 @@ pub async fn run(args: EditArgs, context: &Context) -> Result<()> {
     Edit { introduction: INTRODUCTION, is_json }.run(&before, context, save).await
 }
 
-/// Sends what was changed. What one object is refused for does not keep the others; `saved` are those that are done.
+/// Sends the changes. A failure for one object does not stop the others; `saved` tracks those that succeeded.
 async fn save(
     args: &EditArgs,
     objects: &[Selected],

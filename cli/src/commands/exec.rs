@@ -45,7 +45,7 @@ pub struct ExecArgs {
 
 /// Runs the command.
 pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
-    // Behind a file, words without -- are the command already.
+    // With `-f`, positional words without `--` are the command.
     let is_command = args.filename.is_some() && args.command.is_empty();
     let (first, named) = if is_command { (args.pod.as_ref(), None) } else { (None, args.pod.as_ref()) };
     let command: Vec<&String> = first.into_iter().chain(&args.words).chain(&args.command).collect();
@@ -74,7 +74,7 @@ pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
         .with("container", &container)
         .with("stdin", flag(args.stdin))
         .with("stdout", "true")
-        // A terminal has one output only.
+        // A TTY merges stderr into stdout.
         .with("stderr", flag(!tty))
         .with("tty", flag(tty));
     for word in command {
@@ -92,7 +92,7 @@ pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// What the file's object is called, and the context with its namespace.
+/// The name of the manifest's object, and a context with its namespace.
 async fn in_file(file: &str, context: &Context) -> Result<(String, Context)> {
     let files = FileArgs { filename: vec![file.to_owned()], ..FileArgs::default() };
     let (manifests, errors) = manifest::read(&files, context).await?;

@@ -74,7 +74,7 @@ fn subject(text: &str, api_version: Option<&str>, resources: &[Resource]) -> Res
     let name = words.next().unwrap_or_default();
     let mut fields: Vec<String> = words.collect();
     let called = |resource: &&Resource| resource.matches_name(&name);
-    // A name with its group is the longest that the words begin with.
+    // Prefer the longest group-qualified name that the argument starts with.
     let qualified = resources.iter().filter(called).filter(|resource| {
         let group: Vec<&str> = resource.group.split('.').collect();
         resource.plural == name
@@ -84,7 +84,7 @@ fn subject(text: &str, api_version: Option<&str>, resources: &[Resource]) -> Res
     let found = match qualified.max_by_key(|resource| resource.group.len()) {
         Some(resource) => {
             fields.drain(..resource.group.split('.').count());
-            // The first version of the group is the one that is meant.
+            // Use the group's preferred version.
             resources.iter().find(|r| r.group == resource.group && r.plural == resource.plural)
         }
         None => resources.iter().find(called),

@@ -12,7 +12,7 @@ use crate::selection::{Selected, Selection, SelectorArgs, select};
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Field manager of what this command makes.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-expose";
 
 /// Create a Service for a pod, Deployment, ReplicaSet, ReplicationController or Service
@@ -128,7 +128,7 @@ fn service(args: &ExposeArgs, selected: &Selected) -> Result<Value> {
     Ok(service)
 }
 
-/// A selector that a service can have: equalities and nothing else.
+/// An equality-based selector, the only kind that a Service supports.
 fn simple_selector(object: &Value) -> Result<Value> {
     let selector = &object["spec"]["selector"];
     let expressions = selector["matchExpressions"].as_array().is_some_and(|list| !list.is_empty());

@@ -73,7 +73,7 @@ pub struct GetArgs {
     chunks: ChunkArgs,
 }
 
-/// Objects of one kind that are asked for: some by name, or all.
+/// The requested objects of one kind: some by name, or all.
 struct Group {
     row: &'static KindRow,
     namespace: String,
@@ -225,12 +225,12 @@ async fn tables(
     Ok(printed)
 }
 
-/// The query of a table. Sorting looks at whole objects, which stand beside the cells where they are asked for.
+/// The query of a table request. Sorting needs the full objects to be included in the rows.
 fn for_table(args: &GetArgs, query: Query) -> Query {
     query.with("includeObject", if args.sort_by.is_some() { "Object" } else { "" })
 }
 
-/// The form that a table is made of.
+/// The `Accept` header for a table request.
 fn accepted(args: &GetArgs) -> &'static str {
     if args.server_print { TABLE_ACCEPT } else { codec::JSON }
 }
@@ -253,7 +253,7 @@ async fn collection(args: &GetArgs, context: &Context, group: &Group, query: &Qu
     fail!("listing {} exceeded the page limit; use a larger --chunk-size or a selector", group.row.plural)
 }
 
-/// Puts the rows of another table of the kind below those that are there.
+/// Appends the rows of another table of the same kind.
 fn join(table: &mut Value, mut other: Value) {
     if table.is_null() {
         *table = other;
@@ -277,11 +277,11 @@ fn as_table(args: &GetArgs, row: &KindRow, response: Value, context: &Context) -
     if response["kind"].as_str().is_none_or(|kind| kind == row.kind) {
         return printed_here(args, row, objects, context);
     }
-    // A part of the object of a kind of its own (Scale) has no others.
+    // A subresource of another kind (Scale) has only the common columns.
     common_columns(objects, context)
 }
 
-/// The Table of objects that came without one.
+/// Builds a Table on the client.
 fn printed_here(args: &GetArgs, row: &KindRow, objects: &[Value], context: &Context) -> Value {
     if args.server_print { table_of(row, objects, context.now()) } else { common_columns(objects, context) }
 }

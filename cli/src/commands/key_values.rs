@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 pub struct KeyValues {
     /// Keys that get a value.
     pub set: Vec<(String, String)>,
-    /// Keys that are taken away.
+    /// Keys to remove.
     pub remove: Vec<String>,
 }
 

@@ -147,14 +147,14 @@ async fn shells_complete_kinds() {
 
 #[test]
 fn kinds_are_kept_for_a_while() {
-    let directory = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("cache").join("kinds.json");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("runtime");
     let discoveries = |server: &FakeServer| server.requests().iter().filter(|request| *request == "GET /apis").count();
     let ask = |server: &Arc<FakeServer>, name: &str| {
         let kinds = crate::known_kinds::KnownKinds::cached_in(file.clone());
         let context = server.context();
-        runtime.block_on(kinds.by_name(name, &context)).expect("an answer").map(|row| row.plural)
+        runtime.block_on(kinds.by_name(name, &context)).expect("a response").map(|row| row.plural)
     };
     let server = server();
     assert_eq!((ask(&server, "ct"), discoveries(&server)), (Some("crontabs"), 1));

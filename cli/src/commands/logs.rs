@@ -14,7 +14,7 @@ use kubus_proto::stream::{STREAM_ACCEPT, StreamTicket};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Lines shown of each container where several pods are asked.
+/// Default `--tail` when a selector is used.
 const SELECTOR_TAIL_LINES: i64 = 10;
 
 /// Print a container's logs
@@ -145,7 +145,7 @@ fn query(args: &LogsArgs, source: &Source) -> Query {
     let flag = |on: bool| if on { "true" } else { "" };
     let number = |n: Option<i64>| n.map(|n| n.to_string()).unwrap_or_default();
     let tail = args.tail.or(args.selector.as_ref().map(|_| SELECTOR_TAIL_LINES));
-    // Of time and of bytes 0 is no limit; of lines it is none of them.
+    // A zero time or byte limit means no limit, but zero lines means none.
     let since = args.since.filter(|since| !since.is_zero()).map(|since| since.as_secs().max(1).to_string());
     Query::new()
         .with("container", &source.container)
@@ -176,7 +176,7 @@ async fn print(args: &LogsArgs, source: &Source, context: &Context) -> Result<()
     Ok(())
 }
 
-/// Puts a text before each line; lines that come in pieces are held back until they are whole.
+/// Prefixes each line, buffering partial lines until they are complete.
 struct Prefixed {
     prefix: Option<String>,
     open: Vec<u8>,

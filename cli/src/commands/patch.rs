@@ -14,7 +14,7 @@ use kubus_proto::kinds::custom;
 use kubus_proto::{Reason, merge_keys};
 use serde_json::Value;
 
-/// Field manager of what was patched.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-patch";
 /// The patch languages.
 const LANGUAGES: [(&str, PatchKind); 3] =
@@ -70,7 +70,7 @@ pub async fn run(args: PatchArgs, context: &Context) -> Result<()> {
     CliError::all(errors)
 }
 
-/// The language and the patch, once the flags are consistent.
+/// Validates the flags, and returns the patch type and the patch.
 fn read(args: &PatchArgs) -> Result<(PatchKind, Value)> {
     let dry_run = args.change.dry_run.dry_run;
     for (is_wrong, text) in [
@@ -132,7 +132,7 @@ async fn one(
     args.change.report(selected.row, &patched, done, context)
 }
 
-/// The object as the server would patch it, but for what it fills in.
+/// Applies the patch locally, as the API server would but without defaulting.
 fn patched_here(language: PatchKind, patch: &Value, selected: &Selected) -> Result<Value> {
     let (row, mut object) = (selected.row, selected.object.clone());
     let wrong = |reason: String| CliError::message(format!("unable to apply the patch: {reason}"));

@@ -44,7 +44,7 @@ pub fn replace(words: &[OsString]) -> Option<CliError> {
     let mut command = std::process::Command::new(&program);
     command.args(&words[taken..]);
     let global = GlobalArgs { home: std::env::var_os("KUBUS_HOME").map(PathBuf::from), ..GlobalArgs::default() };
-    // What the program asks with kubectl or a client library goes to the same cluster.
+    // Point the plugin's kubectl or client library at the same cluster.
     if let Some(config) = global.home().ok().map(|home| Home::at(home).kubeconfig()).filter(|file| file.exists()) {
         command.env("KUBECONFIG", config);
     }
@@ -172,13 +172,13 @@ mod tests {
 
     #[test]
     fn the_list_warns_of_what_cannot_be_run() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name);
         for (name, mode) in
             [("a/kubectl-foo", 0o755), ("b/kubectl-foo", 0o755), ("b/kubus-get", 0o644), ("b/other", 0o755)]
         {
             let file = path(name);
-            std::fs::create_dir_all(file.parent().expect("a folder")).expect("folder");
+            std::fs::create_dir_all(file.parent().expect("a directory")).expect("folder");
             std::fs::write(&file, "").expect("file");
             std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).expect("mode");
         }

@@ -12,7 +12,7 @@ use kubus_proto::kinds::pod;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Annotation that names the container commands mean when none is named.
+/// Annotation that names a pod's default container.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// The `--pod-running-timeout` flag.
@@ -46,7 +46,7 @@ pub(super) async fn all(word: &str, pod_timeout: PodTimeoutArgs, context: &Conte
     of_workload(&workload, word, pod_timeout, context).await
 }
 
-/// Every pod that a workload or a service selects; there is at least one. `word` is what the user calls it.
+/// The pods that a workload or Service selects; fails if there are none. `word` is the user's argument, for errors.
 pub(super) async fn of_workload(
     workload: &Value,
     word: &str,
@@ -87,7 +87,7 @@ pub(super) fn name_of(object: &Value) -> &str {
     object["metadata"]["name"].as_str().unwrap_or_default()
 }
 
-/// The names of a pod's containers; those that run before the others first, where they are wanted.
+/// The names of a pod's containers, with init containers first if `with_init`.
 pub(super) fn containers(pod: &Value, with_init: bool) -> Vec<String> {
     let lists: &[&str] =
         if with_init { &["initContainers", "containers", "ephemeralContainers"] } else { &["containers"] };

@@ -25,9 +25,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// How long saying goodbye may take when the user has enough, in milliseconds.
+/// Timeout for closing the streams after an interrupt, in milliseconds.
 const CLOSE_TIMEOUT_MS: u64 = 1_000;
-/// How long to wait before a socket that failed is tried again, in milliseconds.
+/// Delay after a failed `accept`, in milliseconds.
 const ACCEPT_RETRY_MS: u64 = 50;
 
 /// Forward local ports to a pod
@@ -46,7 +46,7 @@ pub struct PortForwardArgs {
     pod_timeout: PodTimeoutArgs,
 }
 
-/// Runs the command until the user has enough.
+/// Runs the command until it is interrupted.
 pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
     let wanted = args.ports.iter().map(|text| Wanted::parse(text)).collect::<Result<Vec<_>>>()?;
     let addresses = addresses(&args.address)?;
@@ -82,7 +82,7 @@ pub async fn run(args: PortForwardArgs, context: &Context) -> Result<()> {
     result
 }
 
-/// The pod that is meant, and the service it was found through.
+/// The target pod, and the Service that it was found through.
 async fn target(word: &str, pod_timeout: PodTimeoutArgs, context: &Context) -> Result<(Value, Option<Value>)> {
     if let Some((kind, name)) = word.split_once('/') {
         let row = resource_args::row(kind, context).await?;
@@ -110,7 +110,7 @@ fn addresses(words: &[String]) -> Result<Vec<(IpAddr, bool)>> {
     Ok(all)
 }
 
-/// Takes every port on every address.
+/// Binds every port on every address.
 async fn listen(
     addresses: &[(IpAddr, bool)],
     forwards: &[Forward],
@@ -208,7 +208,7 @@ async fn carry(mut local: TcpStream, (mut writer, mut reader): Duplex, mut stopp
             let sent = match read.read_buf(&mut buffer).await {
                 Ok(0) => {
                     let closed = writer.close(channel::STDIN).await;
-                    // How the connection ends is seen by the other direction.
+                    // The receiving half detects the end of the connection.
                     if closed.is_ok() { std::future::pending().await } else { closed }
                 }
                 Ok(_) => writer.send(channel::STDIN, buffer.split().freeze()).await,
@@ -236,6 +236,6 @@ async fn carry(mut local: TcpStream, (mut writer, mut reader): Duplex, mut stopp
         () = up => {}
         _ = stopping.wait_for(|stop| *stop) => {}
     }
-    // Where the node has ended the stream itself, it needs no word.
+    // This fails harmlessly if the node has already ended the stream.
     let _ = writer.end().await;
 }

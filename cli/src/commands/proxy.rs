@@ -51,13 +51,13 @@ pub struct ProxyArgs {
     filter: FilterArgs,
 }
 
-/// What every connection needs.
+/// State shared by all connections.
 struct Proxy {
     gateway: Gateway,
-    /// None where everything passes.
+    /// `None` if filtering is disabled.
     filter: Option<Filter>,
     prefix: Prefix,
-    /// What is served beside the API.
+    /// Static files, if any.
     files: Option<Files>,
     /// Authentication and impersonation headers for requests that have none.
     headers: HeaderMap,

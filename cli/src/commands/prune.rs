@@ -48,7 +48,7 @@ pub async fn rows(allowlist: &[String], context: &Context) -> Result<Vec<&'stati
     Ok(rows)
 }
 
-/// What is known of the objects that files name.
+/// The objects that the manifests contain.
 #[derive(Debug, Default)]
 pub struct Named {
     /// Their uids.
@@ -66,7 +66,7 @@ impl Named {
     }
 }
 
-/// The objects of `rows` that were applied, match the selector, live beside those that files name, and are none of them.
+/// Applied objects of `rows` that match the selector and share the manifests' namespaces, but are not in the manifests.
 pub async fn left_over(
     rows: &[&'static KindRow],
     named: &Named,

@@ -36,7 +36,7 @@ impl RemovalArgs {
         }
         Ok(match (self.grace_period, self.force) {
             (_, true) => Some(0),
-            // Without --force, nothing is deleted before it has ended.
+            // Without --force, deletion is always graceful.
             (0, false) => Some(1),
             (seconds, false) => Some(seconds).filter(|seconds| *seconds > 0),
         })
@@ -60,7 +60,7 @@ impl RemovalArgs {
         Ok(options)
     }
 
-    /// How long a deletion is waited for; `None` for as long as it takes.
+    /// Timeout for the deletion; `None` waits forever.
     pub fn limit(&self) -> Option<Duration> {
         self.timeout.filter(|timeout| !timeout.is_zero())
     }
@@ -88,7 +88,7 @@ fn propagation(cascade: &str, context: &Context) -> Result<&'static str> {
     })
 }
 
-/// Waits until an object is gone. A namesake of another uid that was created since is another object.
+/// Waits until an object is gone. A new object with the same name but another UID counts as gone.
 pub async fn wait_until_gone(
     context: &Context,
     (row, namespace, name): (&KindRow, &str, &str),

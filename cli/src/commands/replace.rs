@@ -14,7 +14,7 @@ use kubus_proto::request::Method;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Field manager of what was replaced.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-replace";
 /// Default timeout for the deletion in `replace --force`.
 const GONE_LIMIT: Duration = Duration::from_secs(300);

@@ -110,7 +110,7 @@ pub async fn run(args: RolloutArgs, context: &Context) -> Result<()> {
         words: &which.resources,
         files: &which.files,
         selectors: &which.selectors,
-        // A kind alone means every object of it.
+        // A type without names selects all of its objects.
         all: which.selectors.is_empty() && matches!(which.resources.as_slice(), [kind] if !kind.contains('/')),
         all_namespaces: false,
     };

@@ -11,7 +11,7 @@ use attached::AttachedArgs;
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Field manager of what this command makes.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl-run";
 
 /// Create a pod that runs one container image

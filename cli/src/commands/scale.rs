@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Field manager of what was scaled.
+/// Default field manager of this command.
 const MANAGER: &str = "kubectl";
 
 /// Set the replica count of a workload, or the parallelism of a Job
@@ -70,7 +70,7 @@ pub async fn run(args: ScaleArgs, context: &Context) -> Result<()> {
 
 async fn scale(args: &ScaleArgs, selected: &Selected, context: &Context) -> Result<()> {
     let (row, name) = (selected.row, selected.name());
-    // A job has no scale. Older kubectls, and the documents of their time, set how many of its pods run at a time.
+    // Jobs have no scale subresource. As in older kubectl and its documentation, set their parallelism.
     let is_job = (row.group, row.kind) == ("batch", "Job");
     let (part, field) = if is_job { ("", "parallelism") } else { ("scale", "replicas") };
     if !is_job && row.subresource("scale").is_none() {
@@ -98,7 +98,7 @@ async fn scale(args: &ScaleArgs, selected: &Selected, context: &Context) -> Resu
         let text = format!("timed out waiting for {name:?} to be synced");
         let is_synced = |object: &Value| {
             let count = |key: &str| object["status"][key].as_i64().unwrap_or(0);
-            // Pods of a job that have ended are not replaced.
+            // A Job's completed pods are not replaced.
             if is_job {
                 count("active") + count("succeeded") >= args.replicas
             } else {

@@ -155,7 +155,7 @@ fn pod_spec<'a>(row: &KindRow, object: &'a mut Value) -> Result<&'a mut Value> {
     }
 }
 
-/// The containers of a pod whose names fit; those that run before the others come last.
+/// The containers whose names match the pattern, with init containers last.
 fn containers<'a>(spec: &'a mut Value, pattern: &str) -> Vec<&'a mut Value> {
     let Some(spec) = spec.as_object_mut() else { return Vec::new() };
     let (mut first, mut last) = (Vec::new(), Vec::new());
@@ -170,7 +170,7 @@ fn containers<'a>(spec: &'a mut Value, pattern: &str) -> Vec<&'a mut Value> {
     all.filter(|container| fits(pattern, container["name"].as_str().unwrap_or_default())).collect()
 }
 
-/// Whether a name fits a pattern in which `*` stands for anything.
+/// Whether a name matches a pattern with `*` wildcards.
 fn fits(pattern: &str, name: &str) -> bool {
     let Some((head, tail)) = pattern.split_once('*') else { return pattern == name };
     let Some(rest) = name.strip_prefix(head) else { return false };

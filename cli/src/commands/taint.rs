@@ -36,7 +36,7 @@ pub struct TaintArgs {
     change: ChangeArgs,
 }
 
-/// A taint as it is written; the effect may be left out where it is taken away.
+/// A taint from the command line; a removal may omit the effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Taint {
     key: String,

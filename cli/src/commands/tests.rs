@@ -57,7 +57,7 @@ fn said(outcome: &Outcome) -> (&str, &str, i32) {
 
 #[tokio::test]
 async fn a_deployment_goes_the_way_of_the_document() {
-    let directory = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("nginx.yml");
     std::fs::write(&file, NGINX).expect("file");
     let file_name = file.display().to_string();
@@ -493,7 +493,7 @@ async fn versions_are_told_and_shells_complete() {
 
 #[tokio::test]
 async fn an_edit_goes_through_the_editor() {
-    let directory = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let script = |name: &str, text: &str| {
         use std::os::unix::fs::PermissionsExt;
         let path = directory.path().join(name);

@@ -89,7 +89,7 @@ impl Shape {
         }
     }
 
-    /// Puts the most first, or else the first name.
+    /// Sorts by usage, highest first, or else by name.
     fn sort<T>(&self, all: &mut [T], name: impl Fn(&T) -> String, used: impl Fn(&T) -> Used) {
         all.sort_by_cached_key(|item| {
             let used = used(item);

@@ -103,9 +103,9 @@ impl Condition {
 pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
     let mut conditions: Vec<Condition> =
         args.conditions.iter().map(|text| Condition::parse(text)).collect::<Result<_>>()?;
-    // What is not there yet has no other condition.
+    // Wait for creation first, since the other conditions need the object to exist.
     conditions.sort_by_key(|condition| !matches!(condition, Condition::Create));
-    // What cannot be printed need not be waited for.
+    // Validate the output format before waiting.
     args.output.parse()?;
     let change = ChangeArgs { output: args.output.clone(), ..ChangeArgs::default() };
     let deadline = Instant::now() + args.timeout;
@@ -121,7 +121,7 @@ pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
                 let holds = |object: Option<&Value>| condition.holds(object);
                 wait_until(context, row, namespace, name, left, &text, holds).await
             };
-            // What is gone is shown as it was.
+            // A deleted object is printed in its last known state.
             let told = met.and_then(|object| {
                 change.report(row, object.as_ref().unwrap_or(&awaited.object), "condition met", context)
             });
@@ -161,7 +161,7 @@ async fn targets(
     let named = ResourceArgs::parse(&args.resources, context).await?;
     if matches!(condition, Condition::Create) && !named.is_empty() {
         if !named.has_kinds() {
-            // What is waited for need not be there yet.
+            // The object may not exist yet.
             let expected = |arg: ResourceArg| {
                 let metadata = json!({"name": arg.name?, "namespace": context.namespace_of(arg.row)});
                 Some(Selected { row: arg.row, object: json!({"metadata": metadata}), source: String::new() })
@@ -195,7 +195,7 @@ async fn targets(
     Ok(objects)
 }
 
-/// Reads a duration where 0 looks once and a negative one waits for a week.
+/// Parses a timeout, where 0 checks once and a negative value waits for a week.
 fn parse_limit(text: &str) -> std::result::Result<Duration, String> {
     parse_duration(text).map(|limit| if text.starts_with('-') { A_WEEK } else { limit })
 }

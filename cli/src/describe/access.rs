@@ -24,7 +24,7 @@ fn describe_head(object: &Value, out: &mut Description) {
     out.annotations("Annotations", &metadata["annotations"]);
 }
 
-/// One line of a role: verbs, group, resource, its name, a path of no resource. Lines stand in this order.
+/// One row of a role's rules: verbs, group, resource, resource name and non-resource URL. Rows sort in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Line {
     verbs: String,

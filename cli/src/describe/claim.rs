@@ -23,7 +23,7 @@ pub(super) fn describe(claim: &Value, users: &[Value], out: &mut Description) {
     out.annotations("Annotations", &metadata["annotations"]);
     let finalizers: Vec<String> = list(&metadata["finalizers"]).iter().map(text).collect();
     out.field(0, "Finalizers", &format!("[{}]", finalizers.join(" ")));
-    // Before there is a volume nothing is known of either.
+    // An unbound claim has neither capacity nor access modes.
     let (mut capacity, mut modes) = (String::new(), Vec::new());
     if spec["volumeName"].is_string() {
         capacity = text(&status["capacity"]["storage"]);

@@ -4,7 +4,7 @@ use super::pod::field_value;
 use super::writer::{Description, list, map, number, or_none, text};
 use serde_json::Value;
 
-/// Where containers and volumes stand: in a pod's description, or one level deeper in that of a template.
+/// The indentation of containers and volumes: one level deeper in a template than in a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Indent {
     /// At the first level.
@@ -19,7 +19,7 @@ impl Indent {
         if self == Indent::Template { "  " } else { "" }
     }
 
-    /// Blanks before a name, beside those of its level.
+    /// Extra indent of a name.
     pub(super) fn name(self) -> &'static str {
         if self == Indent::Template { " " } else { "" }
     }

@@ -5,8 +5,8 @@ use jiff::Timestamp;
 use kubus_proto::duration::age;
 use serde_json::Value;
 
-/// Puts events in the order in which they were last seen. Times are whole seconds; within one, the order in which the
-/// apiserver stored them is the better guess.
+/// Sorts events by when they were last seen. Timestamps have one-second resolution, so ties keep the API server's
+/// storage order.
 pub fn sort_events(events: &mut [Value]) {
     events.sort_by_cached_key(|event| {
         let revision = event["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse::<u64>().ok());

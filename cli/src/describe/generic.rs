@@ -6,7 +6,7 @@ use serde_json::Value;
 /// Metadata fields that are printed in the header or hidden.
 const SKIPPED: [&str; 5] = ["name", "namespace", "labels", "annotations", "managedFields"];
 
-/// Keys whose words are not those of their letters.
+/// Keys that cannot simply be split into words.
 const ABBREVIATIONS: [(&str, &str); 2] = [("apiVersion", "API Version"), ("uid", "UID")];
 
 /// Adds the object.

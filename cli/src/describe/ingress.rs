@@ -5,7 +5,7 @@ use super::writer::{Description, joined, list, or_none, text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// The services that an ingress names, each with where it leads to; `None` for one that is not there.
+/// The Services that an Ingress references, each with its EndpointSlices; `None` for a missing one.
 pub(super) type Backends = BTreeMap<String, Option<(Value, Vec<Value>)>>;
 
 /// Adds the ingress.

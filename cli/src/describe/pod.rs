@@ -13,7 +13,7 @@ pub(super) fn describe(pod: &Value, out: &mut Description) {
     out.field_if(0, "Priority", &spec["priority"]);
     out.field_if(0, "Priority Class Name", &spec["priorityClassName"]);
     out.field_if(0, "Runtime Class Name", &spec["runtimeClassName"]);
-    // The account that every pod has says nothing.
+    // The default ServiceAccount is not shown.
     if text(&spec["serviceAccountName"]) != "default" {
         out.field_if(0, "Service Account", &spec["serviceAccountName"]);
     }
@@ -106,7 +106,7 @@ fn toleration_text(toleration: &Value) -> String {
     line
 }
 
-/// Whether a pod has ended and holds no resources of its node any more.
+/// Whether a pod has terminated and no longer holds node resources.
 pub(super) fn is_terminated(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }

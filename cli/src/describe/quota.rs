@@ -40,7 +40,7 @@ fn describe_use(quota: &Value, level: usize, rule: &str, out: &mut Description) 
         out.field(level, "Scopes", &scopes.iter().map(String::as_str).collect::<Vec<_>>().join(", "));
         for scope in &scopes {
             let selects = SCOPES.iter().find(|(name, _)| name == scope).map_or("", |(_, selects)| selects);
-            // Under a namespace the star stands where its fields do.
+            // In a namespace's description, the bullet is aligned with its fields.
             let indent = if level == 0 { " " } else { "" };
             out.line(level, &format!("{indent}* {selects}"));
         }

@@ -19,8 +19,8 @@ pub(crate) async fn events_of(object: &Value, context: &Context) -> Result<Vec<V
         format!("involvedObject.name={}", text(&metadata["name"])),
         format!("involvedObject.kind={}", text(&object["kind"])),
     ];
-    // Events of a node name it as their uid too, so kubectl does not ask for it there.
-    // Those of a pod that its node runs out of a file name the pod as the node knows it.
+    // A node's events use its name as the UID, so kubectl does not filter by UID there. A static pod's events use the
+    // UID that the node gave it.
     let uid = [&metadata["annotations"][MIRROR], &metadata["uid"]].into_iter().find(|uid| uid.is_string());
     if let Some(uid) = uid.filter(|_| object["kind"] != "Node") {
         fields.push(format!("involvedObject.uid={}", text(uid)));
@@ -68,13 +68,13 @@ async fn beside(row: &KindRow, object: &Value, query: Query, context: &Context) 
     Ok(list_all(context, row, &namespace, query, CHUNK_SIZE).await?.items)
 }
 
-/// Where the service called `name` leads to.
+/// The EndpointSlices of the Service `name`.
 async fn slices(object: &Value, name: &str, context: &Context) -> Result<Vec<Value>> {
     let query = Query::new().with("labelSelector", format!("kubernetes.io/service-name={name}"));
     beside(&endpoint_slice::ROW, object, query, context).await
 }
 
-/// Where a service leads to.
+/// The EndpointSlices of a Service.
 pub(crate) async fn slices_of(service: &Value, context: &Context) -> Result<Vec<Value>> {
     slices(service, &text(&service["metadata"]["name"]), context).await
 }
@@ -94,7 +94,7 @@ pub(super) async fn budgets_of(namespace: &Value, context: &Context) -> Result<(
     Ok((quotas, list_all(context, &limit_range::ROW, &name, Query::new(), CHUNK_SIZE).await?.items))
 }
 
-/// The services that an ingress names, each with where it leads to; `None` for one that is not there.
+/// The Services that an Ingress references, each with its EndpointSlices; `None` for a missing one.
 pub(super) async fn backends_of(ingress: &Value, context: &Context) -> Result<Backends> {
     let spec = &ingress["spec"];
     let paths = list(&spec["rules"]).iter().flat_map(|rule| list(&rule["http"]["paths"])).map(|path| &path["backend"]);

@@ -4,7 +4,7 @@ use super::writer::{Description, joined, list, map, or_none, text};
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 
-/// Addresses that are named; of the others only the number.
+/// Number of addresses listed; the rest are only counted.
 const ADDRESS_LIMIT: usize = 3;
 
 /// Describes a Service; `slices` are its EndpointSlices.
@@ -47,7 +47,7 @@ pub(super) fn describe(service: &Value, slices: &[Value], out: &mut Description)
     list_if(out, "LoadBalancer Source Ranges", &spec["loadBalancerSourceRanges"]);
 }
 
-/// Where the port called `name` leads to: the first addresses, and how many more there are.
+/// The endpoints of the port `name`: the first addresses, and a count of the rest.
 pub(super) fn endpoints(slices: &[Value], name: &str) -> String {
     if slices.is_empty() {
         return "<none>".to_owned();

@@ -7,12 +7,12 @@ use kubus_proto::selector::Selector;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Annotations and their values longer than this stand on lines of their own and are cut.
+/// Longer annotations are printed on their own lines and truncated.
 const ANNOTATION_LIMIT: usize = 140;
 /// Annotations that only machines read.
 const HIDDEN_ANNOTATIONS: [&str; 1] = ["kubectl.kubernetes.io/last-applied-configuration"];
 
-/// A description as it grows. Tabs align columns of neighbouring lines.
+/// A description under construction. Tabs align the columns of adjacent lines.
 pub struct Description {
     writer: TabWriter,
     done: String,
@@ -155,7 +155,7 @@ pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// The texts of a list with something between them.
+/// Joins the strings of a list.
 pub(super) fn joined(value: &Value, separator: &str) -> String {
     list(value).iter().map(text).collect::<Vec<_>>().join(separator)
 }
@@ -174,7 +174,7 @@ pub(super) fn controller(object: &Value) -> Option<String> {
 /// The text form of a workload's or a service's selector; `None` for a service that has none.
 pub(crate) fn selector_text(workload: &Value) -> Option<String> {
     let selector = &workload["spec"]["selector"];
-    // The oldest kinds select by plain labels, which would make an empty LabelSelector: one that matches every pod.
+    // These kinds select by a plain label map, which would parse as an empty LabelSelector and match every pod.
     if matches!(workload["kind"].as_str(), Some("ReplicationController" | "Service")) {
         let labels = map(selector);
         return (!labels.is_empty()).then(|| Selector::from_map(&labels).to_string());

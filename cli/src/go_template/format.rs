@@ -4,10 +4,10 @@ use super::value::Value;
 use kubus_proto::go_format::{quoted, sorted, syntax};
 use serde_json::Value as Json;
 
-/// Widths and precisions beyond this are not kept to.
+/// Upper limit of widths and precisions.
 const WIDTH_LIMIT: usize = 10_000;
 
-/// What stands between `%` and its verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Clone, Copy, Debug, Default)]
 struct Spec {
     minus: bool,
@@ -166,7 +166,7 @@ fn float(number: f64, verb: char, spec: Spec) -> Option<String> {
     Some(pad_number(number < 0.0, &digits, spec))
 }
 
-/// Zeros go between the sign and the digits, blanks before the sign.
+/// Zero padding goes after the sign, space padding before it.
 fn pad_number(negative: bool, digits: &str, spec: Spec) -> String {
     let sign = match (negative, spec.plus, spec.space) {
         (true, ..) => "-",

@@ -14,9 +14,9 @@ pub(super) struct Function {
     pub name: &'static str,
     /// Fewest arguments.
     pub least: usize,
-    /// Whether more than that may be given.
+    /// Whether it is variadic.
     pub more: bool,
-    /// Whether the first one has to be a text.
+    /// Whether its first argument must be a string.
     pub text_first: bool,
     pub run: for<'a> fn(&[Value<'a>]) -> CallResult<'a>,
 }
@@ -30,7 +30,7 @@ const fn row(
     Function { name, least, more, text_first: false, run }
 }
 
-/// All of them. `and` and `or` stop at the argument that decides, which who calls them sees to.
+/// All functions. The caller implements the short-circuiting of `and` and `or`.
 pub(super) static FUNCTIONS: [Function; 21] = [
     row("and", 1, true, |arguments| Ok(arguments[arguments.len() - 1].clone())),
     row("or", 1, true, |arguments| Ok(arguments[arguments.len() - 1].clone())),
@@ -144,7 +144,7 @@ fn length<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     }
 }
 
-/// A position in something of that length; `most` is the last one that is right.
+/// An index argument; `most` is the largest valid one.
 fn position(value: &Value<'_>, most: Option<usize>) -> Result<usize, String> {
     let number = match value.integer() {
         Some(number) => number,
@@ -201,7 +201,7 @@ fn slice<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     })
 }
 
-/// As Go's `Sprint`: blanks between two that are no texts.
+/// Like Go's `Sprint`: adds spaces between operands that are not strings.
 fn print(arguments: &[Value<'_>]) -> String {
     let mut out = String::new();
     for (i, value) in arguments.iter().enumerate() {
@@ -214,7 +214,7 @@ fn print(arguments: &[Value<'_>]) -> String {
     out
 }
 
-/// What is escaped: the arguments as they are printed, or in place of one that is not there, that it is not.
+/// The input of the escaping functions: the printed arguments, with `<no value>` for a missing one.
 fn whole(arguments: &[Value<'_>]) -> String {
     match arguments {
         [one] if one.is_nothing() => super::run::NO_VALUE.to_owned(),
@@ -245,7 +245,7 @@ fn js(text: &str) -> String {
     text.chars().map(escape).collect()
 }
 
-/// Whether something is where the keys lead to.
+/// Whether a value exists at the given keys.
 fn exists<'a>(arguments: &[Value<'a>]) -> CallResult<'a> {
     let mut found = arguments[0].clone();
     for key in &arguments[1..] {

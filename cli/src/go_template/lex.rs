@@ -11,7 +11,7 @@ pub(super) enum Kind {
     Left,
     /// `}}`
     Right,
-    /// Blanks inside an action; they end an operand.
+    /// Whitespace inside an action, which ends an operand.
     Space,
     /// `.name`
     Field,
@@ -29,7 +29,7 @@ pub(super) enum Kind {
     Character,
     /// `"a"`, with its quotes.
     Quoted,
-    /// A text between back quotes, with them.
+    /// A raw string, including its back quotes.
     Raw,
     /// `|`
     Pipe,
@@ -37,7 +37,7 @@ pub(super) enum Kind {
     OpenParen,
     /// `)`
     CloseParen,
-    /// `,`, and signs that mean nothing.
+    /// `,` and other punctuation.
     Sign,
     /// `:=`
     Declare,
@@ -103,7 +103,7 @@ fn is_word(c: char) -> bool {
     c == '_' || c.is_alphanumeric()
 }
 
-/// What may stand behind a name.
+/// Whether `rest` starts with something that can follow an identifier.
 fn ends_word(rest: &str) -> bool {
     rest.chars().next().is_none_or(|c| is_blank(c) || ".,|:)(=".contains(c)) || rest.starts_with("}}")
 }
@@ -126,7 +126,7 @@ impl<'t> Lexer<'t> {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        // Whether the action before this text takes the blanks behind it away.
+        // Whether the previous action trims the whitespace after it.
         let mut trims = false;
         loop {
             let rest = self.rest();
@@ -172,7 +172,7 @@ impl<'t> Lexer<'t> {
         Ok(trims)
     }
 
-    /// Length of the closing braces that stand here, and whether they take the blanks behind them away.
+    /// Length of the closing delimiter at this position, and whether it trims the whitespace after it.
     fn closing(&self) -> Option<(usize, bool)> {
         let rest = self.rest();
         if rest.starts_with(is_blank) && rest[1..].starts_with("-}}") {
@@ -198,7 +198,7 @@ impl<'t> Lexer<'t> {
             match c {
                 c if is_blank(c) => {
                     let mut length = rest.len() - rest.trim_start_matches(is_blank).len();
-                    // The last blank may belong to the closing braces.
+                    // The last space may belong to the trim marker.
                     if rest[length..].starts_with("-}}") {
                         length -= 1;
                     }

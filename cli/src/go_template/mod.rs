@@ -17,17 +17,17 @@ use serde_json::Value as Json;
 /// The name of a template in errors, as in kubectl.
 const NAME: &str = "output";
 
-/// A template is wrong, or does not fit the object.
+/// A parse or execution error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("template: output:{0}")]
 pub struct TemplateError(String);
 
-/// A template that was read.
+/// A parsed template.
 #[derive(Clone, Debug)]
 pub struct Template {
     tree: tree::Tree,
     text: String,
-    /// Whether a key that is not there is an error.
+    /// Whether a missing key is an error.
     strict: bool,
 }
 
@@ -37,12 +37,12 @@ impl Template {
         Ok(Self { tree: parse::parse(text)?, text: text.to_owned(), strict: false })
     }
 
-    /// The same where keys that are not there are errors.
+    /// Sets whether missing keys are errors.
     pub fn strict(self, strict: bool) -> Self {
         Self { strict, ..self }
     }
 
-    /// The template filled in from `object`, as far as that goes; what stopped it comes with it.
+    /// Executes the template on `object`. Returns the output so far, even after an error.
     pub fn render(&self, object: &Json) -> (String, Result<(), TemplateError>) {
         run::run(&self.tree, &self.text, self.strict, object)
     }

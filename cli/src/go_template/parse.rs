@@ -48,7 +48,7 @@ fn number(text: &str) -> Option<Number> {
     }
 }
 
-/// What stands between two texts.
+/// The result of parsing one action.
 enum Parsed {
     Node(Node),
     /// A `define` block, which produces no output.
@@ -63,14 +63,14 @@ struct Parser {
     /// Variables that are known here.
     variables: Vec<String>,
     depth: usize,
-    /// Ranges around this place.
+    /// Number of enclosing `range` actions.
     ranges: usize,
     tree: Tree,
 }
 
 impl Parser {
     fn peek(&self) -> &Token {
-        // The last token stays for ever.
+        // The last token is repeated forever.
         &self.tokens[self.next.min(self.tokens.len() - 1)]
     }
 
@@ -114,7 +114,7 @@ impl Parser {
         if token.kind == kind { Ok(token) } else { self.unexpected(&token, place) }
     }
 
-    /// Goes one level down, for as long as `inner` takes.
+    /// Runs `inner` one nesting level deeper.
     fn nested<T>(&mut self, inner: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if self.depth >= DEPTH_LIMIT {
             return self.wrong("actions nest too deep");
@@ -147,7 +147,7 @@ impl Parser {
             }
             "else" => {
                 self.skip_space();
-                // `{{else if …}}` is an `if` of its own, whose beginning is read by who asked.
+                // `{{else if …}}` is a nested `if`, which the caller parses.
                 if !matches!(self.peek().text.as_str(), "if" | "with") {
                     self.expect(Kind::Right, "else")?;
                 }

@@ -8,7 +8,7 @@ use kubus_proto::go_format::{quoted, sorted};
 use serde_json::Value as Json;
 use std::fmt::Display;
 
-/// What is printed where there is nothing.
+/// Printed for a missing value.
 pub(super) const NO_VALUE: &str = "<no value>";
 /// How deep templates may call each other.
 const CALL_DEPTH_LIMIT: usize = 100;
@@ -17,7 +17,7 @@ const COUNT_LIMIT: i64 = 1_000_000;
 /// How much of an action errors show, in characters.
 const SHOWN_LENGTH: usize = 20;
 
-/// Why the template does not go on.
+/// Why execution stops.
 enum Stop {
     Wrong(TemplateError),
     Break,
@@ -43,11 +43,11 @@ struct Run<'a> {
     /// The template that runs.
     name: &'a str,
     depth: usize,
-    /// What was looked at last; errors are about it.
+    /// The node evaluated last, which errors refer to.
     looked_at: (usize, &'a dyn Display),
 }
 
-/// Runs a template; what was printed before an error is given too.
+/// Executes a template, and returns its output even after an error.
 pub(super) fn run(
     tree: &Tree,
     text: &str,
@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// One time through a range; false where it is left.
+    /// One iteration of a range; returns false on `break`.
     fn round(&mut self, branch: &'a Branch, key: Value<'a>, item: &Place<'a>) -> Result<bool> {
         let known = self.variables.len();
         let key = Place { value: key, boxed: false };
@@ -332,7 +332,7 @@ impl<'a> Run<'a> {
             Term::Float(number, _) => Value::Float(*number),
             Term::Text(text, _) => Value::Text(text.as_str().into()),
             Term::Function(name) => {
-                // Among arguments it is called without any.
+                // As an argument, a function is called without arguments.
                 let function = self.known(name)?;
                 self.check_count(function, 0)?;
                 (function.run)(&[]).or_else(|why| self.wrong(format!("error calling {name}: {why}")))?

@@ -42,7 +42,7 @@ pub(super) struct Pipeline {
     pub at: usize,
     /// Variables that get its value.
     pub variables: Vec<String>,
-    /// Whether the variables are there already.
+    /// Whether it assigns to existing variables instead of declaring them.
     pub assigns: bool,
     pub commands: Vec<Command>,
 }
@@ -70,7 +70,7 @@ pub(super) enum Term {
     Bool(bool),
     Integer(i64, String),
     Float(f64, String),
-    /// A text, and how it is written.
+    /// A string and its source text.
     Text(String, String),
     /// `.a.b`
     Field(Vec<String>),

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 /// A value.
 #[derive(Clone, Debug)]
 pub(super) enum Value<'a> {
-    /// Nothing: a key that is not there.
+    /// A missing key.
     Absent,
     /// `null`, or `nil`.
     Nil,

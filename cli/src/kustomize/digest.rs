@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 /// Characters of the hash that are kept.
 const LENGTH: usize = 10;
 
-/// Ends the names of generated objects in their hashes, and follows them.
+/// Appends hashes to the names of generated objects, and updates references to them.
 pub(super) fn add_to_names(resources: &mut [Resource]) {
     names::begin(resources);
     for resource in resources.iter_mut().filter(|resource| resource.is_hashed) {
@@ -19,7 +19,7 @@ pub(super) fn add_to_names(resources: &mut [Resource]) {
     names::follow(resources);
 }
 
-/// The hash of a config map or secret: kustomize's own, so that both tools make one name.
+/// kustomize's hash of a ConfigMap or Secret, so that both tools generate the same name.
 fn of(object: &Value) -> String {
     let or_empty = |key: &str| object.get(key).filter(|value| !value.is_null()).cloned().unwrap_or(json!(""));
     let mut content = json!({"kind": object["kind"], "name": "", "data": or_empty("data")});

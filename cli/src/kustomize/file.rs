@@ -61,7 +61,7 @@ pub(super) struct FieldPath {
     pub(super) create: bool,
 }
 
-/// What becomes of an image.
+/// An image override.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Image {
@@ -72,7 +72,7 @@ pub(super) struct Image {
     pub(super) digest: String,
 }
 
-/// How many pods a workload has.
+/// A replica count override.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Replicas {
@@ -80,7 +80,7 @@ pub(super) struct Replicas {
     pub(super) count: i64,
 }
 
-/// A patch: a piece of an object, or a list of JSON patch operations.
+/// A strategic merge patch or a JSON patch.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Patch {
@@ -100,7 +100,7 @@ pub(super) struct PatchOptions {
     pub(super) allow_kind_change: bool,
 }
 
-/// Which objects a patch is for; each word is a regular expression for the whole of it.
+/// The target of a patch; each field is an anchored regular expression.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Target {
@@ -113,7 +113,7 @@ pub(super) struct Target {
     pub(super) annotation_selector: String,
 }
 
-/// A config map or secret to make, or to add to.
+/// A ConfigMap or Secret generator.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub(super) struct Generator {
@@ -123,7 +123,7 @@ pub(super) struct Generator {
     pub(super) files: Vec<String>,
     pub(super) literals: Vec<String>,
     pub(super) envs: Vec<String>,
-    /// An old word for one of `envs`.
+    /// Deprecated single-value form of `envs`.
     pub(super) env: Option<String>,
     /// Of a secret.
     #[serde(rename = "type")]
@@ -131,7 +131,7 @@ pub(super) struct Generator {
     pub(super) options: GeneratorOptions,
 }
 
-/// What a generator does about an object that is there.
+/// What a generator does if its object already exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Behavior {
@@ -155,7 +155,7 @@ pub(super) struct GeneratorOptions {
     pub(super) immutable: bool,
 }
 
-/// Fields of kustomize that are not spoken here; leaving them out in silence would make other objects.
+/// Unsupported kustomize fields. They are errors, because ignoring them would silently change the output.
 const NOT_SUPPORTED: [&str; 14] = [
     "buildMetadata",
     "configurations",

@@ -61,7 +61,7 @@ fn pairs(
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            // A key alone has no value: what a kustomization makes does not depend on who builds it.
+            // A bare key has an empty value, so that the build does not depend on the environment.
             let (key, value) = line.split_once('=').unwrap_or((line, ""));
             pairs.push((key.to_owned(), value.as_bytes().to_vec()));
         }
@@ -142,7 +142,7 @@ fn encoded(bytes: &[u8]) -> String {
     lines
 }
 
-/// Puts generated data, labels and annotations into an object that is there.
+/// Merges generated data, labels and annotations into an existing object.
 fn join(object: &mut Value, made: &Value, behavior: Behavior) {
     for field in ["data", "binaryData"] {
         let mut values = match behavior {

@@ -36,10 +36,10 @@ fn set_below(image: &Image, value: &mut Value) {
     }
 }
 
-/// The new text of an image, if it is the one that is meant.
+/// The new image reference, if the override matches.
 fn changed(image: &Image, old: &str) -> Option<String> {
     let (named, digest) = old.split_once('@').map_or((old, None), |(named, digest)| (named, Some(digest)));
-    // A colon before a slash is that of a port.
+    // A colon before a slash belongs to the registry's port.
     let tag_at = named.rfind(':').filter(|at| !named[*at..].contains('/'));
     let (name, tag) = tag_at.map_or((named, None), |at| (&named[..at], Some(&named[at + 1..])));
     if name != image.name {

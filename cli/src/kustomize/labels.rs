@@ -18,7 +18,7 @@ const TEMPLATES: [(&str, &str); 9] = [
     ("StatefulSet", "spec/volumeClaimTemplates[]/metadata"),
 ];
 
-/// Selectors: the kind, where they stand, and whether one is made where there is none.
+/// Selectors: the kind, the path, and whether to create a missing one.
 const SELECTORS: [(&str, &str, bool); 11] = [
     ("CronJob", "spec/jobTemplate/spec/selector/matchLabels", false),
     ("DaemonSet", "spec/selector/matchLabels", true),
@@ -33,7 +33,7 @@ const SELECTORS: [(&str, &str, bool); 11] = [
     ("StatefulSet", "spec/selector/matchLabels", true),
 ];
 
-/// Selectors of the pods beside which those of a template run or do not.
+/// Selectors in a template's affinity and topology spread rules.
 const NEIGHBOURS: [&str; 5] = [
     "affinity/podAffinity/preferredDuringSchedulingIgnoredDuringExecution[]/podAffinityTerm/labelSelector/matchLabels",
     "affinity/podAffinity/requiredDuringSchedulingIgnoredDuringExecution[]/labelSelector/matchLabels",

@@ -52,7 +52,7 @@ impl Builder<'_> {
     }
 }
 
-/// Changes resources in kustomize's order, which decides what a change sees of the others.
+/// Runs the transformers in kustomize's order, which determines what each one sees.
 fn transform(file: &Kustomization, directory: &Directory, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
     names::begin(resources);
     patches::apply_merges(&file.patches_strategic_merge, directory, resources)?;
@@ -90,7 +90,7 @@ fn read(name: &str, text: &str) -> Result<Vec<Resource>, KustomizeError> {
     Ok(resources)
 }
 
-/// Adds a resource; two of a kind may not be called the same.
+/// Adds a resource, rejecting duplicate IDs.
 pub(super) fn put(resources: &mut Vec<Resource>, resource: Resource) -> Result<(), KustomizeError> {
     let id = resource.id();
     let is_same = |other: &Resource| {

@@ -1,8 +1,8 @@
-//! The objects of a folder with a `kustomization.yaml`, as `kubectl kustomize` makes them.
+//! Builds a directory with a `kustomization.yaml`, as `kubectl kustomize` does.
 //! <https://kubernetes.io/docs/tasks/manage-kubernetes-objects/kustomization/>
 //!
-//! Each kustomization is a layer: what it names (files and other kustomizations), then what it generates, then what it
-//! changes. A name that changes is followed in everything that refers to it. Only `directory` reads files; all else is pure.
+//! Each kustomization is a layer: it loads its resources (files and other kustomizations), runs its generators, then
+//! its transformers. References to a renamed object are updated. Only `directory` performs I/O.
 
 mod digest;
 mod directory;
@@ -43,7 +43,7 @@ pub enum KustomizeError {
     /// The kustomization file is invalid.
     #[error("invalid Kustomization: {0}")]
     Invalid(String),
-    /// It names something on another machine.
+    /// A resource is remote.
     #[error(
         "accumulating resources: {0:?} is remote; kubus builds from local files only: fetch it (git clone) and reference \
          the directory"
@@ -59,10 +59,10 @@ pub enum KustomizeError {
         /// Why not.
         reason: String,
     },
-    /// Kustomizations that name each other.
+    /// Kustomizations that include each other.
     #[error("accumulating resources: cycle detected: '{0}' includes itself")]
     Cycle(String),
-    /// Two objects are called the same.
+    /// Two objects have the same ID.
     #[error("may not add resource with an already registered id: {0}")]
     Twice(String),
     /// A generator failed.
@@ -91,12 +91,12 @@ pub enum KustomizeError {
     NoReplicas(String),
 }
 
-/// What a kustomization makes.
+/// The output of a kustomization.
 #[derive(Debug, Default)]
 pub struct Built {
     /// The objects in the order in which they are created.
     pub objects: Vec<Value>,
-    /// What should be written in another way.
+    /// Deprecation warnings.
     pub warnings: Vec<String>,
 }
 

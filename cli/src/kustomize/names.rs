@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// Kinds whose names mean something outside of the kustomization.
 const KEEP_THEIR_NAMES: [&str; 3] = ["APIService", "CustomResourceDefinition", "Namespace"];
 
-/// Remembers what resources are called before a layer changes it.
+/// Records the resources' names before a layer changes them.
 pub(super) fn begin(resources: &mut [Resource]) {
     for resource in resources {
         resource.entered = resource.id();
@@ -40,13 +40,14 @@ pub(super) fn change(file: &Kustomization, resources: &mut [Resource]) {
     }
 }
 
-/// Whether a resource lives in a namespace; kinds that are not known here are taken to.
+/// Whether a resource is namespaced; unknown kinds are assumed to be.
 fn is_namespaced(resource: &Resource) -> bool {
     let in_table = kinds::by_kind(resource.object["apiVersion"].as_str().unwrap_or_default(), resource.kind());
     in_table.is_none_or(|row| row.namespaced)
 }
 
-/// The `default` account is there in every namespace without being among the resources, so nothing else would follow it.
+/// The `default` ServiceAccount exists in every namespace without being a resource, so its references need special
+/// handling.
 fn move_default_accounts(object: &mut Value, namespace: &str) {
     if !matches!(object["kind"].as_str(), Some("RoleBinding" | "ClusterRoleBinding")) {
         return;
@@ -58,7 +59,7 @@ fn move_default_accounts(object: &mut Value, namespace: &str) {
     });
 }
 
-/// What a resource was and is called.
+/// The current and former names of a resource.
 struct Known {
     kind: String,
     is_namespaced: bool,
@@ -67,7 +68,7 @@ struct Known {
     now: Id,
 }
 
-/// Puts the present names where resources refer to each other.
+/// Updates references to use the resources' current names.
 pub(super) fn follow(resources: &mut [Resource]) {
     let known: Vec<Known> = resources
         .iter()
@@ -114,16 +115,16 @@ pub(super) fn follow(resources: &mut [Resource]) {
     }
 }
 
-/// Where a resource must be for a reference to mean it.
+/// The namespace that a referenced resource must be in.
 #[derive(Clone, Copy)]
 enum Place<'a> {
-    /// In this namespace now, as who refers to it.
+    /// Currently in this namespace, that of the referrer.
     Beside(&'a str),
-    /// In this namespace when it was called so.
+    /// In this namespace when it had the referenced name.
     Called(&'a str),
 }
 
-/// The one resource that is meant: the one that was called so when the layer began, else one that ever was.
+/// The resource that had this name when the layer started, or else one that ever had it.
 fn find<'a>(known: &'a [Known], kinds: &[&str], name: &str, place: Place) -> Option<&'a Known> {
     if name.is_empty() {
         return None;

@@ -93,7 +93,7 @@ fn merge_into(
     let kind = merge_keys::of_kind(resource.group(), resource.kind());
     let mut patched = merge::apply(kind, &resource.object, patch, NewItems::First)
         .map_err(|error| wrong(shown, &error.to_string()))?;
-    // A patch with a target may be called anything.
+    // The name in a patch with a target is arbitrary.
     for (is_kept, field) in [
         (!options.allow_name_change, "metadata/name"),
         (!options.allow_kind_change, "kind"),

@@ -62,7 +62,7 @@ const IN_PODS: [(&[&str], &str); 14] = [
     (&["ServiceAccount"], "serviceAccountName"),
 ];
 
-/// References of other kinds: who refers, to what, where and how.
+/// References of other kinds: the referring kind, the referenced kinds, the path and the form.
 const ELSEWHERE: [(&str, &[&str], &str, Form); 26] = [
     ("APIService", &["Service"], "spec/service", Form::Placed),
     ("ClusterRole", &["ConfigMap", "Secret"], "rules[]/resourceNames[]", Form::Name),

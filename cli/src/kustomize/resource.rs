@@ -12,7 +12,7 @@ pub(super) struct Id {
 }
 
 impl Id {
-    /// Whether both are in one namespace; none is the default one.
+    /// Whether it is in `namespace`; an empty namespace means `default`.
     pub(super) fn is_beside(&self, namespace: &str) -> bool {
         let effective =
             |namespace: &str| if namespace.is_empty() { "default".to_owned() } else { namespace.to_owned() };
@@ -24,9 +24,9 @@ impl Id {
 #[derive(Clone, Debug)]
 pub(super) struct Resource {
     pub(super) object: Value,
-    /// What it was called before, the latest last.
+    /// Its former IDs, oldest first.
     pub(super) former: Vec<Id>,
-    /// What it was called when its present layer began to change names.
+    /// Its ID when the current layer started renaming.
     pub(super) entered: Id,
     /// Whether its name ends in a hash of its content.
     pub(super) is_hashed: bool,
@@ -61,12 +61,12 @@ impl Resource {
         Id { name: text("name"), namespace: text("namespace") }
     }
 
-    /// What it is called and was called.
+    /// Its current and former IDs.
     pub(super) fn ids(&self) -> impl Iterator<Item = Id> {
         std::iter::once(self.id()).chain(self.former.iter().rev().cloned())
     }
 
-    /// Whether it is of the kind and group of `object` and is or was called the same.
+    /// Whether it has the kind and group of `object`, and has or had the same name.
     pub(super) fn is_meant_by(&self, object: &Value) -> bool {
         let other = Resource::new(object.clone());
         self.kind() == other.kind()
@@ -74,7 +74,7 @@ impl Resource {
             && self.ids().any(|id| id.name == other.entered.name && id.is_beside(&other.entered.namespace))
     }
 
-    /// Changes the object and remembers what it was called, should that change.
+    /// Changes the object, and records its former ID if that changes.
     pub(super) fn change(&mut self, act: impl FnOnce(&mut Value)) {
         let before = self.id();
         act(&mut self.object);

@@ -7,13 +7,13 @@ use std::path::Path;
 fn write(directory: &Path, files: &[(&str, &str)]) {
     for (name, text) in files {
         let path = directory.join(name);
-        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
         std::fs::write(path, text).expect("a file");
     }
 }
 
 fn built(files: &[(&str, &str)]) -> Result<Vec<Value>, String> {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     write(directory.path(), files);
     build(&directory.path().join("top")).map(|built| built.objects).map_err(|error| error.to_string())
 }
@@ -222,7 +222,7 @@ fn what_cannot_be_built_is_explained() {
 
 #[test]
 fn files_outside_are_read_for_who_trusts_them() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}";
     write(directory.path(), &[("outside.yaml", pod), ("top/kustomization.yaml", "resources: [../outside.yaml]")]);
     let built = build_unrestricted(&directory.path().join("top")).expect("a pod");

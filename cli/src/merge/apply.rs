@@ -23,10 +23,10 @@ pub enum PatchError {
     },
 }
 
-/// Where items of a patch stand that the list did not have.
+/// Where a patch's new list items are inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewItems {
-    /// Behind the others, as the apiserver does it.
+    /// After the existing items, as the API server does.
     Last,
     /// All items of the patch come first, in its order, as kustomize does it.
     First,

@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 /// Which half of a difference is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// What is new or other in the second object.
+    /// Fields that are new or changed in the second object.
     Additions,
-    /// What the second object has no longer.
+    /// Fields that are missing from the second object.
     Deletions,
     /// All of it.
     Both,
@@ -128,7 +128,7 @@ fn diff_lists(
     let mut patch = Vec::new();
     for (at, new) in to.iter().enumerate() {
         let id = &new[merge_key];
-        // Of items with one key the second here is the second there.
+        // Items with the same key are paired by their order.
         let before = with_key(&to[..at], merge_key, id).count();
         match with_key(from, merge_key, id).nth(before) {
             None if direction.additions() => patch.push(new.clone()),

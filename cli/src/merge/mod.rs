@@ -40,12 +40,12 @@ pub fn two_way(row: &KindRow, original: &Value, modified: &Value) -> Value {
     Value::Object(diff_maps(merge_type(row), original, modified, Direction::Both))
 }
 
-/// `object` with a patch in it that was made here.
+/// Applies a patch from this module to `object`.
 pub fn applied(row: &KindRow, object: &Value, patch: &Value) -> Result<Value, PatchError> {
     apply(merge_type(row), object, patch, NewItems::Last)
 }
 
-/// Whether two patches of one object want different values of one field.
+/// Whether two patches set one field to different values.
 pub fn contradict(row: &KindRow, one: &Value, other: &Value) -> bool {
     diff::contradict(merge_type(row), one, other)
 }

@@ -155,7 +155,7 @@ fn jsonpath_error(text: &str, error: &jsonpath::JsonPathError, object: &Value) -
     ))
 }
 
-/// JSON as kubectl prints it: keys sorted, four blanks a level, a line feed at the end.
+/// JSON as kubectl prints it: sorted keys, a four-space indent and a trailing newline.
 pub fn to_json(value: &Value) -> String {
     let sorted = sorted(value);
     let mut out = Vec::new();
@@ -164,7 +164,7 @@ pub fn to_json(value: &Value) -> String {
     // Writing a Value into memory cannot fail.
     let _ = serde::Serialize::serialize(&sorted, &mut serializer);
     out.push(b'\n');
-    // Signs that mean something in HTML stand in texts only, and Go escapes them there.
+    // These characters occur only inside strings, where Go escapes them for HTML.
     let text = String::from_utf8_lossy(&out);
     text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }

@@ -23,7 +23,7 @@ pub struct TableOptions {
     pub label_columns: Vec<String>,
     /// No line with headers.
     pub no_headers: bool,
-    /// A column with what happened to the object in front.
+    /// A leading column with the watch event type.
     pub events: bool,
 }
 
@@ -42,7 +42,7 @@ impl TablePrinter {
         Self { headers_done: options.no_headers, options, row, writer: TabWriter::for_tables(), event: String::new() }
     }
 
-    /// What happened to the objects that are added next.
+    /// Sets the watch event type of the rows that are added next.
     pub fn set_event(&mut self, event: &str) {
         event.clone_into(&mut self.event);
     }

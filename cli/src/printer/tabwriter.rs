@@ -9,7 +9,7 @@ pub struct TabWriter {
     min_width: usize,
     padding: usize,
     lines: Vec<Vec<String>>,
-    /// Widths of earlier flushes, which rows of a watch must keep to; `None` where each flush stands alone.
+    /// Column widths of earlier flushes, which a watch's rows must keep; `None` if each flush is independent.
     remembered: Option<Vec<usize>>,
 }
 

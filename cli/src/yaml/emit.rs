@@ -107,8 +107,8 @@ impl Emitter {
         }
     }
 
-    /// Writes characters and folds the line at lone blanks beyond the fold column. Never at the ends of the text and
-    /// never beside another blank, since a reader takes a fold for exactly one blank.
+    /// Writes a string, folding at single spaces beyond the fold column. It never folds at either end or next to
+    /// another space, because a parser reads a fold as exactly one space.
     fn folded(&mut self, text: &str, indent: usize, is_key: bool, write: impl Fn(char, &mut String)) {
         let start = self.out.rfind('\n').map_or(0, |i| i + 1);
         let mut column = self.out[start..].chars().count();

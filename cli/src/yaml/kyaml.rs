@@ -72,7 +72,7 @@ fn list(items: &[Value], indent: usize, out: &mut String) {
     out.push(']');
 }
 
-/// A text with line feeds has a line for each of its own, which a backslash joins.
+/// A multi-line string is written as one line each, joined by backslashes.
 fn string(text: &str, indent: usize, out: &mut String) {
     if !text.contains('\n') {
         return quote(text, out);
@@ -80,7 +80,7 @@ fn string(text: &str, indent: usize, out: &mut String) {
     out.push_str("\"\\\n");
     for line in text.split_inclusive('\n') {
         blanks(indent + INDENT, out);
-        // Blanks at the beginning of a line count only behind a backslash.
+        // Leading whitespace is preserved only after a backslash.
         out.push(if line.starts_with([' ', '\t']) { '\\' } else { ' ' });
         line.chars().for_each(|c| escape(c, out));
         out.push_str("\\\n");
@@ -99,7 +99,7 @@ fn escape(c: char, out: &mut String) {
     if c == '\t' { out.push(c) } else { emit::escaped(c, out) }
 }
 
-/// Whether a key is read as a text without quotes, by every reader.
+/// Whether every YAML parser reads the key as a string without quotes.
 fn is_safe_key(key: &str) -> bool {
     const WORDS: [&str; 18] = [
         "y", "yes", "n", "no", "t", "true", "f", "false", "on", "off", "null", "nan", "inf", "infinity", "~", "<<",

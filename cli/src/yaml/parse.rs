@@ -19,7 +19,7 @@ pub fn parse_documents(text: &str) -> Result<Vec<Value>, YamlError> {
     parse(text, false)
 }
 
-/// The same where `y`, `yes` and `on` are texts, as kustomize reads the objects it changes.
+/// Like [`parse_documents`], but `y`, `yes` and `on` are strings, as in kustomize.
 pub fn parse_documents_1_2(text: &str) -> Result<Vec<Value>, YamlError> {
     parse(text, true)
 }

@@ -95,7 +95,7 @@ async fn view(args: &ViewArgs, context: &Context) -> Result<()> {
         let Some(applied) = last_applied(&selected.object) else {
             fail!("no last-applied-configuration annotation found on resource: {}\n", selected.name());
         };
-        // Two blanks a level here, four everywhere else: kubectl's.
+        // Like kubectl, indent by two spaces here and by four everywhere else.
         context.console.print(&if is_json { format!("{:#}\n", sorted(&applied)) } else { to_yaml(&applied) });
     }
     Ok(())

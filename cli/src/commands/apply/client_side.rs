@@ -13,9 +13,9 @@ use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How often an object that others change at the same time is read and patched again.
+/// Maximum attempts to patch an object that is modified concurrently.
 const CONFLICT_LIMIT: usize = 5;
-/// Pause before that from the second time on.
+/// Delay between attempts, from the second retry on.
 const CONFLICT_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn apply(
@@ -106,7 +106,7 @@ async fn patch(
     }
 }
 
-/// The patch that brings `current` to `modified`, and takes out what was applied last and is in `modified` no more.
+/// The three-way patch from `current` to `modified`, which also deletes last-applied fields that `modified` lacks.
 pub fn difference(row: &KindRow, modified: &Value, current: &Value) -> Value {
     merge::three_way(row, &last_applied(current).unwrap_or_else(|| json!({})), modified, current)
 }
@@ -115,7 +115,7 @@ fn is_empty(patch: &Value) -> bool {
     patch.as_object().is_some_and(serde_json::Map::is_empty)
 }
 
-/// With `--overwrite=false`, what others have changed since the last apply is not changed back.
+/// With `--overwrite=false`, fails if the patch would revert changes made since the last apply.
 fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()> {
     let Some(original) = last_applied(current) else { return Ok(()) };
     let changed = merge::two_way(row, &original, current);

@@ -3,10 +3,10 @@
 use crate::printer::sorted;
 use serde_json::{Value, json};
 
-/// Where the last applied file is kept.
+/// The annotation's key.
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The object as it is sent: in its namespace, with itself in the annotation that the next `apply` compares with.
+/// The object to send: with its namespace set, and a copy of itself in the annotation.
 pub fn with_last_applied(object: &Value, namespace: &str) -> Value {
     let mut object = without_last_applied(object, namespace);
     if object["metadata"]["annotations"].is_null() {
@@ -33,7 +33,7 @@ pub fn without_last_applied(object: &Value, namespace: &str) -> Value {
     object
 }
 
-/// The object with a new annotation where one is wanted (`--save-config`) or was there.
+/// The object with an updated annotation, if `--save-config` asks for one or it already had one.
 pub fn keep_last_applied(object: &Value, namespace: &str, is_wanted: bool) -> Value {
     let is_there = object["metadata"]["annotations"][LAST_APPLIED].is_string();
     if is_wanted || is_there { with_last_applied(object, namespace) } else { object.clone() }

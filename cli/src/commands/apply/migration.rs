@@ -44,7 +44,7 @@ pub fn patch(object: &Value, manager: &str) -> Option<Value> {
         kept.push(entry);
         kept.len() - 1
     });
-    // Fields of another version mean other paths; they are given up.
+    // Field paths of another API version are not comparable, so they are dropped.
     let version = kept[at]["apiVersion"].clone();
     let mut fields = kept[at]["fieldsV1"].as_object().cloned().unwrap_or_default();
     for entry in old.iter().filter(|entry| entry["apiVersion"] == version) {

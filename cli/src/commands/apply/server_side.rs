@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 /// Default field manager of server-side apply.
 pub const MANAGER: &str = "kubectl";
-/// Who keeps the annotation of client-side apply, so that one can go back to it.
+/// The field manager that retains the last-applied annotation, so that client-side apply can be used again.
 const ANNOTATION_MANAGER: &str = "kubectl-last-applied";
-/// How often fields are handed over while others change the object.
+/// Maximum attempts to migrate field ownership while the object is modified concurrently.
 const CONFLICT_LIMIT: usize = 5;
 
-/// What can be done about fields that others own.
+/// kubectl's advice on resolving field conflicts.
 const ADVICE: &str = "\
 Please review the fields above--they currently have other managers. Here
 are the ways you can resolve this warning:
@@ -30,20 +30,20 @@ are the ways you can resolve this warning:
   stop managing the field (remove it from their configuration).
 See https://kubernetes.io/docs/reference/using-api/server-side-apply/#conflicts";
 
-/// How a manifest is applied.
+/// The options of a server-side apply.
 pub struct Request<'a> {
-    /// Who owns its fields from now on.
+    /// The field manager.
     pub manager: &'a str,
-    /// Whether fields are taken from others.
+    /// Whether to take ownership of conflicting fields.
     pub is_forced: bool,
-    /// Part of the object, empty for all of it.
+    /// The subresource, or empty.
     pub subresource: &'a str,
     /// Additional query parameters.
     pub query: Query,
 }
 
 impl Request<'_> {
-    /// What is applied, and to what.
+    /// The target and body of the request.
     pub fn wanted<'a>(&'a self, manifest: &'a Manifest, namespace: &'a str) -> (Target<'a>, Value) {
         let mut wanted = manifest.object.clone();
         if !namespace.is_empty() {
@@ -55,7 +55,7 @@ impl Request<'_> {
         (target, wanted)
     }
 
-    /// Sends it once; a conflict comes with advice.
+    /// Sends one apply request, adding advice to a conflict error.
     pub async fn send(&self, target: &Target<'_>, wanted: &Value, manager: &str, context: &Context) -> Result<Value> {
         let query = self.query.clone().with("fieldManager", manager).with("force", self.is_forced);
         context.patch(target, PatchKind::Apply, wanted, query).await.map_err(|error| match error {
@@ -72,7 +72,7 @@ pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, 
     let (target, wanted) = request.wanted(manifest, namespace);
     let manager = request.manager;
     let mut object = request.send(&target, &wanted, manager, context).await?;
-    // The object is applied whatever becomes of the rest, which is tried again the next time.
+    // The object is already applied, so a failed migration is only a warning; the next apply retries it.
     let warn = |text: &str, error: &CliError| {
         context.console.error_line(&format!(
             "Warning: {text}. This is non-fatal and will be retried next time you apply. Error: {error}"
@@ -94,7 +94,7 @@ pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, 
     }
     match migrate(&target, &mut object, request, context).await {
         Ok(false) => {}
-        // Only now does a field go that was taken out of the file.
+        // Apply again: only after the migration are fields removed that the manifest no longer has.
         Ok(true) => match request.send(&target, &wanted, manager, context).await {
             Ok(applied) => object = applied,
             Err(error) => warn("failed to re-apply configuration after performing Server-Side Apply migration", &error),

@@ -107,7 +107,7 @@ async fn the_annotation_is_viewed_and_set() {
 
 #[tokio::test]
 async fn kustomizations_are_applied() {
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let text = "namePrefix: p-\nconfigMapGenerator: [{name: empty}]\n";
     std::fs::write(directory.path().join("kustomization.yaml"), text).expect("a file");
     let server = FakeServer::with(&[]);

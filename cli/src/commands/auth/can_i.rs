@@ -10,7 +10,7 @@ use kubus_proto::kinds::review as kinds;
 use kubus_proto::policy_rule::{PolicyRule, break_down, compact};
 use serde_json::{Value, json};
 
-/// What can be done with resources.
+/// Known verbs for resources.
 const VERBS: [&str; 16] = [
     "get",
     "list",
@@ -29,9 +29,9 @@ const VERBS: [&str; 16] = [
     "escalate",
     "attest",
 ];
-/// What can be done with other paths.
+/// Known verbs for non-resource URLs.
 const PATH_VERBS: [&str; 8] = ["get", "put", "post", "head", "options", "delete", "patch", "*"];
-/// Resources of which there are no objects.
+/// Resources that exist only for authorization and have no objects.
 const NAMES_ALONE: [&str; 2] = ["users", "groups"];
 
 /// Check whether a user is authorized to perform an action
@@ -147,7 +147,7 @@ async fn list(args: &CanIArgs, context: &Context) -> Result<()> {
 fn table(rules: &[PolicyRule], headers: bool) -> String {
     let mut rules = compact(rules.iter().flat_map(break_down).collect());
     let list = |texts: &[String]| format!("[{}]", texts.join(" "));
-    // In the order of the texts that Go makes of them.
+    // Sort as kubectl does, by the rules' Go string form.
     rules.sort_by_key(|rule| {
         [&rule.verbs, &rule.api_groups, &rule.resources, &rule.resource_names, &rule.non_resource_urls].map(|l| list(l))
     });

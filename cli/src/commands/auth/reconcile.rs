@@ -14,7 +14,7 @@ use kubus_proto::{KindRow, Reason};
 use plan::{Operation, Plan};
 use serde_json::json;
 
-/// How often an object may appear or vanish under the command's hands.
+/// Maximum attempts for an object that is created or deleted concurrently.
 const ATTEMPT_LIMIT: usize = 3;
 
 /// Create or update RBAC roles and bindings so that they grant what the manifests specify

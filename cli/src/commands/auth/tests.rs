@@ -1,4 +1,4 @@
-//! Questions about rights against answers of a fake cluster.
+//! Tests of `kubus auth` against a fake API server.
 
 use crate::fake::FakeServer;
 use serde_json::{Value, json};

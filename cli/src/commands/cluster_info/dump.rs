@@ -14,7 +14,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What is written of each namespace, by the names of kubectl's files.
+/// The kinds dumped for each namespace, with kubectl's file names.
 const KINDS: [(&str, &KindRow); 7] = [
     ("events", &event::ROW),
     ("replication-controllers", &replication_controller::ROW),
@@ -109,7 +109,7 @@ async fn logs_of(pod: &Value, namespace: &str, context: &Context) -> String {
     text
 }
 
-/// Takes what a command prints.
+/// A buffer that captures a command's output.
 #[derive(Clone, Default)]
 struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
@@ -149,7 +149,7 @@ mod tests {
             Received::Data { channel: channel::STDOUT, data: "hello\n".into() },
             Received::End { exit_code: None },
         ];
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().display().to_string();
         let outcome = server.run(&format!("cluster-info dump --output-directory={path}")).await;
         assert_eq!((outcome.out, outcome.err.as_str()), (format!("Cluster info dumped to {path}\n"), ""));

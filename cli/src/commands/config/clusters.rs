@@ -49,7 +49,7 @@ pub(super) fn set(args: &SetClusterArgs, global: &GlobalArgs, config: &mut Kubec
     let mut fields = entry::read(config, Section::Clusters, name);
     if let Some(address) = address(global) {
         fields.insert("server".to_owned(), json!(address));
-        // It was the name at the old address.
+        // The old server name does not apply to the new address.
         fields.remove("tls-server-name");
     }
     entry::put_text(&mut fields, "tls-server-name", args.tls_server_name.as_deref());

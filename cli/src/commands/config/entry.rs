@@ -7,18 +7,18 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use std::path::Path;
 
-/// Fields that name a file. Each has a sister that holds what is in it, with `-data` at the end of its name.
+/// Fields that hold a file path. Each has a `-data` counterpart that holds the content.
 const FILES: [&str; 3] = ["certificate-authority", "client-certificate", "client-key"];
 
 /// What an entry holds.
 pub(super) type Fields = Map<String, Value>;
 
-/// What the entry of that name holds now; nothing where there is none.
+/// The current fields of an entry; empty if it does not exist.
 pub(super) fn read(config: &Kubeconfig, section: Section, name: &str) -> Fields {
     config.entry(section, name).and_then(Value::as_object).cloned().unwrap_or_default()
 }
 
-/// Puts an entry in its place, with the fields that each has, even if they are empty.
+/// Stores an entry, including the fields that are required even when empty.
 pub(super) fn write(config: &mut Kubeconfig, section: Section, name: &str, mut fields: Fields) {
     let always: &[&str] = match section {
         Section::Clusters => &["server"],
@@ -31,7 +31,7 @@ pub(super) fn write(config: &mut Kubeconfig, section: Section, name: &str, mut f
     config.set(section, name, Value::Object(fields));
 }
 
-/// Sets a text where one is given; an empty one takes the field away.
+/// Sets a text field if a value is given; an empty value removes the field.
 pub(super) fn put_text(fields: &mut Fields, key: &str, text: Option<&str>) {
     match text {
         Some("") => {
@@ -44,7 +44,7 @@ pub(super) fn put_text(fields: &mut Fields, key: &str, text: Option<&str>) {
     }
 }
 
-/// Names a file, or with `embed` keeps what is in it.
+/// Stores a file's path, or its content with `embed`.
 pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool) -> Result<()> {
     let data = format!("{key}-data");
     if embed {

@@ -72,7 +72,7 @@ impl<'a> Place<'a> {
             (None, _) => fail!("unable to parse {first} after [] at api.Config"),
             (Some(section), None) => Place::Section(section),
             (Some(section), Some(rest)) => {
-                // Names may have dots in them, so that the field is looked for from the end.
+                // Entry names may contain dots, so the field name is split off from the end.
                 let field = rest.rsplit_once('.').and_then(|(name, key)| {
                     let (_, key, form) = FIELDS.iter().find(|(of, known, _)| *of == section && *known == key)?;
                     Some(Place::Field(section, name, key, *form))

@@ -36,7 +36,7 @@ async fn run(home: &Path, line: &str) -> (String, String) {
 
 #[tokio::test]
 async fn contexts_change_as_in_kubectl() {
-    let home = tempfile::tempdir().expect("folder");
+    let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("kubeconfig"), CONFIG).expect("file");
     let headers = "CURRENT   NAME    CLUSTER   AUTHINFO           NAMESPACE\n";
     let contexts = format!(
@@ -85,7 +85,7 @@ async fn contexts_change_as_in_kubectl() {
 
 #[tokio::test]
 async fn clusters_users_and_fields_change_as_in_kubectl() {
-    let home = tempfile::tempdir().expect("folder");
+    let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("kubeconfig"), CONFIG).expect("file");
     std::fs::write(home.path().join("ca.crt"), "ca").expect("file");
     let whole = "\

@@ -59,7 +59,7 @@ pub(super) fn set(args: &SetCredentialsArgs, global: &GlobalArgs, config: &mut K
             entry::put_file(&mut fields, key, path, args.embed_certs)?;
         }
     }
-    // What is shown now takes the place of what was shown before.
+    // A new authentication method replaces the previous one.
     if has_token {
         fields.remove("username");
         fields.remove("password");

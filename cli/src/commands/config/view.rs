@@ -67,7 +67,7 @@ fn minified(config: &Kubeconfig, global: &GlobalArgs) -> Result<Value> {
     Ok(value)
 }
 
-/// Makes a kubeconfig complete in itself.
+/// Embeds all referenced files.
 fn flatten(value: &mut Value, directory: &Path) -> Result<()> {
     for section in [Section::Clusters, Section::Users] {
         let (list, inner) = section.keys();

@@ -36,7 +36,7 @@ pub fn unpack(pieces: mpsc::Receiver<Bytes>, prefix: &str, to: &Path) -> io::Res
                 if let Some(directory) = target.parent() {
                     std::fs::create_dir_all(directory)?;
                 }
-                // A link that stands where the file goes would lead the content elsewhere.
+                // An existing symlink at the target would redirect the write.
                 if target.is_symlink() {
                     std::fs::remove_file(&target)?;
                 }
@@ -50,7 +50,7 @@ pub fn unpack(pieces: mpsc::Receiver<Bytes>, prefix: &str, to: &Path) -> io::Res
     Ok(warnings)
 }
 
-/// Where a member goes; `None` for one that would go elsewhere.
+/// The destination of an entry; `None` if it would be outside `to`.
 fn place(name: &Path, prefix: &str, to: &Path) -> Option<PathBuf> {
     let clean = |path: &Path| {
         let mut parts = Vec::new();
@@ -64,7 +64,7 @@ fn place(name: &Path, prefix: &str, to: &Path) -> Option<PathBuf> {
         Some(parts)
     };
     let parts = clean(name)?;
-    // A prefix may lead upwards, as `../x`: tar leaves that out.
+    // tar strips leading `..` components from the prefix, so do the same.
     let prefix: Vec<_> = Path::new(prefix)
         .components()
         .filter_map(|part| match part {
@@ -78,7 +78,7 @@ fn place(name: &Path, prefix: &str, to: &Path) -> Option<PathBuf> {
     Some(target)
 }
 
-/// Pieces as a reader, for a thread of its own.
+/// A blocking reader over a channel of chunks.
 struct Pieces {
     queue: mpsc::Receiver<Bytes>,
     rest: Bytes,
@@ -131,9 +131,9 @@ mod tests {
 
     #[test]
     fn a_folder_becomes_the_one_that_is_there_and_a_file_goes_into_it() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let source = directory.path().join("source");
-        std::fs::create_dir(&source).expect("a folder");
+        std::fs::create_dir(&source).expect("a directory");
         std::fs::write(source.join("file"), "x").expect("a file");
         let target = directory.path().join("target");
         // The second time it is there.
@@ -142,7 +142,7 @@ mod tests {
         }
         copy(&source.join("file"), "tmp/other", &target);
         let mut names: Vec<_> =
-            std::fs::read_dir(&target).expect("a folder").map(|entry| entry.expect("a file").file_name()).collect();
+            std::fs::read_dir(&target).expect("a directory").map(|entry| entry.expect("a file").file_name()).collect();
         names.sort();
         assert_eq!(names, ["file", "other"]);
     }
@@ -150,7 +150,7 @@ mod tests {
     /// What is packed is unpacked, links aside.
     #[test]
     fn files_come_back() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let source = directory.path().join("source");
         std::fs::create_dir_all(source.join("deep/empty")).expect("folders");
         let large: Vec<u8> = (0..300_000u32).map(|i| i as u8).collect();

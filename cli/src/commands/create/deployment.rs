@@ -57,7 +57,7 @@ pub(super) fn object(args: &DeploymentArgs) -> Result<Value> {
     }))
 }
 
-/// The last part of an image's path without tag and digest, as far as a container may be called that.
+/// Derives a valid container name from the last component of an image, without tag and digest.
 fn container_name(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     let base = last.split(['@', ':']).next().unwrap_or(last).to_lowercase();

@@ -6,7 +6,7 @@ use crate::{fail, resource_args};
 use clap::Args;
 use serde_json::{Value, json};
 
-/// Marks jobs that a person started out of a cron job.
+/// Marks Jobs that were created manually from a CronJob.
 const INSTANTIATE: &str = "cronjob.kubernetes.io/instantiate";
 
 /// Flags of `create job`.

@@ -122,10 +122,10 @@ pub(super) fn secret(args: &MapArgs, secret_type: Option<&str>) -> Result<Value>
     Ok(if args.append_hash { with_hash(object) } else { object })
 }
 
-/// How many letters of a hash a name gets.
+/// Length of the hash suffix.
 const HASH_LENGTH: usize = 10;
 
-/// The same object with a name that changes with its content, as kubectl and kustomize make it.
+/// Appends a content hash to the object's name, as kubectl and kustomize do.
 pub(super) fn with_hash(mut object: Value) -> Value {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let mut hashed = json!({"kind": object["kind"], "name": name, "data": object["data"]});
@@ -135,7 +135,7 @@ pub(super) fn with_hash(mut object: Value) -> Value {
         hashed["binaryData"] = object["binaryData"].clone();
     }
     let digits: String = Sha256::digest(json_text(&hashed)).iter().map(|byte| format!("{byte:02x}")).collect();
-    // Letters that make no words.
+    // Substitute characters so that the hash cannot spell words.
     let letter = |digit| match digit {
         '0' => 'g',
         '1' => 'h',

@@ -158,7 +158,7 @@ async fn rules(args: &RoleArgs, known_verbs: &[&str], context: &Context) -> Resu
     Ok(groups.into_iter().map(rule).collect())
 }
 
-/// Group and name of what a user calls `rs.apps/scale`.
+/// Resolves an argument such as `rs.apps/scale` to its group and resource.
 async fn named(text: &str, verbs: &[String], context: &Context) -> Result<(String, String)> {
     let (name, part) = text.split_once('/').unwrap_or((text, ""));
     if name.is_empty() || name.starts_with('.') {

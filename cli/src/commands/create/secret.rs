@@ -66,7 +66,7 @@ pub(super) fn registry(args: &RegistryArgs) -> Result<Value> {
             let email = args.docker_email.as_deref().unwrap_or_default();
             let fields = [("username", name.as_str()), ("password", password), ("email", email), ("auth", &auth)];
             let fields = fields.iter().filter(|(_, value)| !value.is_empty());
-            // In docker's order, so that the secret is the same to the last byte as kubectl's.
+            // Use Docker's field order, so that the Secret is byte-identical to kubectl's.
             let fields: Vec<String> = fields.map(|(key, value)| format!("{key:?}:{}", json!(value))).collect();
             STANDARD.encode(format!("{{\"auths\":{{{}:{{{}}}}}}}", json!(args.docker_server), fields.join(",")))
         }

@@ -49,7 +49,7 @@ pub(super) struct CopyArgs {
 }
 
 impl CopyArgs {
-    /// The first flag that was given though it means something for copies alone.
+    /// The first given flag that requires `--copy-to`.
     pub fn first_given(&self) -> Option<&'static str> {
         let flags =
             [("--replace", self.replace), ("--same-node", self.same_node), ("--set-image", !self.set_image.is_empty())];
@@ -126,7 +126,7 @@ impl Work<'_> {
             }
             name
         } else if !own.set_image.is_empty() {
-            // Other images are all that was asked for.
+            // Only image changes were requested.
             return Ok((object(metadata, spec), None));
         } else {
             fail!("you must specify image when creating new container");

@@ -17,9 +17,9 @@ pub(super) enum Profile {
     Sysadmin,
 }
 
-/// Fields of a container that a file cannot change.
+/// Container fields that `--custom` may not change.
 const FIXED: [&str; 5] = ["name", "command", "image", "lifecycle", "volumeDevices"];
-/// Lists of a container whose items are known by a field.
+/// Container lists and their merge keys.
 const KEYED: [(&str, &str); 3] = [("env", "name"), ("ports", "containerPort"), ("volumeMounts", "mountPath")];
 
 impl Profile {
@@ -78,7 +78,7 @@ impl Profile {
         }
     }
 
-    /// Changes a pod that looks into a node; its first container is the one to debug with.
+    /// Applies the profile to a node debugging pod, whose first container is the debug container.
     pub fn on_node(self, spec: &mut Value) {
         if matches!(self, Profile::Restricted | Profile::Netadmin | Profile::Sysadmin) {
             self.in_pod(&mut spec["containers"][0]);
@@ -95,7 +95,7 @@ impl Profile {
     }
 }
 
-/// Reads `--custom`: a part of a container.
+/// Reads the partial container spec of `--custom`.
 pub(super) fn read_custom(path: &str) -> Result<Value> {
     let wrong = |why: &dyn std::fmt::Display| {
         CliError::message(format!("{path} does not contain a valid container spec: {why}"))
@@ -115,7 +115,7 @@ pub(super) fn read_custom(path: &str) -> Result<Value> {
 }
 
 impl Work<'_> {
-    /// Puts the parts of `--custom` over a container.
+    /// Merges `--custom` into a container.
     pub(super) fn overlay(&self, container: &mut Value) {
         if let Some(custom) = self.custom {
             put_over(container, custom);

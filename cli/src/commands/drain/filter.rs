@@ -10,11 +10,11 @@ pub(super) struct Pods {
     pub evicted: Vec<Value>,
     /// Warnings to print about the pods.
     pub warnings: Vec<String>,
-    /// Why it does not begin, empty where it does.
+    /// Reasons why the drain is blocked; empty if it can proceed.
     pub refused: Vec<String>,
 }
 
-/// Sorts the pods by what was allowed on the command line.
+/// Classifies the pods according to the flags.
 pub(super) fn sort_pods(pods: Vec<Value>, force: bool, ignore_daemon_sets: bool, delete_data: bool) -> Pods {
     let mut sorted = Pods::default();
     let (mut daemons, mut alone, mut local) = (Vec::new(), Vec::new(), Vec::new());

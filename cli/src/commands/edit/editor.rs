@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 #[cfg(test)]
 tokio::task_local! {
-    /// Editor of one test; the environment belongs to all of them.
+    /// Per-test editor, since all tests share the environment.
     static TEST_EDITOR: String;
 }
 
@@ -28,7 +28,7 @@ fn editor() -> String {
         .unwrap_or_else(|| "vi".to_owned())
 }
 
-/// Opens the editor on a file and waits for its end.
+/// Opens a file in the editor and waits for it to exit.
 pub(super) fn open(file: &Path) -> Result<()> {
     let editor = editor();
     // Through a shell, since the variable may hold arguments.
@@ -50,7 +50,7 @@ pub(super) fn write(text: &str, is_json: bool) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Deletes a file that is not needed any more; one that stays does no harm.
+/// Deletes a temporary file, ignoring errors.
 pub(super) fn remove(file: &Path) {
     let _ = std::fs::remove_file(file);
 }

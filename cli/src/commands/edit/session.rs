@@ -8,10 +8,10 @@ use crate::printer::{to_json, without_managed_fields};
 use crate::yaml::{parse_documents, to_yaml};
 use serde_json::{Value, json};
 
-/// How often a file with errors is opened again.
+/// Maximum number of times that an invalid file is reopened.
 const REOPEN_LIMIT: usize = 100;
 
-/// What stands on top of an object.
+/// The comment at the top of the file.
 pub(in crate::commands) const INTRODUCTION: &str = "\
 # Please edit the object below. Lines beginning with a '#' will be ignored,
 # and an empty file will abort the edit. If an error occurs while saving this file will be
@@ -27,18 +27,19 @@ pub(in crate::commands) struct Edit {
     pub is_json: bool,
 }
 
-/// Why an edited text was not taken.
+/// Why an edit was not accepted.
 #[derive(Debug)]
 pub(in crate::commands) enum Refusal {
-    /// It must be put right. Each reason is a block of lines that stands on top of it.
+    /// The edit is invalid. Each reason is shown as a comment at the top of the reopened file.
     Wrong(Vec<String>),
-    /// Nothing is wrong with it, but it cannot be saved now: it stays in its file, which `{file}` stands for here.
+    /// The edit is valid but cannot be saved now. The file is kept, and `{file}` in the message is replaced by its
+    /// path.
     Kept(String),
-    /// There is no use in going on.
+    /// A fatal error.
     Failed(CliError),
 }
 
-/// The objects of an edited text; one that cannot be read must be put right.
+/// Parses the edited text; a syntax error reopens the editor.
 pub(in crate::commands) fn read_objects(text: &str) -> Result<Vec<Value>, Refusal> {
     let documents = parse_documents(text)
         .map_err(|error| Refusal::Wrong(vec![format!("The edited file had a syntax error: {error}")]))?;
@@ -117,7 +118,7 @@ impl Edit {
         if self.is_json { to_json(&document) } else { to_yaml(&document) }
     }
 
-    /// What stands on top: in YAML the introduction; in JSON, which has no comments, only what is wrong.
+    /// The header: the introduction and errors in YAML, and only the errors in JSON, which has no comments.
     fn comment(&self, reasons: &[String]) -> String {
         let mut comment = if self.is_json { String::new() } else { self.introduction.to_owned() };
         for reason in reasons {
@@ -127,7 +128,7 @@ impl Edit {
         comment
     }
 
-    /// The text without the comments in front; a `#` further down may belong to a text.
+    /// Strips the leading comments only, since a later `#` may be part of a value.
     fn without_comments(&self, text: &str) -> String {
         let mut lines: Vec<&str> = text.lines().skip_while(|line| line.starts_with('#')).collect();
         lines.push("");

@@ -15,7 +15,7 @@ impl Document {
         })
     }
 
-    /// The schema that a reference leads to; a schema that is none stays itself.
+    /// Resolves a `$ref`; other schemas are returned unchanged.
     pub fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
         let target = schema["$ref"].as_str().and_then(|text| text.strip_prefix('#'));
         target.and_then(|pointer| self.0.pointer(pointer)).unwrap_or(schema)
@@ -27,12 +27,12 @@ pub fn properties(schema: &Value) -> Option<&Map<String, Value>> {
     schema["properties"].as_object().filter(|properties| !properties.is_empty())
 }
 
-/// Whether a field must be there.
+/// Whether a field is required.
 pub fn is_required(schema: &Value, field: &str) -> bool {
     schema["required"].as_array().into_iter().flatten().any(|name| name == field)
 }
 
-/// The schemas a schema is put together from.
+/// The subschemas that a schema is composed of.
 pub fn parts(schema: &Value) -> impl Iterator<Item = &Value> {
     ["allOf", "anyOf", "oneOf"].into_iter().flat_map(|key| schema[key].as_array().into_iter().flatten())
 }
@@ -42,7 +42,7 @@ pub fn item(schema: &Value) -> Option<&Value> {
     [&schema["items"], &schema["additionalProperties"]].into_iter().find(|item| item.is_object())
 }
 
-/// The error for a field that is not there.
+/// The error for an unknown field.
 pub fn missing(fields: &[String]) -> crate::error::CliError {
     let name = fields.last().map(String::as_str).unwrap_or_default();
     crate::error::CliError::message(format!("field {name:?} does not exist"))

@@ -6,11 +6,11 @@ use super::wrap::{indent, wrap};
 use crate::error::Result;
 use serde_json::Value;
 
-/// Width of descriptions without what stands before them.
+/// Width of descriptions, without the indent.
 const WIDTH: usize = 76;
-/// Blanks before descriptions.
+/// Indent of descriptions.
 const INDENT: usize = 4;
-/// Most values of a field that are named in a list of fields.
+/// Maximum enum values shown in a field list.
 const VALUES_LIMIT: usize = 4;
 
 /// Prints the subject's documentation, or fails if its field does not exist.
@@ -55,7 +55,7 @@ impl<'a> Printer<'a> {
                 }
                 self.out.push('\n');
             }
-            // Below a field there may be again what led to it.
+            // Reset cycle detection: a field may legitimately refer back to an enclosing type.
             return self.descend(property, rest, &mut Vec::new());
         }
         let found = match item(resolved) {
@@ -145,7 +145,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// `""` for an empty text, which would not be seen.
+/// Shows an empty string as `""`.
 fn value_text(value: &Value) -> String {
     match value.as_str() {
         Some("") => "\"\"".to_owned(),
@@ -167,7 +167,7 @@ fn type_of(document: &Document, schema: &Value) -> String {
     {
         return type_of(document, only);
     }
-    // What is plain has the name of what it is, and not of its type, such as a time.
+    // Scalars show their JSON type instead of their type name, such as `Time`.
     let plain = document.resolve(schema)["type"].as_str().filter(|kind| *kind != "object");
     let name = schema["$ref"].as_str().and_then(|reference| reference.rsplit(['/', '.']).next());
     plain.or(name).unwrap_or("Object").to_owned()

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 /// Width of a line.
 const WIDTH: usize = 80;
-/// Blanks before a description.
+/// Indent of descriptions.
 const INDENT: usize = 5;
 
-/// Lines that begin so are code.
+/// Prefix of code lines.
 const CODE: &str = "    ";
 
 /// Prints the subject's documentation, or fails if its field does not exist.
@@ -49,7 +49,7 @@ pub fn print(subject: &Subject, document: &Document, schema: &Value, recursive: 
     Ok(())
 }
 
-/// The schema with fields that a schema is, or that its items are.
+/// The object schema of a field, or of its items.
 fn struct_of<'a>(document: &'a Document, schema: &'a Value) -> Option<&'a Value> {
     let resolved = document.resolve(schema);
     if properties(resolved).is_some() {
@@ -117,14 +117,13 @@ fn type_of(document: &Document, schema: &Value) -> String {
         // An object without fields of its own holds anything.
         Some("object") => "map[string]".to_owned(),
         Some(other) => other.to_owned(),
-        // Numbers that may be text are text in the older documents.
+        // OpenAPI v2 describes int-or-string fields as strings.
         None if resolved.get("oneOf").is_some() => "string".to_owned(),
         None => String::new(),
     }
 }
 
-/// A text in lines behind blanks, each with its end. Breaks in the text count as blanks; empty lines, code and items of
-/// lists stay.
+/// Wraps and indents a text. Single line breaks become spaces; blank lines, code and list items are kept.
 fn paragraph(text: &str, indent: usize) -> String {
     let limit = WIDTH - indent;
     let mut lines: Vec<String> = Vec::new();

@@ -3,7 +3,7 @@
 /// Breaks `text` into lines of at most `limit` characters where its words allow it.
 pub fn wrap(text: &str, limit: usize) -> String {
     let mut out = String::with_capacity(text.len() + text.len() / limit.max(1));
-    // What is not yet written: blanks, and the word behind them.
+    // Pending output: spaces, and the word after them.
     let (mut blanks, mut word) = (String::new(), String::new());
     let (mut column, mut word_length) = (0, 0);
     for letter in text.chars() {
@@ -40,7 +40,7 @@ pub fn wrap(text: &str, limit: usize) -> String {
     out
 }
 
-/// Puts `width` blanks before every line.
+/// Indents every line by `width` spaces.
 pub fn indent(text: &str, width: usize) -> String {
     let blanks = " ".repeat(width);
     text.split('\n').map(|line| format!("{blanks}{line}")).collect::<Vec<_>>().join("\n")

@@ -4,7 +4,7 @@ use crate::error::Result;
 use crate::fail;
 use serde_json::Value;
 
-/// A local port and the pod's port behind it.
+/// A local port and the pod port that it forwards to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Forward {
     /// 0 for any free one.
@@ -16,7 +16,7 @@ pub struct Forward {
 /// What the user asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// The same as the pod's where it is not given; 0 for any free one.
+    /// Defaults to the pod's port; 0 picks a free port.
     local: Option<u16>,
     /// Number or name.
     remote: String,
@@ -47,11 +47,11 @@ impl Wanted {
             Ok(number) => number,
             Err(_) => named(pod, &self.remote)?,
         };
-        // Who names a port without a local one wants the number it stands for.
+        // A named port without a local port uses its number locally too.
         Ok(Forward { local: self.local.unwrap_or(remote), remote })
     }
 
-    /// The port of a pod behind a service's port.
+    /// Resolves a Service port to the pod's target port.
     pub fn of_service(&self, service: &Value, pod: &Value) -> Result<Forward> {
         let name = service["metadata"]["name"].as_str().unwrap_or_default();
         let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();

@@ -18,7 +18,7 @@ use tokio::fs;
 use tokio_util::io::ReaderStream;
 
 const HTML: &str = "text/html; charset=utf-8";
-/// What files are, by their endings. Browsers find out about others by themselves.
+/// Content types by file extension. Browsers sniff the others.
 const TYPES: [(&str, &str); 13] = [
     ("css", "text/css; charset=utf-8"),
     ("gif", "image/gif"),
@@ -89,7 +89,7 @@ impl Files {
     }
 }
 
-/// Sends a client on to the same name with a slash.
+/// Redirects to the same name with a trailing slash.
 fn moved(name: &str) -> io::Result<Response<Body>> {
     let mut response = text(StatusCode::MOVED_PERMANENTLY, "");
     let place = HeaderValue::try_from(format!("./{name}/")).map_err(io::Error::other)?;
@@ -126,7 +126,7 @@ async fn listing(directory: &Path) -> io::Result<Response<Body>> {
     Ok(response)
 }
 
-/// A file that is sent while it is read.
+/// A response body that streams a file.
 struct Content(ReaderStream<fs::File>);
 
 impl hyper::body::Body for Content {
@@ -146,7 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn files_are_found_below_the_prefix_only() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let www = directory.path().join("www");
         std::fs::create_dir_all(www.join("with index")).expect("folders");
         for (name, text) in [("www/a.js", "1"), ("www/with index/index.html", "<p>"), ("secret", "no")] {

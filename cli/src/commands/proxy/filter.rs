@@ -46,7 +46,7 @@ fn any(expressions: &[Regex], text: &str) -> bool {
 }
 
 impl Filter {
-    /// Reads the flags; none where nothing is to be judged.
+    /// Reads the flags; `None` with `--disable-filter`.
     pub fn new(args: &FilterArgs) -> Result<Option<Self>> {
         if args.disable_filter {
             return Ok(None);
@@ -61,7 +61,7 @@ impl Filter {
 
     /// Whether a request passes. `host` may have a port.
     pub fn accepts(&self, method: &str, path: &str, host: &str) -> bool {
-        // As it is read behind the filter: `%65xec` is `exec`.
+        // Match the decoded path, as the gateway does: `%65xec` is `exec`.
         let path = &decode(path);
         !any(&self.reject_paths, path)
             && !any(&self.reject_methods, method)
@@ -76,7 +76,7 @@ impl Filter {
 }
 
 fn without_port(host: &str) -> &str {
-    // What stands behind the last colon is a port, unless the colon is a part of the address.
+    // The text after the last colon is a port, unless the colon belongs to an IPv6 address.
     match host.rsplit_once(':') {
         Some((head, port)) if port.bytes().all(|b| b.is_ascii_digit()) && !head.ends_with(':') => head,
         _ => host,
@@ -93,7 +93,7 @@ impl Prefix {
         Self(format!("/{}", text.trim_matches('/')))
     }
 
-    /// What stands behind the prefix in a path; none where the path is not below it.
+    /// The rest of a path after the prefix; `None` if it does not match.
     pub fn rest<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.0 == "/" {
             return Some(path);
@@ -106,8 +106,7 @@ impl Prefix {
         self.0.len() > other.0.len()
     }
 
-    /// What is asked for below the prefix; none where the address is not below it. `/api` is a part of the API's own
-    /// paths and stays.
+    /// Strips the prefix from a URI; `None` if it does not match. `/api` is part of the API's own paths and is kept.
     pub fn strip(&self, uri: &Uri) -> Option<Uri> {
         if self.0 == "/" {
             return Some(uri.clone());

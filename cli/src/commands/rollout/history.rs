@@ -37,7 +37,7 @@ fn is_deployment(selected: &Selected) -> bool {
     std::ptr::eq(selected.row, &raw const deployment::ROW)
 }
 
-/// What keeps the templates, with their numbers, the oldest first. The template of each is at `spec.template`.
+/// The objects that hold the revisions, with their numbers, oldest first. Each has its template at `spec.template`.
 async fn revisions(selected: &Selected, context: &Context) -> Result<Vec<(i64, Value)>> {
     let mut all: Vec<(i64, Value)> = if is_deployment(selected) {
         let sets = replica_sets_of(&selected.object, context).await?.into_iter();
@@ -49,7 +49,7 @@ async fn revisions(selected: &Selected, context: &Context) -> Result<Vec<(i64, V
     Ok(all)
 }
 
-/// The number of a controller revision, and its template where a replica set has it.
+/// The number of a ControllerRevision, and its template at the path that a ReplicaSet uses.
 fn with_template(revision: &Value) -> (i64, Value) {
     let mut template = revision["data"]["spec"]["template"].clone();
     if let Some(fields) = template.as_object_mut() {
@@ -89,7 +89,7 @@ pub(super) async fn show(selected: &Selected, revision: i64, output: &OutputArgs
         let cause = annotation(set, "kubernetes.io/change-cause").unwrap_or("<none>");
         writer.write(&format!("{number}\t{cause}\n"));
     }
-    // The blank behind the name and the empty line at the end are kubectl's.
+    // kubectl prints the trailing space and the blank line too.
     context.console.line(&format!("{name} \n{}", writer.flush()));
     Ok(())
 }
@@ -105,7 +105,7 @@ fn print(selected: &Selected, revisions: &[(i64, Value)], output: &OutputArgs, c
     Ok(())
 }
 
-/// Puts the template of an earlier revision back.
+/// Restores the template of an earlier revision.
 pub(super) async fn undo(selected: &Selected, to_revision: i64, change: &ChangeArgs, context: &Context) -> Result<()> {
     let object = &selected.object;
     let revisions = revisions(selected, context).await?;
@@ -149,7 +149,7 @@ pub(super) async fn undo(selected: &Selected, to_revision: i64, change: &ChangeA
         ));
     }
     if change.dry_run.is_client() {
-        // Nothing is done; what would be put back is shown.
+        // Only show the template that would be restored.
         let mut description = Description::new(context);
         pod_template::describe(&set["spec"]["template"], &mut description);
         return change.report(selected.row, object, &description.finish(), context);
@@ -167,7 +167,7 @@ fn annotations(deployment: &Value, set: &Value) -> Map<String, Value> {
     annotations
 }
 
-/// A template as the user wrote it, which two revisions are compared by.
+/// A template without the hash label, for comparing revisions.
 pub fn without_hash(template: &Value) -> Value {
     let mut template = template.clone();
     if let Some(labels) = template["metadata"]["labels"].as_object_mut() {

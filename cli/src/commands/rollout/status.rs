@@ -9,7 +9,7 @@ use kubus_proto::KindRow;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Prints how far the rollout is, each state once, until it is done.
+/// Prints each new state of the rollout until it finishes.
 pub(super) async fn run(selected: &Selected, watch: bool, timeout: Option<Duration>, context: &Context) -> Result<()> {
     if !watch {
         context.console.line(&progress(selected.row, &selected.object)?.0);
@@ -32,7 +32,7 @@ pub(super) async fn run(selected: &Selected, watch: bool, timeout: Option<Durati
     Ok(())
 }
 
-/// What the state of an object means for its rollout, and whether it is done.
+/// The progress message for an object, and whether its rollout is finished.
 fn progress(row: &KindRow, object: &Value) -> Result<(String, bool)> {
     if row.kind != "Deployment" && object["spec"]["updateStrategy"]["type"] == "OnDelete" {
         fail!("rollout status is only available for RollingUpdate strategy type");

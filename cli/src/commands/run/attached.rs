@@ -43,7 +43,7 @@ pub(super) struct AttachedArgs {
 }
 
 impl AttachedArgs {
-    /// Whether one works in the pod.
+    /// Whether the flags ask to attach.
     pub(super) fn is_wanted(&self) -> bool {
         self.attach || self.stdin
     }
@@ -76,7 +76,7 @@ impl AttachedArgs {
         }
     }
 
-    /// Creates the pod, works in it, and deletes it with `--rm`, however that ends.
+    /// Creates the pod and attaches to it. With `--rm` the pod is deleted afterwards, even after an error.
     pub(super) async fn run(&self, object: &Value, common: &CommonArgs, context: &Context) -> Result<()> {
         let namespace = context.namespace_of(&pod::ROW);
         let query = common.change.query(MANAGER);
@@ -115,7 +115,7 @@ impl AttachedArgs {
             let container = pod["spec"]["containers"][0]["name"].as_str().unwrap_or(name);
             session::interruptible(logs::of_container(name, container, context)).await?;
         } else {
-            // Who interrupts it has left, and waits for no exit code.
+            // An interrupt returns here, without waiting for an exit code.
             attach::run(AttachArgs::to_container(name, None, (self.stdin, self.tty), self.quiet), context).await?;
         }
         if self.leave_stdin_open || pod["spec"]["restartPolicy"] == "Always" {

@@ -50,7 +50,7 @@ pub(super) struct EnvArgs {
     target: TargetArgs,
 }
 
-/// Variables that get a value, and names of those that are taken away.
+/// Variables to set, and names of variables to remove.
 #[derive(Clone, Debug, Default)]
 struct Changes {
     set: Vec<Value>,
@@ -133,7 +133,7 @@ fn check_kept(own: &[Value], changes: &Changes) -> std::result::Result<(), Strin
     Ok(())
 }
 
-/// Changed variables stay in their place; new ones come last.
+/// Changed variables keep their position; new ones are appended.
 fn merged(own: &[Value], changes: &Changes) -> Vec<Value> {
     let named = |list: &[Value], name: &Value| list.iter().any(|variable| variable["name"] == *name);
     let is_removed = |variable: &&Value| changes.remove.iter().any(|name| variable["name"] == name.as_str());

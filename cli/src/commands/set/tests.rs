@@ -48,7 +48,7 @@ async fn run(directory: &Path, line: &str, input: &str) -> (String, String, i32)
 
 #[tokio::test]
 async fn fields_are_set_as_in_kubectl() {
-    let directory = tempfile::tempdir().expect("folder");
+    let directory = tempfile::tempdir().expect("a directory");
     for (name, text) in [("d.yaml", DEPLOYMENT), ("b.yaml", BINDING), ("s.yaml", SERVICE)] {
         std::fs::write(directory.path().join(name), text).expect("file");
     }

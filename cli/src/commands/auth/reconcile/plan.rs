@@ -4,21 +4,21 @@ use kubus_proto::KindRow;
 use kubus_proto::policy_rule::{PolicyRule, missing};
 use serde_json::{Map, Value, json};
 
-/// Annotation of objects that do not want to be changed.
+/// Annotation by which an object opts out of reconciliation.
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
-/// What becomes of the object.
+/// The operation to perform on the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Nothing,
     Create,
     Update,
-    /// A binding to another role cannot be changed, only replaced.
+    /// `roleRef` is immutable, so a binding to another role must be recreated.
     Recreate,
 }
 
 impl Operation {
-    /// As messages call it; nothing is not spoken of.
+    /// Its name in messages; `None` if there is nothing to do.
     pub fn name(self) -> Option<&'static str> {
         match self {
             Operation::Nothing => None,
@@ -29,15 +29,15 @@ impl Operation {
     }
 }
 
-/// What is to be done, and why.
+/// The planned operation and the differences that require it.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub operation: Operation,
-    /// The object as it is to be.
+    /// The desired object.
     pub object: Value,
-    /// Whether the object does not want to be changed.
+    /// Whether the object opted out of reconciliation.
     pub protected: bool,
-    /// Titles of lists, and what is in them.
+    /// The differences to report, grouped by title.
     pub differences: Vec<(&'static str, Vec<String>)>,
 }
 
@@ -83,7 +83,7 @@ fn not_empty(differences: impl IntoIterator<Item = (&'static str, Vec<String>)>)
     differences.into_iter().filter(|(_, texts)| !texts.is_empty()).collect()
 }
 
-/// Own annotations and labels win over wanted ones.
+/// Existing annotations and labels take precedence over the manifest's.
 fn add_missing(metadata: &mut Value, key: &str, wanted: &Value) {
     let Some(wanted) = wanted.as_object().filter(|wanted| !wanted.is_empty()) else { return };
     let own = metadata[key].as_object().cloned().unwrap_or_default();
@@ -107,7 +107,7 @@ fn allow(object: &mut Value, existing: &Value, wanted: &Value, removes: bool) ->
     let (own, needed) = (rules(existing), rules(wanted));
     let added = missing(&own.iter().collect::<Vec<_>>(), &needed);
     let aggregated = existing["aggregationRule"].is_object() && wanted["aggregationRule"].is_object();
-    // What an aggregated role allows is not its own business.
+    // A controller manages the rules of an aggregated role.
     let extra = if aggregated { Vec::new() } else { missing(&needed.iter().collect::<Vec<_>>(), &own) };
     if removes && !(added.is_empty() && extra.is_empty()) {
         object["rules"] = wanted["rules"].clone();
@@ -118,7 +118,7 @@ fn allow(object: &mut Value, existing: &Value, wanted: &Value, removes: bool) ->
     vec![("missing rules added", texts(&added)), ("extra rules removed", texts(&extra))]
 }
 
-/// Changes which roles a cluster role is made of.
+/// Reconciles the aggregation rule of a ClusterRole.
 fn aggregate(object: &mut Value, existing: &Value, wanted: &Value, removes: bool) {
     let Some(role) = object.as_object_mut() else { return };
     if !wanted["aggregationRule"].is_object() {
@@ -138,7 +138,7 @@ fn aggregate(object: &mut Value, existing: &Value, wanted: &Value, removes: bool
     }
 }
 
-/// Subjects with what the server adds to them, so that they can be compared.
+/// The subjects with the API server's defaults applied, for comparison.
 fn subjects(binding: &Value) -> Vec<Value> {
     let defaulted = |subject: &Value| {
         let mut subject = subject.clone();
