@@ -159,7 +159,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Edit(args) => commands::edit::run(args, context).await,
         Command::Events(args) => commands::events::run(args, context).await,
         Command::Exec(args) => commands::exec::run(args, context).await,
-        Command::Explain(args) => commands::report_usage::run(args, context).await,
+        Command::Explain(args) => commands::explain::run(args, context).await,
         Command::Expose(args) => commands::expose::run(args, context).await,
         Command::Get(args) => commands::get::run(args, context).await,
         Command::Join(args) => process(cluster::run_join(args, global.home()?).await),

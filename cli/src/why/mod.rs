@@ -91,8 +91,8 @@ pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result
 }
 
 async fn explain_pod(pod: &Value, context: &Context) -> Result<Diagnosis> {
-    if let Some(refusal) = scheduling::refusal(pod) {
-        return Ok(scheduling::explain(pod, refusal, &scheduling::ask(pod, context).await));
+    if let Some(condition) = scheduling::unscheduled(pod) {
+        return Ok(scheduling::explain(pod, condition, &scheduling::filter_nodes(pod, context).await));
     }
     Ok(pod::explain(pod, &events(pod, context).await?))
 }
