@@ -251,7 +251,7 @@ mod tests {
             ("apiVersion: v1\nmetadata: {}\n", vec!["unable to decode \"f.yml\": Object 'Kind' is missing in '{"]),
             (
                 "apiVersion: v1\nking: Pod\n",
-                vec!["Object 'Kind' is missing", "did you mean \"kind\" where it says \"king\"?"],
+                vec!["Object 'Kind' is missing", "did you mean \"kind\" instead of \"king\"?"],
             ),
             ("kind: Pod\n", vec!["Object 'apiVersion' is missing"]),
             ("- a\n", vec!["an object was expected"]),
