@@ -13,7 +13,8 @@ use crate::pod::admission::Policy;
 use crate::pod::volumes::helper;
 use crate::pod_logs::PodLogs;
 use crate::runtime::Runtime;
-use crate::runtime::docker::{self, DockerRuntime};
+use crate::runtime::docker::{self, DockerRuntime, NodeConfig};
+use crate::runtime::host::can_mount;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use crate::static_pods::source::Sources;
 use crate::streams;
@@ -207,7 +208,7 @@ async fn start(
         network,
     };
     let host = match arguments.runtime {
-        RuntimeKind::Docker if mounts::are_permitted() => {
+        RuntimeKind::Docker if can_mount() => {
             Some(host_managers(arguments, options, &node, data_dir, api.clone()).await)
         }
         RuntimeKind::Docker | RuntimeKind::Sim => None,
@@ -257,14 +258,21 @@ fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
 
 /// The engine, ready to run sandboxes; waits for one that is not up yet.
 async fn engine(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
+    let config = NodeConfig {
+        cgroup_root: options.cgroup_root.clone(),
+        reserved_memory_bytes: (arguments.system_reserved + arguments.kube_reserved).memory_bytes,
+        log_max_bytes: options.container_log_max_size,
+        log_max_files: options.container_log_max_files,
+        pull_progress_deadline: options.image_pull_progress_deadline,
+        own_address: options.own_address,
+    };
     loop {
         let error = match docker::connect(arguments.docker_socket.as_deref()).await {
             Ok(docker) => {
                 let runtime = DockerRuntime::new(docker, &arguments.cluster, node, data_dir)
                     .with_socket(arguments.docker_socket.as_deref())
                     .with_oom_floor(docker::oom::floor(arguments.docker_socket.as_deref()).await);
-                let reserved = arguments.system_reserved + arguments.kube_reserved;
-                match runtime.configure(options, reserved.memory_bytes).await {
+                match runtime.configure(&config).await {
                     Ok(runtime) => return runtime,
                     Err(error) => error,
                 }

@@ -20,15 +20,14 @@ mod options;
 pub mod pod;
 mod pod_logs;
 mod record_file;
-pub mod runtime;
 pub mod shutdown;
 pub mod static_pods;
 mod stats;
 pub mod streams;
-mod subprocess;
 pub mod sync;
 pub mod upkeep;
 pub mod usage;
 mod weak_map;
 
 pub use command::main;
+pub use kubus_runtime as runtime;

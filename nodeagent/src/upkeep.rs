@@ -4,6 +4,7 @@
 use crate::options::NodeOptions;
 use crate::pod_logs::PodLogs;
 use crate::runtime::docker;
+use crate::runtime::host::can_mount;
 use crate::{mounts, network};
 use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
@@ -63,7 +64,7 @@ pub async fn run(upkeep: &Upkeep) -> anyhow::Result<usize> {
 /// After a purge, removes the mounts, log files and cgroups that the pods had on the host.
 pub(crate) async fn clean_host(upkeep: &Upkeep, options: &NodeOptions) -> anyhow::Result<()> {
     let Upkeep::Purge(Target { cluster, node, docker_socket }) = upkeep else { return Ok(()) };
-    if !mounts::are_permitted() {
+    if !can_mount() {
         return Ok(());
     }
     let logs = PodLogs::new(&options.pod_logs_dir, options.container_log_max_size);

@@ -2,7 +2,7 @@
 
 use super::login::{Login, Logins};
 use super::reference::Reference;
-use crate::subprocess;
+use kubus_runtime::subprocess;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

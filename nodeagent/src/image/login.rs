@@ -5,6 +5,7 @@ use super::reference::Reference;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
+pub use kubus_runtime::Login;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -14,17 +15,6 @@ const CONFIG_JSON: &str = ".dockerconfigjson";
 const CONFIG: &str = ".dockercfg";
 /// Names that Docker's own registry has, beside that in images' names.
 const DOCKER_HUB: [&str; 3] = ["index.docker.io", "docker.io", "registry-1.docker.io"];
-
-/// Who asks a registry for an image.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Login {
-    /// User.
-    pub username: String,
-    /// Password.
-    pub password: String,
-    /// Instead of both, where the registry gave one.
-    pub identity_token: Option<String>,
-}
 
 /// Logins by registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Mounts and unmounts tmpfs, NFS exports and directories. Each call may be repeated.
 
-use crate::subprocess;
 use k8s_openapi::api::core::v1::NFSVolumeSource;
+use kubus_runtime::subprocess;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::fs;

@@ -10,15 +10,6 @@ pub use kubelet_dir::{Kind, KubeletDir, purge};
 use std::path::Path;
 use tokio::net::UnixStream;
 
-/// The bit of CAP_SYS_ADMIN.
-const SYS_ADMIN: u32 = 21;
-
-/// Whether this process may mount.
-pub fn are_permitted() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    kubus_client::host::has_capability(&status, SYS_ADMIN) == Some(true)
-}
-
 /// Checks that the Docker daemon sees what this process mounts below `root`. Otherwise containers would get empty directories.
 pub async fn check_visible(root: &Path, socket: Option<&Path>) -> std::io::Result<()> {
     let socket = socket.map(Path::to_owned).or_else(kubus_client::host::docker_socket);

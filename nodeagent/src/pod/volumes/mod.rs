@@ -9,15 +9,14 @@ mod mounts;
 mod ownership;
 mod payload;
 pub(crate) mod setup;
-mod size;
 mod write;
 
 pub use claim::{Claimed, bound};
+pub use kubus_runtime::{disk_usage as size, host::pod_directory};
 pub use mounts::{MountError, mounts};
 pub(crate) use ownership::give as apply_ownership;
 pub use ownership::{Ownership, of as ownership};
 pub use payload::File;
-pub use size::size;
 
 use super::env::{Needs, Sources, Surroundings};
 use super::state::spec;
@@ -74,11 +73,6 @@ pub enum Backing {
         /// It is given to the group that the pod names.
         given: bool,
     },
-}
-
-/// Where the pod's own things are.
-pub fn pod_directory(data_dir: &Path, uid: &str) -> PathBuf {
-    data_dir.join("pods").join(uid)
 }
 
 /// Where a volume is, or a link to where it is.

@@ -1,0 +1,87 @@
+//! News of the engine; after every new connection the containers are to be listed again, for what was missed.
+
+use super::{DockerRuntime, listing};
+use crate::{RuntimeEvent, label};
+use bollard::models::EventMessage;
+use bollard::query_parameters::EventsOptions;
+use futures::stream::{self, BoxStream, Stream, StreamExt};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Pause before an engine that does not answer is asked again.
+const RECONNECT: Duration = Duration::from_millis(500);
+/// Lists also come without a reason, in case an event was lost.
+const RELIST: Duration = Duration::from_secs(30);
+
+/// Seconds before a new connection whose events are asked for again.
+const OVERLAP_S: i64 = 2;
+
+type Raw = BoxStream<'static, Result<EventMessage, bollard::errors::Error>>;
+
+/// News of the node's containers, for ever.
+pub(super) fn events(runtime: DockerRuntime) -> impl Stream<Item = RuntimeEvent> + Send + 'static {
+    follow(move || open(&runtime), RELIST)
+}
+
+/// What the connections tell that `connect` makes. A new list is due after each new one, and every `interval`, however
+/// much there is to hear.
+fn follow(
+    connect: impl Fn() -> Raw + Send + 'static,
+    interval: Duration,
+) -> impl Stream<Item = RuntimeEvent> + Send + 'static {
+    stream::unfold((connect, None::<(Raw, Instant)>), move |(connect, heard)| async move {
+        let Some((mut raw, list_at)) = heard else {
+            // The connection is made when the stream is first read, after the list: `since` closes the gap.
+            let next = (connect(), Instant::now() + interval);
+            return Some((Some(RuntimeEvent::Relist), (connect, Some(next))));
+        };
+        if list_at <= Instant::now() {
+            return Some((Some(RuntimeEvent::Relist), (connect, Some((raw, Instant::now() + interval)))));
+        }
+        match tokio::time::timeout_at(list_at, raw.next()).await {
+            Err(_elapsed) => Some((None, (connect, Some((raw, list_at))))),
+            Ok(Some(Ok(message))) => {
+                let actor = message.actor.unwrap_or_default();
+                let uid = actor.attributes.unwrap_or_default().remove(label::POD_UID);
+                let event = uid.zip(actor.id).map(|(uid, id)| RuntimeEvent::Changed { uid, id });
+                Some((event, (connect, Some((raw, list_at)))))
+            }
+            Ok(Some(Err(_)) | None) => {
+                tracing::warn!("the engine's events ended, connecting again");
+                tokio::time::sleep(RECONNECT).await;
+                Some((None, (connect, None)))
+            }
+        }
+    })
+    .filter_map(std::future::ready)
+}
+
+fn open(runtime: &DockerRuntime) -> Raw {
+    let mut filters = listing::filters(runtime, None);
+    filters.insert("type".to_owned(), vec!["container".to_owned()]);
+    filters.insert("event".to_owned(), vec!["die".to_owned(), "destroy".to_owned()]);
+    let since = jiff::Timestamp::now().as_second() - OVERLAP_S;
+    let options = EventsOptions { filters: Some(filters), since: Some(since.to_string()), until: None };
+    runtime.docker.events(Some(options)).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bollard::models::EventActor;
+
+    #[tokio::test]
+    async fn a_list_is_due_however_much_is_heard() {
+        let pause = Duration::from_millis(2);
+        let next = move |()| async move {
+            tokio::time::sleep(pause).await;
+            let attributes = Some([(label::POD_UID.to_owned(), "u".to_owned())].into());
+            let actor = Some(EventActor { id: Some("c".to_owned()), attributes });
+            Ok::<_, bollard::errors::Error>(EventMessage { actor, ..EventMessage::default() })
+        };
+        let busy = move || stream::repeat(()).then(next).boxed();
+        let heard: Vec<RuntimeEvent> = follow(busy, pause * 5).take(100).collect().await;
+        let lists = heard.iter().filter(|event| **event == RuntimeEvent::Relist).count();
+        assert!(heard[0] == RuntimeEvent::Relist && lists > 2 && lists < heard.len(), "{lists} lists");
+    }
+}

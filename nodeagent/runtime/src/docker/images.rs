@@ -1,0 +1,81 @@
+//! Images in the engine: found, removed, and the sandbox's own, made here.
+
+use super::{failure, pause};
+use crate::{ImageInfo, NamedImage, RuntimeError};
+use bollard::Docker;
+use bollard::models::ImageInspect;
+use bollard::query_parameters::{ImportImageOptions, ListContainersOptions, ListImagesOptions, RemoveImageOptions};
+use futures::TryStreamExt;
+use std::collections::BTreeSet;
+
+fn info(reference: &str, details: ImageInspect) -> ImageInfo {
+    let config = details.config.unwrap_or_default();
+    let tags = details.repo_tags.unwrap_or_default();
+    let repository = reference.split('@').next().unwrap_or(reference);
+    let name = if tags.iter().any(|t| t == reference) { Some(reference.to_owned()) } else { tags.into_iter().next() };
+    // The digest of the repository that was asked for, if a registry gave one.
+    let digests = details.repo_digests.unwrap_or_default();
+    let base = repository.rsplit_once(':').map_or(repository, |(base, _)| base);
+    let same = digests.iter().find(|d| d.split('@').next() == Some(base));
+    ImageInfo {
+        id: details.id.unwrap_or_default(),
+        digest: same.or(digests.first()).cloned(),
+        reference: name.unwrap_or_else(|| reference.to_owned()),
+        size: details.size.unwrap_or(0),
+        stop_signal: config.stop_signal.unwrap_or_default(),
+        user: config.user.unwrap_or_default(),
+    }
+}
+
+/// The image, if the engine has it.
+pub(super) async fn find(docker: &Docker, reference: &str) -> Result<Option<ImageInfo>, RuntimeError> {
+    match docker.inspect_image(reference).await {
+        Ok(details) => Ok(Some(info(reference, details))),
+        Err(error) => match failure(reference, error) {
+            RuntimeError::NotFound(_) => Ok(None),
+            other => Err(other),
+        },
+    }
+}
+
+/// Every image that has a name.
+pub(super) async fn all(docker: &Docker) -> Result<Vec<NamedImage>, RuntimeError> {
+    let all = docker.list_images(None::<ListImagesOptions>).await.map_err(|e| failure("images", e))?;
+    let named = all.into_iter().map(|image| {
+        let names = image.repo_tags.into_iter().chain(image.repo_digests);
+        // So the engine writes that there is no name.
+        let names = names.filter(|name| !name.contains("<none>")).collect();
+        NamedImage { names, size: image.size }
+    });
+    Ok(named.filter(|image| !image.names.is_empty()).collect())
+}
+
+/// ids of the images of all containers, whoever made them.
+pub(super) async fn in_use(docker: &Docker) -> Result<BTreeSet<String>, RuntimeError> {
+    let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
+    let all = docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
+    Ok(all.into_iter().filter_map(|container| container.image_id).collect())
+}
+
+/// Removes a name, and the image with its last one. Never by force: the engine refuses what a container has.
+pub(super) async fn remove(docker: &Docker, reference: &str) -> Result<(), RuntimeError> {
+    match docker.remove_image(reference, None::<RemoveImageOptions>, None).await {
+        Ok(_) => Ok(()),
+        Err(error) => match failure(reference, error) {
+            RuntimeError::NotFound(_) => Ok(()),
+            other => Err(other),
+        },
+    }
+}
+
+/// Makes the sandbox's image if it is not there.
+pub(super) async fn make_pause(docker: &Docker) -> Result<(), RuntimeError> {
+    let (repository, tag) = pause::IMAGE;
+    if find(docker, &format!("{repository}:{tag}")).await?.is_some() {
+        return Ok(());
+    }
+    let architecture = docker.info().await.map_err(|e| failure("engine", e))?.architecture.unwrap_or_default();
+    let archive = pause::archive_for(&architecture).map_err(|e| RuntimeError::Refused(e.to_string()))?;
+    let load = docker.import_image(ImportImageOptions::default(), bollard::body_full(archive.into()), None);
+    load.try_for_each(|_| std::future::ready(Ok(()))).await.map_err(|e| failure(repository, e))
+}

@@ -1,0 +1,191 @@
+//! Makes, starts, signals and removes containers, with as few requests as it takes.
+
+use super::{DockerRuntime, body, cgroup_files, failure, listing, network, node_sandbox, sub_path, volumes};
+use crate::{
+    ContainerSpec, Devices, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec,
+    StartError, label,
+};
+use bollard::Docker;
+use bollard::errors::Error;
+use bollard::models::{ContainerCreateBody, ContainerUpdateBody};
+use bollard::query_parameters::{CreateContainerOptions, KillContainerOptions, RemoveContainerOptions};
+use futures::stream::{self, StreamExt};
+
+/// Containers of one pod removed at the same time.
+const REMOVALS_IN_FLIGHT: usize = 4;
+/// How often a name that is taken by what was never started is cleared and tried again.
+const NAME_TRIES: usize = 3;
+
+/// Something made, or found to be there already.
+enum Made {
+    New(String),
+    Old(Box<Observed>),
+}
+
+/// Makes a container under a name that can exist only once. If it is there and was started, that is the container: an
+/// agent that died after starting it finds it here. If it was never started, it is made anew.
+async fn make(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Result<Made, RuntimeError> {
+    let options = CreateContainerOptions { name: Some(name.to_owned()), ..CreateContainerOptions::default() };
+    for _ in 0..NAME_TRIES {
+        match docker.create_container(Some(options.clone()), body.clone()).await {
+            Ok(created) => return Ok(Made::New(created.id)),
+            Err(Error::DockerResponseServerError { status_code: 409, .. }) => {
+                match listing::inspect(docker, name).await {
+                    Ok(Observed { state: RunState::Created, id, .. }) => remove(docker, &id).await?,
+                    Ok(observed) => return Ok(Made::Old(Box::new(observed))),
+                    Err(RuntimeError::NotFound(_)) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Err(error) => return Err(failure(name, error)),
+        }
+    }
+    Err(RuntimeError::Refused(format!("the name {name} stays in use")))
+}
+
+/// Makes and starts a sandbox.
+pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -> Result<SandboxInfo, RuntimeError> {
+    let docker = &runtime.docker;
+    let name = body::name(&spec.owner, SANDBOX, spec.attempt);
+    let mut wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
+    runtime.complete_sandbox(spec, &mut wanted);
+    node_sandbox::write_resolver(runtime, spec).await?;
+    let id = match make(docker, &name, &wanted).await {
+        Ok(Made::New(id)) => id,
+        Ok(Made::Old(old)) => match old.state {
+            RunState::Running { .. } => {
+                // Whoever started it may not have come to this.
+                network::write_name_servers(docker, &old.id, spec).await?;
+                return Ok(SandboxInfo { id: old.id, ip: old.ip, ipv6: old.ipv6 });
+            }
+            // One that ended is of no use; its name is needed.
+            RunState::Exited(_) | RunState::Created => {
+                remove(docker, &old.id).await?;
+                return Err(RuntimeError::Refused(format!("an ended sandbox {name} was in the way and is removed")));
+            }
+        },
+        // The image was removed from the engine since the agent started.
+        Err(RuntimeError::NotFound(_)) => {
+            runtime.prepare().await?;
+            match make(docker, &name, &wanted).await? {
+                Made::New(id) => id,
+                Made::Old(old) => old.id,
+            }
+        }
+        Err(error) => return Err(error),
+    };
+    if let Err(error) = docker.start_container(&id, None).await {
+        let error = failure(&id, error);
+        // Nothing is left behind that would hold ports or names.
+        remove(docker, &id).await?;
+        return Err(error);
+    }
+    network::write_name_servers(docker, &id, spec).await?;
+    let observed = listing::inspect(docker, &id).await?;
+    Ok(SandboxInfo { id, ip: observed.ip, ipv6: observed.ipv6 })
+}
+
+/// Makes and starts a container.
+pub(super) async fn start_container(
+    runtime: &DockerRuntime,
+    spec: &ContainerSpec,
+    devices: &Devices,
+) -> Result<Observed, StartError> {
+    let docker = &runtime.docker;
+    let name = body::name(&spec.owner, &spec.name, spec.attempt);
+    // What was opened is held until the container has started.
+    let (parts, _place) = sub_path::open(runtime, spec).await.map_err(StartError::Create)?;
+    // The sandbox knows, whatever has become of the pod's class, and can be asked without the API.
+    let handler = match spec.like_sandbox {
+        true => listing::handler(docker, &spec.sandbox_id).await.map_err(StartError::Create)?,
+        false => String::new(),
+    };
+    let mut wanted = body::container(spec, &runtime.cluster, &runtime.node, runtime.oom_floor, parts, &handler);
+    runtime.complete_container(spec, devices, &mut wanted);
+    let id = match make(docker, &name, &wanted).await.map_err(StartError::Create)? {
+        Made::New(id) => id,
+        Made::Old(old) => return Ok(*old),
+    };
+    if let Err(error) = docker.start_container(&id, None).await {
+        let error = failure(&id, error);
+        if matches!(error, RuntimeError::Unreachable(_)) {
+            // Whether it was started is not known: the same attempt finds it again.
+            return Err(StartError::Create(error));
+        }
+        let exit_code = match listing::inspect(docker, &id).await {
+            Ok(Observed { state: RunState::Exited(exit), .. }) if exit.code != 0 => exit.code,
+            _ => 128,
+        };
+        return Err(StartError::Start { id, name: spec.name.clone(), error, exit_code });
+    }
+    if let Some(files) = cgroup_files::find(runtime, &spec.owner.uid, &id) {
+        files.kill_together();
+    }
+    // It tells the start's exact time, and whether the container ended already.
+    listing::inspect(docker, &id).await.map_err(StartError::Create)
+}
+
+/// Sends a signal.
+pub(super) async fn signal(docker: &Docker, id: &str, signal: &str) -> Result<(), RuntimeError> {
+    let options = KillContainerOptions { signal: signal.to_owned() };
+    match docker.kill_container(id, Some(options)).await {
+        // 409: it does not run.
+        Ok(()) | Err(Error::DockerResponseServerError { status_code: 404 | 409, .. }) => Ok(()),
+        Err(error) => Err(failure(id, error)),
+    }
+}
+
+/// Changes the limits of a container that runs.
+pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
+    let docker = &runtime.docker;
+    // On cgroup v2 the kernel would accept the limit and kill the container.
+    let uid = listing::inspect(docker, id).await?.owner.uid;
+    let used = cgroup_files::find(runtime, &uid, id)
+        .and_then(|files| files.reading())
+        .map_or(0, |reading| reading.memory_bytes);
+    if limits.memory_bytes > 0 && used > limits.memory_bytes.unsigned_abs() {
+        return Err(RuntimeError::Refused(format!(
+            "the memory limit of {} bytes is below the current usage",
+            limits.memory_bytes
+        )));
+    }
+    let body = ContainerUpdateBody {
+        cpu_shares: Some(limits.cpu_shares),
+        cpu_period: Some(limits.cpu_period_us),
+        // Zero would leave it as it is.
+        cpu_quota: Some(if limits.cpu_quota_us > 0 { limits.cpu_quota_us } else { -1 }),
+        memory: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
+        memory_swap: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
+        ..ContainerUpdateBody::default()
+    };
+    docker.update_container(id, body).await.map_err(|e| failure(id, e))
+}
+
+/// Kills and removes.
+pub(super) async fn remove(docker: &Docker, id: &str) -> Result<(), RuntimeError> {
+    let options = RemoveContainerOptions { v: true, force: true, link: false };
+    match docker.remove_container(id, Some(options)).await {
+        // 409: its removal is under way.
+        Ok(()) | Err(Error::DockerResponseServerError { status_code: 404 | 409, .. }) => Ok(()),
+        Err(error) => Err(failure(id, error)),
+    }
+}
+
+/// Removes everything of a pod, the sandbox last.
+pub(super) async fn remove_pod(runtime: &DockerRuntime, uid: &str) -> Result<(), RuntimeError> {
+    let all = listing::list_pod(runtime, uid).await?;
+    let (sandboxes, others): (Vec<Listed>, Vec<Listed>) = all.into_iter().partition(|l| l.name == SANDBOX);
+    for group in [others, sandboxes] {
+        let removals = group.into_iter().map(|l| {
+            let docker = runtime.docker.clone();
+            async move { remove(&docker, &l.id).await }
+        });
+        let results: Vec<_> = stream::iter(removals).buffer_unordered(REMOVALS_IN_FLIGHT).collect().await;
+        results.into_iter().collect::<Result<Vec<()>, _>>()?;
+    }
+    sub_path::forget(uid);
+    if let Some(group) = runtime.pod_cgroup(uid) {
+        group.remove().await;
+    }
+    volumes::remove(&runtime.docker, vec![format!("{}={uid}", label::POD_UID)]).await
+}

@@ -1,0 +1,271 @@
+//! Containers through Docker's Engine API.
+
+use crate::{
+    Connection, ContainerSpec, Counters, Devices, DialError, ExecSpec, HostCounters, HostFacts, ImageInfo, Layer,
+    Limits, Listed, LogQuery, Login, NamedImage, NetworkSpec, Observed, Output, PodNetwork, PullError, Runtime,
+    RuntimeError, RuntimeEvent, SandboxInfo, SandboxSpec, Session, SessionId, StartError, Statistics,
+};
+use bollard::Docker;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+mod body;
+mod cgroup_files;
+mod cgroups;
+mod dial;
+mod events;
+mod helper;
+mod hijack;
+mod host;
+mod images;
+mod lifecycle;
+mod listing;
+mod logs;
+mod network;
+mod node_sandbox;
+pub mod oom;
+pub mod pause;
+mod process;
+mod pull;
+mod purge;
+mod session;
+mod settings;
+mod statistics;
+mod sub_path;
+mod unpack;
+mod usage;
+mod volumes;
+
+pub use cgroups::purge as purge_cgroups;
+pub use purge::{halt, purge};
+pub use settings::{NodeConfig, Settings};
+
+/// How long one request to the engine may take until its answer begins, in seconds.
+const REQUEST_TIMEOUT_S: u64 = 120;
+
+/// Docker for one node of one cluster. Clones share the connection.
+#[derive(Clone)]
+pub struct DockerRuntime {
+    docker: Docker,
+    cluster: String,
+    node: String,
+    data_dir: PathBuf,
+    /// The lowest out-of-memory score its containers may have.
+    oom_floor: i64,
+    /// Where the engine listens, if that is a socket of this host.
+    socket: Option<PathBuf>,
+    settings: Settings,
+}
+
+/// Turns what bollard says into what the agent understands; `id` is what was asked about.
+fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
+    use bollard::errors::Error;
+    match error {
+        Error::DockerResponseServerError { status_code: 404, .. } => RuntimeError::NotFound(id.to_owned()),
+        Error::DockerResponseServerError { message, .. } => RuntimeError::Refused(message),
+        Error::DockerStreamError { error } => RuntimeError::Refused(error),
+        other => RuntimeError::Unreachable(other.to_string()),
+    }
+}
+
+/// Connects to the engine behind `socket` (a path; Docker's default if `None`) in a version it speaks.
+pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
+    let docker = match socket {
+        Some(path) => {
+            Docker::connect_with_unix(&path.display().to_string(), REQUEST_TIMEOUT_S, bollard::API_DEFAULT_VERSION)
+        }
+        None => Docker::connect_with_local_defaults(),
+    };
+    let docker = docker.map_err(|e| failure("engine", e))?;
+    docker.negotiate_version().await.map_err(|e| failure("engine", e))
+}
+
+impl DockerRuntime {
+    /// For the containers of `node` in `cluster` on `docker`; `data_dir` is on the file system whose size the node tells.
+    pub fn new(docker: Docker, cluster: &str, node: &str, data_dir: &Path) -> Self {
+        Self {
+            docker,
+            cluster: cluster.to_owned(),
+            node: node.to_owned(),
+            data_dir: data_dir.to_owned(),
+            oom_floor: i64::MIN,
+            socket: kubus_client::host::docker_socket(),
+            settings: Settings::default(),
+        }
+    }
+
+    /// With the socket that the engine was connected to, where it is not Docker's default.
+    pub fn with_socket(self, socket: Option<&Path>) -> Self {
+        let socket = socket.map_or_else(kubus_client::host::docker_socket, |path| Some(path.to_owned()));
+        Self { socket, ..self }
+    }
+
+    /// With a lowest out-of-memory score, see [`oom::floor`].
+    pub fn with_oom_floor(self, oom_floor: i64) -> Self {
+        Self { oom_floor, ..self }
+    }
+
+    /// Makes the image of sandboxes if the engine does not have it. Needs no registry.
+    pub async fn prepare(&self) -> Result<(), RuntimeError> {
+        images::make_pause(&self.docker).await
+    }
+}
+
+impl Runtime for DockerRuntime {
+    fn facts(&self) -> BoxFuture<'_, Result<HostFacts, RuntimeError>> {
+        host::facts(&self.docker, &self.data_dir).boxed()
+    }
+
+    fn ping(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
+        async move { self.docker.ping().await.map(drop).map_err(|e| failure("engine", e)) }.boxed()
+    }
+
+    fn counters(&self) -> BoxFuture<'_, Result<Vec<Counters>, RuntimeError>> {
+        usage::counters(self).boxed()
+    }
+
+    fn host(&self) -> BoxFuture<'_, Result<HostCounters, RuntimeError>> {
+        usage::host(self).boxed()
+    }
+
+    fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>> {
+        usage::written(self).boxed()
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, RuntimeError>> {
+        listing::list(self).boxed()
+    }
+
+    fn inspect<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Observed, RuntimeError>> {
+        listing::inspect(&self.docker, id).boxed()
+    }
+
+    fn events(&self) -> BoxStream<'static, RuntimeEvent> {
+        events::events(self.clone()).boxed()
+    }
+
+    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<ImageInfo>, RuntimeError>> {
+        images::find(&self.docker, reference).boxed()
+    }
+
+    fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>> {
+        pull::pull(self, reference, login).boxed()
+    }
+
+    fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
+        images::all(&self.docker).boxed()
+    }
+
+    fn images_in_use(&self) -> BoxFuture<'_, Result<BTreeSet<String>, RuntimeError>> {
+        images::in_use(&self.docker).boxed()
+    }
+
+    fn remove_image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        images::remove(&self.docker, reference).boxed()
+    }
+
+    fn pod_network<'a>(&'a self, spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>> {
+        network::ensure(self, spec).map(|made| made.map(Some)).boxed()
+    }
+
+    fn run_helper<'a>(
+        &'a self,
+        arguments: Vec<String>,
+        directories: &'a [PathBuf],
+    ) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        helper::run(self, arguments, directories).boxed()
+    }
+
+    fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>> {
+        lifecycle::start_sandbox(self, spec).boxed()
+    }
+
+    fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>> {
+        async move { lifecycle::start_container(self, spec, &Devices::default()).await }.boxed()
+    }
+
+    fn start_container_with<'a>(
+        &'a self,
+        spec: &'a ContainerSpec,
+        devices: &'a Devices,
+    ) -> BoxFuture<'a, Result<Observed, StartError>> {
+        lifecycle::start_container(self, spec, devices).boxed()
+    }
+
+    fn limit_pod<'a>(&'a self, uid: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        async move {
+            let group = self.pod_cgroup(uid).ok_or_else(|| "the node agent is not root on the Docker host".to_owned());
+            group.map_err(RuntimeError::Refused)?.limit(limits).await
+        }
+        .boxed()
+    }
+
+    fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
+        statistics::all(self).boxed()
+    }
+
+    fn unpack_image<'a>(&'a self, id: &'a str, directory: &'a Path) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        unpack::image(self, id, directory).boxed()
+    }
+
+    fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        lifecycle::resize(self, id, limits).boxed()
+    }
+
+    fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        lifecycle::signal(&self.docker, id, signal).boxed()
+    }
+
+    fn remove<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        lifecycle::remove(&self.docker, id).boxed()
+    }
+
+    fn remove_pod<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        lifecycle::remove_pod(self, uid).boxed()
+    }
+
+    fn logs(&self, id: &str, query: &LogQuery) -> BoxStream<'static, Result<Output, RuntimeError>> {
+        logs::read(self, id, query)
+    }
+
+    fn exec<'a>(&'a self, id: &'a str, spec: &'a ExecSpec) -> BoxFuture<'a, Result<Session, RuntimeError>> {
+        session::exec(self, id, spec).boxed()
+    }
+
+    fn attach<'a>(&'a self, id: &'a str, spec: &'a ExecSpec) -> BoxFuture<'a, Result<Session, RuntimeError>> {
+        session::attach(self, id, spec).boxed()
+    }
+
+    fn resize<'a>(&'a self, id: &'a SessionId, width: u16, height: u16) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        session::resize(&self.docker, id, width, height).boxed()
+    }
+
+    fn exit_code<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<Option<i32>, RuntimeError>> {
+        session::exit_code(&self.docker, id).boxed()
+    }
+
+    fn abandon<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<(), RuntimeError>> {
+        session::abandon(&self.docker, id).boxed()
+    }
+
+    fn dial<'a>(
+        &'a self,
+        sandbox: &'a SandboxInfo,
+        port: u16,
+    ) -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>> {
+        dial::dial(&self.docker, sandbox, port).boxed()
+    }
+
+    fn reach<'a>(
+        &'a self,
+        sandbox: &'a SandboxInfo,
+        address: SocketAddr,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        dial::reach(&self.docker, sandbox, address).boxed()
+    }
+}
