@@ -8,7 +8,7 @@ use crate::managers::Managers;
 use crate::network::Network;
 use crate::node::allocatable::Amounts;
 use crate::node::object::{Health, NodeFacts};
-use crate::node::{heart, images, local_volumes, register};
+use crate::node::{heartbeat, images, local_volumes, register};
 use crate::pod::context::{Context, NodeContext, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
 use crate::shutdown::{self, Periods};
@@ -69,7 +69,7 @@ pub struct Agent {
     stats: Arc<Stats>,
     tasks: JoinSet<()>,
     leaving: watch::Sender<bool>,
-    heart: tokio::task::JoinHandle<()>,
+    heartbeat: tokio::task::JoinHandle<()>,
     health: watch::Sender<Health>,
 }
 
@@ -89,7 +89,7 @@ impl Agent {
         api: Arc<dyn NodeApi>,
         managers: Managers,
     ) -> Result<Self, RuntimeError> {
-        let (host, images) = tokio::join!(runtime.facts(), images::look(runtime.as_ref()));
+        let (host, images) = tokio::join!(runtime.facts(), images::list(runtime.as_ref()));
         let mut host = host?;
         host.cpus = config.cpus.unwrap_or(host.cpus);
         host.memory_bytes = config.memory_bytes.unwrap_or(host.memory_bytes);
@@ -123,10 +123,10 @@ impl Agent {
             watch::channel(Health { images: images.unwrap_or_default(), ..Health::default() });
         let (leaving, left) = watch::channel(false);
         let pods = Pods::new(context.mirrors.clone());
-        let heart = tokio::spawn(heart::beat(api.clone(), config.node, health.clone(), left));
+        let heartbeat = tokio::spawn(heartbeat::beat(api.clone(), config.node, health.clone(), left));
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::tell(context.clone(), newest));
+        tasks.spawn(usage::publish(context.clone(), newest));
         let stats = Arc::new(Stats::new(context.clone()));
         tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
@@ -141,8 +141,8 @@ impl Agent {
             Evictor { context: context.clone(), pods: pods.clone(), settings: config.eviction, images: config.images };
         tasks.spawn(evictor.run(samples, health_sender.clone()));
         tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
-        tasks.spawn(heart::check(runtime, health_sender.clone()));
-        tasks.spawn(register::keep_with(api, facts, health, devices, context.recorder.clone()));
+        tasks.spawn(heartbeat::check(runtime, health_sender.clone()));
+        tasks.spawn(register::run_with(api, facts, health, devices, context.recorder.clone()));
         let changes = if config.sources.is_empty() {
             context.api.watch_pods()
         } else {
@@ -151,7 +151,7 @@ impl Agent {
             stream::poll_fn(move |task| changes.poll_recv(task)).boxed()
         };
         tasks.spawn(sync::run_with(context.clone(), Arc::new(managers), pods.clone(), changes));
-        Ok(Self { context, pods, stats, tasks, leaving, heart, health: health_sender })
+        Ok(Self { context, pods, stats, tasks, leaving, heartbeat, health: health_sender })
     }
 
     /// What its pods share.
@@ -179,7 +179,7 @@ impl Agent {
     pub async fn leave(mut self) {
         // The heart listens as long as the agent lives.
         let _ = self.leaving.send(true);
-        if tokio::time::timeout(LEAVE_TIMEOUT, &mut self.heart).await.is_err() {
+        if tokio::time::timeout(LEAVE_TIMEOUT, &mut self.heartbeat).await.is_err() {
             tracing::warn!("the last heartbeat could not be sent");
         }
         // Who holds every permit knows that the engine is not making a container that whoever cleans up after us would
@@ -193,7 +193,7 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        self.heart.abort();
+        self.heartbeat.abort();
         self.pods.close();
     }
 }

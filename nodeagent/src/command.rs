@@ -5,6 +5,7 @@ use crate::api::KubeApi;
 use crate::config::{Arguments, RuntimeKind, host_address};
 use crate::csi::Csi;
 use crate::devices::Devices;
+use crate::maintenance::{self, CommandLine};
 use crate::managers::{HostManagers, Managers};
 use crate::mounts::{self, KubeletDir};
 use crate::network::{Network, NetworkConfig, Options};
@@ -18,7 +19,6 @@ use crate::runtime::host::can_mount;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use crate::static_pods::source::Sources;
 use crate::streams;
-use crate::upkeep::{self, CommandLine};
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use kubus_client::credentials::follow_servers;
@@ -35,7 +35,7 @@ const NODE_IDENTITY: &str = "node:";
 /// CPUs and memory (bytes) of a simulated node that is not told otherwise.
 const SIM_SIZE: (i64, i64) = (8, 32 << 30);
 /// Pause before an engine that does not answer is asked again.
-const ENGINE_RETRY: Duration = Duration::from_secs(1);
+const DOCKER_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the pods of a node
 #[derive(Parser)]
@@ -61,9 +61,9 @@ async fn run() -> anyhow::Result<()> {
         return helper::Operation::parse_from(std::env::args_os().skip(1)).run().await;
     }
     let Invocation { line, network, options } = Invocation::parse();
-    if let Some(upkeep) = &line.upkeep {
-        let count = upkeep::run(upkeep).await?;
-        upkeep::clean_host(upkeep, &options).await?;
+    if let Some(action) = &line.upkeep {
+        let count = maintenance::run(action).await?;
+        maintenance::clean_host(action, &options).await?;
         tracing::info!(containers = count, "done");
         return Ok(());
     }
@@ -148,7 +148,7 @@ async fn start(
     let mut policy = Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), ..Policy::default() };
     let runtime: Arc<dyn Runtime> = match arguments.runtime {
         RuntimeKind::Docker => {
-            let docker = engine(arguments, options, &node, data_dir).await;
+            let docker = connect_docker(arguments, options, &node, data_dir).await;
             (policy.lacks_app_armor, policy.lacks_se_linux) =
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
@@ -257,7 +257,7 @@ fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
 }
 
 /// The engine, ready to run sandboxes; waits for one that is not up yet.
-async fn engine(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
+async fn connect_docker(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
     let config = NodeConfig {
         cgroup_root: options.cgroup_root.clone(),
         reserved_memory_bytes: (arguments.system_reserved + arguments.kube_reserved).memory_bytes,
@@ -280,6 +280,6 @@ async fn engine(arguments: &Arguments, options: &NodeOptions, node: &str, data_d
             Err(error) => error,
         };
         tracing::warn!(%error, "the Docker engine is not usable, will try again");
-        tokio::time::sleep(ENGINE_RETRY).await;
+        tokio::time::sleep(DOCKER_RETRY).await;
     }
 }

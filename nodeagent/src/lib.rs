@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod api;
 mod command;
+mod compat;
 pub mod config;
 pub mod configs;
 mod csi;
@@ -12,6 +13,7 @@ pub mod event;
 pub mod eviction;
 mod grpc;
 pub mod image;
+pub mod maintenance;
 mod managers;
 mod mounts;
 pub mod network;
@@ -25,9 +27,10 @@ pub mod static_pods;
 mod stats;
 pub mod streams;
 pub mod sync;
-pub mod upkeep;
 pub mod usage;
 mod weak_map;
 
 pub use command::main;
+#[doc(hidden)]
+pub use compat::root::*;
 pub use kubus_runtime as runtime;

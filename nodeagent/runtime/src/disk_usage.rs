@@ -1,13 +1,12 @@
-//! What a folder takes of its disk.
+//! Disk usage of a directory tree.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Size of a block as the system counts files in, whatever the disk's own is.
+/// The unit of `st_blocks`, whatever the file system's block size is.
 const BLOCK_BYTES: u64 = 512;
 
-/// Bytes that everything below a path takes, without what is on other disks. What goes meanwhile does not count. Blocks: run
-/// it where blocking is allowed.
+/// Bytes used below `path`, without crossing into other file systems. Files that vanish meanwhile are skipped. Blocks.
 pub fn disk_usage(path: &Path) -> u64 {
     let Ok(top) = std::fs::symlink_metadata(path) else { return 0 };
     let mut bytes = 0;
@@ -17,7 +16,7 @@ pub fn disk_usage(path: &Path) -> u64 {
         if found.dev() != top.dev() {
             continue;
         }
-        // A file with several names counts once for each: who links it knows.
+        // A file with several hard links counts once for each.
         bytes += found.blocks() * BLOCK_BYTES;
         if found.is_dir() {
             left.extend(std::fs::read_dir(&next).into_iter().flatten().flatten().map(|entry| entry.path()));
@@ -32,13 +31,13 @@ mod tests {
 
     #[test]
     fn files_of_all_folders_count_and_links_do_not_lead_away() {
-        let folder = tempfile::tempdir().expect("folder");
-        let before = disk_usage(folder.path());
-        std::fs::create_dir(folder.path().join("deep")).expect("made");
-        std::fs::write(folder.path().join("deep/file"), vec![1; 1 << 20]).expect("written");
-        std::os::unix::fs::symlink("/", folder.path().join("all")).expect("linked");
-        let used = disk_usage(folder.path()) - before;
+        let directory = tempfile::tempdir().expect("folder");
+        let before = disk_usage(directory.path());
+        std::fs::create_dir(directory.path().join("deep")).expect("made");
+        std::fs::write(directory.path().join("deep/file"), vec![1; 1 << 20]).expect("written");
+        std::os::unix::fs::symlink("/", directory.path().join("all")).expect("linked");
+        let used = disk_usage(directory.path()) - before;
         assert!((1 << 20..3 << 20).contains(&used), "{used}");
-        assert_eq!(disk_usage(&folder.path().join("gone")), 0);
+        assert_eq!(disk_usage(&directory.path().join("gone")), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! What the agent asks of a container runtime. Docker and the simulation are the two implementations.
+//! The container runtime interface of the node agent, with a Docker backend and a simulator.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -24,7 +24,7 @@ pub use disk_usage::disk_usage;
 pub use login::Login;
 pub use statistics::{Interface, Statistics};
 
-/// Labels that tell whose a container is.
+/// Container labels that identify a container's pod, node and cluster.
 pub mod label {
     /// Pod's name.
     pub const POD_NAME: &str = "io.kubernetes.pod.name";
@@ -34,70 +34,70 @@ pub mod label {
     pub const POD_UID: &str = "io.kubernetes.pod.uid";
     /// Container's name in the pod, `POD` for the sandbox.
     pub const CONTAINER_NAME: &str = "io.kubernetes.container.name";
-    /// How often the container (or sandbox) was started before.
+    /// Restart count of the container or sandbox.
     pub const RESTART_COUNT: &str = "annotation.io.kubernetes.container.restartCount";
-    /// Hash of what the container is made of. Older agents wrote another one, of all of its spec, under another name.
+    /// Hash of the container's definition. Older agents hashed the whole spec, under another label.
     pub const HASH: &str = "kubus.definition";
-    /// Seconds a stopping container gets when its pod is not known any more.
+    /// Termination grace period in seconds, for a container whose pod is no longer known.
     pub const GRACE_PERIOD: &str = "annotation.io.kubernetes.pod.terminationGracePeriod";
     /// Cluster the container belongs to.
     pub const CLUSTER: &str = "kubus.cluster";
-    /// Node the container belongs to; several share an engine in development.
+    /// Node the container belongs to; in development several share a Docker daemon.
     pub const NODE: &str = "kubus.node";
 }
 
-/// Name of the sandbox where a container's name is expected.
+/// The container name of a sandbox.
 pub const SANDBOX: &str = "POD";
 
-/// A runtime did not do what was asked.
+/// A runtime call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuntimeError {
-    /// The engine does not answer.
-    #[error("cannot reach the container engine: {0}")]
+    /// The daemon does not respond.
+    #[error("cannot reach the Docker daemon: {0}")]
     Unreachable(String),
     /// There is no such container.
     #[error("No such container: {0}")]
     NotFound(String),
-    /// The engine refuses.
+    /// The daemon rejected the request.
     #[error("Error response from daemon: {0}")]
     Refused(String),
-    /// A part of a volume cannot be had.
+    /// A subPath mount could not be prepared.
     #[error("failed to prepare subPath for volumeMount: {0}")]
     SubPath(String),
 }
 
-/// An image could not be had.
+/// An image pull failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PullError {
-    /// Its registry cannot be reached at all, so it is unknown whether it has the image.
+    /// The registry is unreachable, so it is unknown whether it has the image.
     #[error("{0}")]
     RegistryUnreachable(String),
-    /// The registry or the engine says no.
+    /// The registry or the daemon rejected the pull.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Why a container does not run.
+/// A container failed to start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// It could not be made; nothing is left of it.
+    /// It could not be created; nothing is left behind.
     #[error("{0}")]
     Create(RuntimeError),
-    /// It was made and its process could not be started; it is left as `id`.
+    /// It was created but its process failed to start; it remains as `id`.
     #[error("failed to start container {name:?}: {error}")]
     Start {
         /// Container's id.
         id: String,
         /// Container's name in the pod.
         name: String,
-        /// What the engine said.
+        /// The daemon's error.
         error: RuntimeError,
-        /// Exit code the engine gave it.
+        /// Exit code that the daemon reports.
         exit_code: i32,
     },
 }
 
-/// A port of a pod cannot be connected to.
+/// A connection to a pod's port failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DialError(pub String);
@@ -111,7 +111,7 @@ pub struct HostFacts {
     pub os_image: String,
     /// `6.1.0`.
     pub kernel_version: String,
-    /// Kubernetes' name of it: `amd64`, `arm64`.
+    /// Architecture as Kubernetes names it: `amd64`, `arm64`.
     pub architecture: String,
     /// Logical processors.
     pub cpus: i64,
@@ -126,13 +126,13 @@ pub struct HostFacts {
 pub struct ImageInfo {
     /// `sha256:…`.
     pub id: String,
-    /// `nginx@sha256:…` where a registry gave one.
+    /// `nginx@sha256:…`, if it came from a registry.
     pub digest: Option<String>,
     /// Name with tag as the runtime knows it.
     pub reference: String,
     /// Bytes.
     pub size: i64,
-    /// What a stopping container gets, `SIGTERM` if empty.
+    /// Signal that stops a container; empty means `SIGTERM`.
     pub stop_signal: String,
     /// User the image sets.
     pub user: String,
@@ -148,7 +148,7 @@ impl ImageInfo {
     }
 }
 
-/// An image by all of its names, as a list shows it.
+/// An entry of the image list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedImage {
     /// `nginx:1`, `nginx@sha256:…`.
@@ -170,7 +170,7 @@ pub struct HostPort {
     pub host_ip: String,
 }
 
-/// Whom a container belongs to.
+/// The pod that a container belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Owner {
     /// Pod's namespace.
@@ -179,79 +179,79 @@ pub struct Owner {
     pub pod: String,
     /// Pod's uid.
     pub uid: String,
-    /// Seconds a stopping container gets.
+    /// Termination grace period in seconds.
     pub grace_seconds: i64,
 }
 
 /// The container that holds a pod's namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SandboxSpec {
-    /// Whose it is.
+    /// Its pod.
     pub owner: Owner,
     /// Counts up from 0 with each new sandbox of the pod.
     pub attempt: u32,
-    /// Which of the engine's runtimes runs it, empty for the one that runs what says nothing.
+    /// The Docker runtime (RuntimeClass handler); empty for the default.
     pub handler: String,
     /// Host name of the pod.
     pub hostname: String,
     /// Domain the pod is in, empty for none.
     pub domain: String,
-    /// The host name has the domain in it.
+    /// Set the host name to the fully qualified name.
     pub qualified: bool,
-    /// The host's own network instead of one of its own.
+    /// Use the host's network namespace.
     pub host_network: bool,
-    /// The host's IPC instead of one of its own.
+    /// Use the host's IPC namespace.
     pub host_ipc: bool,
     /// Ports to bind on the host.
     pub ports: Vec<HostPort>,
     /// `name:address` lines for `/etc/hosts`.
     pub extra_hosts: Vec<String>,
-    /// Network of the engine that it is on, empty for the one that everybody is on.
+    /// Docker network to join; empty for the default bridge.
     pub network: String,
-    /// Name servers, empty for the engine's.
+    /// Name servers; empty for the daemon's.
     pub dns_servers: Vec<String>,
     /// Search domains.
     pub dns_search: Vec<String>,
     /// Resolver options.
     pub dns_options: Vec<String>,
-    /// Kernel parameters of the namespaces.
+    /// Namespaced sysctls.
     pub sysctls: BTreeMap<String, String>,
-    /// Volumes in memory, which it holds for the pod's containers.
+    /// tmpfs volumes that it keeps mounted for the pod's containers.
     pub memory: Vec<MemoryVolume>,
 }
 
-/// What the network of a node's pods is to be like.
+/// The desired pod network of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkSpec {
-    /// Ranges of the pods' addresses, at most one a family.
+    /// Pod CIDRs, at most one per IP family.
     pub ranges: Vec<ipnet::IpNet>,
-    /// Longest packet, in bytes.
+    /// MTU in bytes.
     pub mtu: u32,
 }
 
-/// A network of the engine for the pods of one node.
+/// The Docker network of one node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodNetwork {
     /// Its name.
     pub name: String,
-    /// The bridge on the engine's host that pods are on.
+    /// Its bridge interface on the Docker host.
     pub bridge: String,
 }
 
-/// A file system in memory that containers of a pod share.
+/// A tmpfs volume that the containers of a pod share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryVolume {
     /// Name in the pod.
     pub name: String,
-    /// Name on the engine.
+    /// Name of the Docker volume.
     pub id: String,
-    /// Most that fits, in bytes; 0 for half of the host's memory.
+    /// Size limit in bytes; 0 for half of the host's memory.
     pub size_bytes: i64,
-    /// The group that it belongs to, with what is made in it.
+    /// The group that owns it and new files in it.
     pub group: Option<u32>,
 }
 
-/// A volume in memory in a container.
+/// A mount of a tmpfs volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryMount {
     /// The volume.
@@ -262,12 +262,12 @@ pub struct MemoryMount {
     pub read_only: bool,
 }
 
-/// A directory or file of the host in a container.
+/// A bind mount of a host directory or file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BindMount {
     /// Path on the host.
     pub source: String,
-    /// The part of it that is wanted, empty for all of it. Containers may change where this path leads.
+    /// The subPath; empty for the whole source. Untrusted: containers can replace its components with symlinks.
     pub part: String,
     /// Path in the container.
     pub target: String,
@@ -280,7 +280,7 @@ pub struct BindMount {
 /// Limits of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Weight among others, 0 for the engine's default.
+    /// Relative CPU weight; 0 for the daemon's default.
     pub cpu_shares: i64,
     /// CPU time per period in microseconds, 0 for no limit.
     pub cpu_quota_us: i64,
@@ -288,11 +288,11 @@ pub struct Limits {
     pub cpu_period_us: i64,
     /// Bytes, 0 for no limit.
     pub memory_bytes: i64,
-    /// How gladly the kernel kills it, −1000…1000.
+    /// OOM score adjustment, −1000…1000.
     pub oom_score_adj: i64,
 }
 
-/// Whose processes a container sees.
+/// The PID namespace of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Processes {
     /// Its own.
@@ -300,14 +300,14 @@ pub enum Processes {
     Own,
     /// The host's.
     Host,
-    /// Those of another container, by its id.
+    /// That of the container with this id.
     Of(String),
 }
 
 /// An app or init container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerSpec {
-    /// Whose it is.
+    /// Its pod.
     pub owner: Owner,
     /// Container's name in the pod.
     pub name: String,
@@ -315,9 +315,9 @@ pub struct ContainerSpec {
     pub attempt: u32,
     /// Sandbox to join.
     pub sandbox_id: String,
-    /// What runs the sandbox runs it too, be it what it may.
+    /// Use the sandbox's Docker runtime instead of the default.
     pub like_sandbox: bool,
-    /// Hash of what it is made of.
+    /// Hash of its definition.
     pub hash: String,
     /// Image's id.
     pub image: String,
@@ -327,21 +327,21 @@ pub struct ContainerSpec {
     pub args: Vec<String>,
     /// Working directory; the image's if empty.
     pub working_dir: String,
-    /// Variables in order.
+    /// Environment variables in order.
     pub env: Vec<(String, String)>,
     /// Bind mounts.
     pub mounts: Vec<BindMount>,
-    /// Mounts of volumes in memory.
+    /// Mounts of tmpfs volumes.
     pub memory: Vec<MemoryMount>,
     /// Limits.
     pub limits: Limits,
     /// `uid[:gid]`; the image's if empty.
     pub user: String,
-    /// Further groups.
+    /// Supplementary groups.
     pub groups: Vec<String>,
-    /// Everything allowed.
+    /// Run privileged.
     pub privileged: bool,
-    /// Root file system not writable.
+    /// Mount the root file system read-only.
     pub read_only: bool,
     /// Capabilities to add.
     pub cap_add: Vec<String>,
@@ -349,55 +349,55 @@ pub struct ContainerSpec {
     pub cap_drop: Vec<String>,
     /// `no-new-privileges`, seccomp and the like.
     pub security_options: Vec<String>,
-    /// Nothing of `/proc` is hidden or read-only.
+    /// No path in `/proc` is masked or read-only.
     pub all_of_proc: bool,
-    /// Whose processes it sees.
+    /// Its PID namespace.
     pub processes: Processes,
-    /// Keeps its input open.
+    /// Keep stdin open.
     pub stdin: bool,
-    /// Closes its input after the first client.
+    /// Close stdin after the first attached client.
     pub stdin_once: bool,
-    /// On a terminal.
+    /// Allocate a TTY.
     pub tty: bool,
 }
 
-/// A sandbox that runs.
+/// A running sandbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SandboxInfo {
     /// Container id.
     pub id: String,
-    /// Its address, empty on the host's network.
+    /// Its IPv4 address; empty on the host network.
     pub ip: String,
-    /// Its address of IPv6, empty where it has none.
+    /// Its IPv6 address; empty if it has none.
     pub ipv6: String,
 }
 
-/// What a container is doing.
+/// The state of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RunState {
-    /// Made, never started.
+    /// Created, never started.
     Created,
-    /// Runs.
+    /// Running.
     Running {
-        /// Since when.
+        /// Start time.
         started_at: Timestamp,
     },
-    /// Does not run any more.
+    /// Exited.
     Exited(Exit),
 }
 
-/// How a container ended.
+/// How a container exited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
     /// Exit code; 128 + signal for a signal.
     pub code: i32,
-    /// The kernel killed it for want of memory.
+    /// It was OOM-killed.
     pub oom: bool,
-    /// What the engine says of a process that could not be started.
+    /// The daemon's error, if the process could not be started.
     pub error: String,
-    /// Since when it ran.
+    /// Start time, if it ever ran.
     pub started_at: Option<Timestamp>,
-    /// When it ended.
+    /// Exit time.
     pub finished_at: Timestamp,
 }
 
@@ -406,30 +406,30 @@ pub struct Exit {
 pub struct Observed {
     /// Container id.
     pub id: String,
-    /// Whose it is.
+    /// Its pod.
     pub owner: Owner,
     /// Container's name in the pod, [`SANDBOX`] for the sandbox.
     pub name: String,
-    /// How often it was started before.
+    /// Restart count.
     pub attempt: u32,
-    /// What it does.
+    /// Its state.
     pub state: RunState,
-    /// Address, of a sandbox.
+    /// IPv4 address, for a sandbox.
     pub ip: String,
-    /// Its address of IPv6, empty where it has none.
+    /// Its IPv6 address; empty if it has none.
     pub ipv6: String,
     /// Its image.
     pub image: ImageInfo,
-    /// Hash of what it was made of, empty where that is not known.
+    /// Hash of its definition; empty if unknown.
     pub hash: String,
 }
 
-/// A container without its details, as a list shows it.
+/// An entry of the container list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// Container id.
     pub id: String,
-    /// Whose it is.
+    /// Its pod.
     pub owner: Owner,
     /// Container's name in the pod, [`SANDBOX`] for the sandbox.
     pub name: String,
@@ -437,46 +437,46 @@ pub struct Listed {
     pub running: bool,
 }
 
-/// What a running container has used up to now.
+/// Resource usage of a running container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Container id.
     pub id: String,
-    /// Whether it is this node's: several may share an engine.
+    /// Whether it belongs to this node; several may share a daemon.
     pub own: bool,
-    /// Whose it is.
+    /// Its pod.
     pub owner: Owner,
     /// Container's name in the pod, [`SANDBOX`] for the sandbox.
     pub name: String,
-    /// CPU time in nanoseconds, ever since it runs.
+    /// Cumulative CPU time in nanoseconds.
     pub cpu_ns: u64,
     /// Memory in use, in bytes.
     pub memory_bytes: u64,
 }
 
-/// What a container has written to the engine's disk.
+/// Disk usage of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layer {
     /// uid of its pod.
     pub uid: String,
     /// Its name in the pod.
     pub container: String,
-    /// What it changed of its image, and its log, in bytes.
+    /// Size of its writable layer and its log, in bytes.
     pub bytes: u64,
 }
 
-/// What the host has used up to now, and what it has left.
+/// Resource usage and capacity of the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HostCounters {
-    /// CPU time in nanoseconds, ever since it runs.
+    /// Cumulative CPU time in nanoseconds.
     pub cpu_ns: u64,
-    /// All its memory in bytes.
+    /// Total memory in bytes.
     pub memory_bytes: u64,
-    /// Memory that can still be had, in bytes.
+    /// Available memory in bytes.
     pub memory_available_bytes: u64,
-    /// Processes that the system can have.
+    /// The system's PID limit.
     pub pids: u64,
-    /// Processes that can still be started.
+    /// Unused PIDs.
     pub pids_available: u64,
     /// The disk that holds pods' files.
     pub disk: DiskUsage,
@@ -484,10 +484,10 @@ pub struct HostCounters {
     pub image_disk: DiskUsage,
 }
 
-/// News of the runtime.
+/// An event of the runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuntimeEvent {
-    /// A container of that pod ended or vanished.
+    /// A container of that pod exited or was removed.
     Changed {
         /// Pod's uid.
         uid: String,
@@ -498,18 +498,18 @@ pub enum RuntimeEvent {
     Relist,
 }
 
-/// Which log lines are wanted.
+/// Selects log lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogQuery {
-    /// Go on with lines written later, until the container ends.
+    /// Keep streaming until the container exits.
     pub follow: bool,
     /// Only the last lines.
     pub tail_lines: Option<u64>,
-    /// Only what was written at or after this moment.
+    /// Only lines written at or after this time.
     pub since: Option<Timestamp>,
-    /// A time before each line.
+    /// Prefix each line with a timestamp.
     pub timestamps: bool,
-    /// The container is on a terminal.
+    /// The container has a TTY.
     pub tty: bool,
 }
 
@@ -525,34 +525,34 @@ pub enum Output {
 /// A process to run in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExecSpec {
-    /// Program and arguments.
+    /// Command and arguments.
     pub command: Vec<String>,
-    /// Its input is sent.
+    /// Attach stdin.
     pub stdin: bool,
-    /// Its output is wanted.
+    /// Attach stdout.
     pub stdout: bool,
-    /// Its errors are wanted.
+    /// Attach stderr.
     pub stderr: bool,
-    /// On a terminal.
+    /// Allocate a TTY.
     pub tty: bool,
 }
 
-/// A process, or a container's main one, with its ends in our hands. Dropping `output` closes the connection.
+/// The streams of an exec or attach session. Dropping `output` closes the connection.
 pub struct Session {
-    /// Names it for [`Runtime::resize`] and [`Runtime::exit_code`].
+    /// Identifies it for [`Runtime::resize`] and [`Runtime::exit_code`].
     pub id: SessionId,
-    /// What it says; read only as fast as it is taken.
+    /// The process's output, with backpressure.
     pub output: BoxStream<'static, Result<Output, RuntimeError>>,
-    /// What it is told; shutting it down is end of file.
+    /// The process's stdin; shutting it down sends EOF.
     pub input: std::pin::Pin<Box<dyn AsyncWrite + Send>>,
 }
 
-/// A connection of bytes; shutting it down is end of file.
+/// A byte stream; shutting it down sends EOF.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// Names a session.
+/// Identifies a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SessionId {
     /// A process started in a container.
@@ -561,37 +561,37 @@ pub enum SessionId {
     Attach(String),
 }
 
-/// A container runtime. Every call is safe to repeat.
+/// A container runtime. Every call is idempotent.
 pub trait Runtime: Send + Sync + 'static {
-    /// What it and the host are. Fails when the engine does not answer.
+    /// Describes the runtime and its host. Fails if the daemon does not respond.
     fn facts(&self) -> BoxFuture<'_, Result<HostFacts, RuntimeError>>;
-    /// Says that the engine answers.
+    /// Checks that the daemon responds.
     fn ping(&self) -> BoxFuture<'_, Result<(), RuntimeError>>;
-    /// What every running container of a node on this engine has used.
+    /// Resource usage of the running containers of every node on this daemon.
     fn counters(&self) -> BoxFuture<'_, Result<Vec<Counters>, RuntimeError>>;
-    /// What the host has used.
+    /// Resource usage of the host.
     fn host(&self) -> BoxFuture<'_, Result<HostCounters, RuntimeError>>;
-    /// What every container of this node has written. Costs the engine more than other questions.
+    /// Disk usage of every container of this node. This is expensive for the daemon.
     fn written(&self) -> BoxFuture<'_, Result<Vec<Layer>, RuntimeError>>;
-    /// Every container of this node.
+    /// Lists every container of this node.
     fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, RuntimeError>>;
-    /// One container in full.
+    /// Inspects one container.
     fn inspect<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Observed, RuntimeError>>;
-    /// News, for ever; begins with a [`RuntimeEvent::Relist`] once it listens.
+    /// An endless stream of events. It starts with a [`RuntimeEvent::Relist`] once it is subscribed.
     fn events(&self) -> BoxStream<'static, RuntimeEvent>;
     /// The image, if it is on this host.
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<ImageInfo>, RuntimeError>>;
-    /// Fetches the image, as somebody where its registry wants to know.
+    /// Pulls the image, with credentials if given.
     fn pull<'a>(&'a self, reference: &'a str, login: Option<&'a Login>) -> BoxFuture<'a, Result<ImageInfo, PullError>>;
-    /// Every image on this host that has a name. None where the runtime keeps none.
+    /// Every named image on this host. Empty for a runtime that stores none.
     fn images(&self) -> BoxFuture<'_, Result<Vec<NamedImage>, RuntimeError>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
-    /// ids of the images that containers on this engine have, be they this node's or anybody's.
+    /// Ids of the images that any container on this daemon uses, including containers of other nodes and users.
     fn images_in_use(&self) -> BoxFuture<'_, Result<BTreeSet<String>, RuntimeError>>;
-    /// Removes a name of an image, and the image with its last one; refused while a container has it.
+    /// Removes an image's name, and the image with its last name. Fails while a container uses it.
     fn remove_image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>>;
-    /// The network of the node's pods; it is made where it is not there. None where there are no networks to be had.
+    /// Finds or creates the node's pod network. `None` if the runtime has no networks.
     fn pod_network<'a>(&'a self, _spec: &'a NetworkSpec) -> BoxFuture<'a, Result<Option<PodNetwork>, RuntimeError>> {
         Box::pin(std::future::ready(Ok(None)))
     }
@@ -604,9 +604,10 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Makes and starts a sandbox; one that is there already is taken.
+    /// Creates and starts a sandbox, or adopts the existing one.
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>>;
-    /// Makes and starts a container; one of the same attempt that was started already is taken, whatever became of it.
+    /// Creates and starts a container. If this attempt was already started, returns that container in whatever state it
+    /// is.
     fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>>;
     /// The same with devices.
     fn start_container_with<'a>(
@@ -632,11 +633,11 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Changes the limits of a container that runs.
+    /// Changes the limits of a running container.
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
-    /// Sends a signal (`SIGTERM`, `SIGKILL`); one that does not run is fine.
+    /// Sends a signal (`SIGTERM`, `SIGKILL`). A container that is not running is not an error.
     fn signal<'a>(&'a self, id: &'a str, signal: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>>;
-    /// Kills and removes a container; one that is not there is fine.
+    /// Kills and removes a container. A missing container is not an error.
     fn remove<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Kills and removes every container of a pod, the sandbox last.
     fn remove_pod<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), RuntimeError>>;
@@ -648,14 +649,15 @@ pub trait Runtime: Send + Sync + 'static {
     fn attach<'a>(&'a self, id: &'a str, spec: &'a ExecSpec) -> BoxFuture<'a, Result<Session, RuntimeError>>;
     /// Sets the size of a session's terminal.
     fn resize<'a>(&'a self, id: &'a SessionId, width: u16, height: u16) -> BoxFuture<'a, Result<(), RuntimeError>>;
-    /// Exit code of a session whose output has ended. Every session is asked for it or abandoned, once.
+    /// Exit code of a session whose output has ended. Call either this or [`abandon`](Self::abandon) once for every
+    /// session.
     fn exit_code<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<Option<i32>, RuntimeError>>;
-    /// Ends the process that a session started, whose client has left. A container's own process goes on.
+    /// Kills the process of an exec session whose client disconnected. An attached main process keeps running.
     fn abandon<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<(), RuntimeError>>;
-    /// Connects to a port in a pod's network, as seen from inside the pod where the runtime can get there.
+    /// Connects to a pod's port, from inside its network namespace if the runtime can enter it.
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)
     -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>>;
-    /// Connects to an address of a pod, as everybody outside of it sees it.
+    /// Connects to a pod's IP address; unlike [`dial`](Self::dial), it does not reach servers on the pod's loopback.
     fn reach<'a>(
         &'a self,
         sandbox: &'a SandboxInfo,

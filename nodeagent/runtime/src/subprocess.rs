@@ -1,4 +1,4 @@
-//! Runs a tool of the host with a timeout.
+//! Runs a host command with a timeout.
 
 use std::io;
 use std::process::Stdio;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// The tool's standard output. The error of a failed tool holds its standard error.
+/// Returns the command's standard output. If it fails, the error holds its standard error.
 pub async fn run(command: &mut Command, timeout: Duration) -> io::Result<Vec<u8>> {
     run_with_input(command, &[], timeout).await
 }

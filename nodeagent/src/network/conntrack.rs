@@ -44,11 +44,11 @@ struct Flow {
     /// Where its client sends to.
     to: SocketAddr,
     /// Who answers.
-    answers: SocketAddr,
+    reply_from: SocketAddr,
 }
 
 /// Forgets flows to the addresses in `wanted` that are led anywhere else than there; how many there were. Blocks.
-pub fn forget(wanted: &Backends) -> io::Result<usize> {
+pub fn delete_stale(wanted: &Backends) -> io::Result<usize> {
     let mut socket = Socket::new(Domain::from(number::FAMILY), Type::RAW, Some(Protocol::from(number::NETFILTER)))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
@@ -64,8 +64,8 @@ pub fn forget(wanted: &Backends) -> io::Result<usize> {
 fn is_stale(flow: &Flow, wanted: &Backends) -> bool {
     // What leaves for a port of that number elsewhere is answered from there, and nobody's business.
     let of_node = || wanted.get(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, flow.to.port())));
-    let backends = wanted.get(&flow.to).or_else(|| of_node().filter(|_| flow.answers != flow.to));
-    backends.is_some_and(|backends| !backends.contains(&flow.answers))
+    let backends = wanted.get(&flow.to).or_else(|| of_node().filter(|_| flow.reply_from != flow.to));
+    backends.is_some_and(|backends| !backends.contains(&flow.reply_from))
 }
 
 fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
@@ -125,13 +125,13 @@ fn flow(bytes: &[u8]) -> Option<Flow> {
     let all = attributes(bytes);
     let (original, reply) = (all.get(&number::ORIGINAL)?, all.get(&number::REPLY)?);
     let [_, to] = ends(original)?;
-    let [answers, _] = ends(reply)?;
+    let [reply_from, _] = ends(reply)?;
     let length = u16::try_from(original.len() + 4).ok()?;
     let mut name = length.to_ne_bytes().to_vec();
     // An attribute that has others in it.
     name.extend((number::ORIGINAL | 0x8000).to_ne_bytes());
     name.extend(*original);
-    Some(Flow { name, to, answers })
+    Some(Flow { name, to, reply_from })
 }
 
 /// Source and destination of datagrams; `None` for other protocols.
@@ -188,7 +188,7 @@ mod tests {
         let of_ipv6 = ("[fd00:96::7]:53", [address("[fd00::1]:53")].into());
         let wanted: Backends =
             places.into_iter().chain([of_ipv6]).map(|(place, backends)| (address(place), backends)).collect();
-        for (protocol, to, answers, expected) in [
+        for (protocol, to, reply_from, expected) in [
             (17, "10.96.0.7:53", "10.0.0.1:53", Some(false)),
             (17, "10.96.0.7:53", "10.0.0.2:53", Some(true)),
             // It was sent before anybody was behind the service.
@@ -203,9 +203,9 @@ mod tests {
         ] {
             let client = if to.starts_with('[') { "[fd00::9]:4000" } else { "10.0.0.9:4000" };
             let name = tuple(1, protocol, client, to);
-            let bytes = [name.clone(), tuple(2, protocol, answers, client)].concat();
+            let bytes = [name.clone(), tuple(2, protocol, reply_from, client)].concat();
             let found = flow(&bytes);
-            assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted)), expected, "{to} {answers}");
+            assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted)), expected, "{to} {reply_from}");
             assert!(found.is_none_or(|flow| flow.name == name));
         }
     }

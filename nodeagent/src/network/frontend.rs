@@ -2,14 +2,17 @@
 
 use super::content;
 use super::health::Health;
-use super::near::Reach;
 use super::protocol::Protocol;
 use super::sources::Sources;
+use super::topology::Scope;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::{Endpoints, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
+
+#[doc(hidden)]
+pub use crate::compat::frontend::*;
 
 /// How long a client stays with its backend where the service does not say.
 const AFFINITY_DEFAULT_S: u32 = 10_800;
@@ -43,7 +46,7 @@ pub struct Frontend {
 
 /// Where a node is.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct NodeLocation<'a> {
     /// Its name.
     pub node: &'a str,
     /// Its addresses.
@@ -56,7 +59,7 @@ pub struct Place<'a> {
 pub fn frontends<'a>(
     services: impl IntoIterator<Item = &'a Service>,
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
-    place: Place<'_>,
+    place: NodeLocation<'_>,
 ) -> Vec<Frontend> {
     let mut all = Vec::new();
     for service in services {
@@ -69,7 +72,7 @@ pub fn frontends<'a>(
         let key = (namespace.to_owned(), name.to_owned());
         let slices = slices.get(&key).map(Vec::as_slice).unwrap_or_default();
         let balanced = balanced(service);
-        let is_way_in =
+        let is_entry_point =
             balanced.iter().any(|(ip, _)| ip.parse().is_ok_and(|ip: Ipv4Addr| place.addresses.contains(&ip)));
         let taken_anywhere = || balanced.iter().filter(|(_, is_left)| !is_left).map(|(ip, _)| *ip);
         for port in spec.ports.iter().flatten() {
@@ -84,12 +87,12 @@ pub fn frontends<'a>(
                 port: number(port.port),
                 cluster_addresses: cluster_addresses.clone(),
                 external_addresses: addresses(spec.external_ips.iter().flatten().chain(taken_anywhere())),
-                node_ports: node_ports(spec, port, is_way_in),
+                node_ports: node_ports(spec, port, is_entry_point),
                 affinity_s: affinity(spec),
                 backends: if inside_local { local() } else { all_backends.clone() },
                 external_backends: if outside_local { local() } else { all_backends },
                 keeps_source: outside_local,
-                sources: Sources::of(spec, addresses(taken_anywhere()), is_way_in),
+                sources: Sources::of(spec, addresses(taken_anywhere()), is_entry_point),
                 protocol,
             });
         }
@@ -162,10 +165,15 @@ fn affinity(spec: &ServiceSpec) -> Option<u32> {
 }
 
 /// Pods behind a port that answer, only the node's own where `is_local`.
-fn backends(slices: &[&EndpointSlice], port: &ServicePort, place: &Place<'_>, is_local: bool) -> Vec<SocketAddrV4> {
+fn backends(
+    slices: &[&EndpointSlice],
+    port: &ServicePort,
+    place: &NodeLocation<'_>,
+    is_local: bool,
+) -> Vec<SocketAddrV4> {
     let reach = match is_local {
-        true => Reach::Anywhere,
-        false => Reach::of(slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()), place),
+        true => Scope::Anywhere,
+        false => Scope::of(slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()), place),
     };
     let is_wanted = |endpoint: &Endpoint| {
         let is_here = !is_local || endpoint.node_name.as_deref() == Some(place.node);
@@ -189,7 +197,11 @@ mod tests {
             "ports": [{"name": "", "port": 8080, "protocol": "TCP"}], "endpoints": endpoints}))
         .expect("a slice");
         let slices = [(("a".to_owned(), "web".to_owned()), vec![&slice])].into();
-        frontends([&service], &slices, Place { node: "n1", addresses: &[Ipv4Addr::new(192, 0, 2, 1)].into(), zone: "" })
+        frontends(
+            [&service],
+            &slices,
+            NodeLocation { node: "n1", addresses: &[Ipv4Addr::new(192, 0, 2, 1)].into(), zone: "" },
+        )
     }
 
     fn endpoints() -> Value {

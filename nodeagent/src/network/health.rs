@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// How long a client may take to ask.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Clients of one port that are answered at the same time; more wait.
 const CLIENTS_LIMIT: usize = 64;
 /// Pause before a port is tried again that somebody else has.
@@ -83,20 +83,20 @@ async fn listen(port: u16, health: watch::Receiver<Health>) {
                     continue;
                 };
                 let health = health.clone();
-                let answer = service_fn(move |_: Request<Incoming>| {
-                    let answer = answer(&health.borrow());
-                    async move { Ok::<_, Infallible>(answer) }
+                let respond = service_fn(move |_: Request<Incoming>| {
+                    let respond = respond(&health.borrow());
+                    async move { Ok::<_, Infallible>(respond) }
                 });
                 let mut server = hyper::server::conn::http1::Builder::new();
-                let server = server.timer(TokioTimer::new()).header_read_timeout(PATIENCE).keep_alive(false);
-                clients.spawn(server.serve_connection(TokioIo::new(stream), answer));
+                let server = server.timer(TokioTimer::new()).header_read_timeout(TIMEOUT).keep_alive(false);
+                clients.spawn(server.serve_connection(TokioIo::new(stream), respond));
             }
             Some(_) = clients.join_next() => {}
         }
     }
 }
 
-fn answer(health: &Health) -> Response<Full<Bytes>> {
+fn respond(health: &Health) -> Response<Full<Bytes>> {
     let Health { namespace, name, local_endpoints } = health;
     let text = json!({"service": {"namespace": namespace, "name": name}, "localEndpoints": local_endpoints,
         "serviceProxyHealthy": true});
@@ -130,7 +130,7 @@ mod tests {
         let mut ports = HealthPorts::default();
         let until = async |text: Option<&str>| {
             while match (ask(free).await, text) {
-                (Some(answer), Some(text)) => !answer.contains(text),
+                (Some(respond), Some(text)) => !respond.contains(text),
                 (None, None) => false,
                 _ => true,
             } {

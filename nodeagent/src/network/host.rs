@@ -24,7 +24,7 @@ const IPV6_SETTINGS: [(&str, &str); 2] =
     [("/proc/sys/net/bridge/bridge-nf-call-ip6tables", "1"), ("/proc/sys/net/ipv6/conf/all/forwarding", "1")];
 
 /// The bridge that Docker puts containers on that are on no network of their own.
-pub const ENGINE_BRIDGE: &str = "docker0";
+pub const DOCKER_BRIDGE: &str = "docker0";
 /// How often the host is checked: a firewall reload removes rules without notice.
 pub const CHECK: Duration = Duration::from_secs(5);
 
@@ -91,7 +91,7 @@ pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option
 
 /// Lets every pod on a bridge reach itself through a service: a bridge sends nothing back where it came from, unless a port
 /// says so.
-pub async fn let_reach_themselves(bridge: &str) -> Result<(), KernelError> {
+pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
     let ports = kernel::output("ip", &["-o", "link", "show", "master", bridge]).await?;
     let script: String = ports
         .lines()
@@ -130,7 +130,8 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
     let tables: BTreeSet<&str> = tables.chain(rules.split([' ', '"'])).collect();
     for table in tables.into_iter().filter(|table| *table == wanted || (node.is_none() && table.starts_with(&wanted))) {
         let script = format!("delete table ip {table}\nadd table ip6 {table}\ndelete table ip6 {table}\n");
-        let removed = [firewall::apply(table, None).await, subnet::forget(table).await, kernel::nft(&script).await];
+        let removed =
+            [firewall::apply(table, None).await, subnet::remove_routes(table).await, kernel::nft(&script).await];
         for error in removed.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, table, "not everything of a node's network is removed");
         }

@@ -3,49 +3,49 @@
 //! share a host do not meet.
 //! <https://kubernetes.io/docs/reference/networking/virtual-ips/>
 
-mod balance;
-mod clients;
+mod affinity;
+mod cache;
 mod conntrack;
 pub mod content;
-mod datagrams;
+mod controller;
 pub mod dns;
+mod draining;
 mod firewall;
 pub mod frontend;
 pub mod health;
 mod host;
 pub mod ipv6;
-mod keeper;
 mod kernel;
 pub mod links;
-mod near;
-mod offer;
+mod load_balancing;
 mod options;
 mod own_address;
-mod parting;
 pub mod policy;
 pub mod protocol;
 pub mod resolver;
 pub mod routes;
 pub mod rules;
-mod seen;
+mod service_sync;
 mod services;
 mod slices;
 pub mod sources;
 mod status;
 pub mod subnet;
 mod table;
+mod topology;
 mod tunnel;
+mod udp;
 mod unenforced;
 
 use crate::api::NodeApi;
 use crate::runtime::{Runtime, SandboxSpec};
-use dns::Knowledge;
+use cache::Joined;
+use dns::DnsState;
+use draining::Drain;
 use firewall::Openings;
 use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_proto::network_policy::Member;
-use parting::Parting;
-use seen::Joined;
 use services::Services;
 use status::{Fault, Status};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -63,10 +63,10 @@ pub const CLUSTER_DOMAIN: &str = "cluster.local";
 /// Pods that are waiting to be let in at the same time.
 const QUEUE_LIMIT: usize = 256;
 /// How long a sandbox waits for the node's range of addresses before its pod hears of it.
-const RANGE_TIMEOUT: Duration = Duration::from_secs(10);
+const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a pod that services led to goes on after this node's rules have changed: other nodes change theirs at the same time,
 /// and what has begun is to be finished.
-const PARTING: Duration = Duration::from_millis(500);
+const DRAIN_DELAY: Duration = Duration::from_millis(500);
 
 /// What the network is told about its node.
 #[derive(Clone, Debug, Default)]
@@ -107,7 +107,7 @@ enum Notice {
     /// A pod has no address any more.
     Left(String),
     /// A pod is about to end.
-    Ends(Parting),
+    Terminating(Drain),
 }
 
 /// The network of a node. Clones share it; one that was never started does nothing.
@@ -142,18 +142,18 @@ impl Network {
             return Self { status: Some(status), unenforced, ..Self::default() };
         }
         status.report(Fault::HostSetupFailed, &host::prepare().await);
-        let names = Arc::new(Knowledge::default());
+        let names = Arc::new(DnsState::default());
         let (known, asks) = (names.clone(), api.clone());
-        tokio::spawn(async move { known.outside.follow(&*asks).await });
+        tokio::spawn(async move { known.forwarder.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         let (known, layout) = watch::channel((!config.has_own_range).then(Layout::default));
         let (openings, wanted) = watch::channel(None::<Openings>);
         tokio::spawn(host::maintain(host::table(&config.cluster, &config.node), wanted, status.clone()));
         let shared = Shared { config, options, api, status: status.clone() };
-        tokio::spawn(subnet::keep(shared.clone(), runtime, known, openings));
+        tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
         let ipv6 = Ipv6::start(shared.clone(), layout.clone());
         let services = Services::default();
-        tokio::spawn(keeper::run(shared, services.clone(), received, layout.clone(), names));
+        tokio::spawn(controller::run(shared, services.clone(), received, layout.clone(), names));
         Self {
             notices: Some(notices),
             layout: Some(layout),
@@ -177,10 +177,10 @@ impl Network {
     }
 
     /// Puts a pod on the node's network and lets its containers ask for names of the cluster, where somebody answers.
-    pub async fn place(&self, pod: &Pod, sandbox: &mut SandboxSpec) -> Result<(), NotReady> {
+    pub async fn configure_sandbox(&self, pod: &Pod, sandbox: &mut SandboxSpec) -> Result<(), NotReady> {
         self.name_servers(pod, sandbox);
         let Some(mut layout) = self.layout.clone().filter(|_| !sandbox.host_network) else { return Ok(()) };
-        let known = tokio::time::timeout(RANGE_TIMEOUT, layout.wait_for(Option::is_some)).await;
+        let known = tokio::time::timeout(POD_CIDR_TIMEOUT, layout.wait_for(Option::is_some)).await;
         let Ok(Ok(layout)) = known else { return Err(NotReady) };
         sandbox.network = layout.iter().flat_map(|layout| &layout.network).map(|own| own.name.clone()).collect();
         Ok(())
@@ -218,32 +218,32 @@ impl Network {
     /// The uids and addresses of all pods that an agent before this one began. Their rules stay as they are until this is told.
     pub async fn rejoin(&self, pods: Vec<(String, String)>) {
         let known = |(uid, address): (String, String)| Some((address.parse().ok()?, Joined { uid, pod: None }));
-        self.tell(Notice::Found(pods.into_iter().filter_map(known).collect())).await;
+        self.notify(Notice::Found(pods.into_iter().filter_map(known).collect())).await;
     }
 
     /// Forgets the addresses of a pod, of either family.
     pub async fn leave(&self, uid: &str) {
-        self.tell(Notice::Left(uid.to_owned())).await;
+        self.notify(Notice::Left(uid.to_owned())).await;
         self.ipv6.leave(uid).await;
     }
 
     /// Returns when services do not lead to a pod any more that is about to end, or after `limit`.
-    pub async fn part(&self, pod: &Pod, limit: Duration) {
+    pub async fn drain(&self, pod: &Pod, limit: Duration) {
         let Some(address) = pod.status.as_ref().and_then(|status| status.pod_ip.clone()) else { return };
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
-        let (done, parted) = oneshot::channel();
-        let parting = async {
-            self.tell(Notice::Ends(Parting { namespace, address, done })).await;
-            if parted.await == Ok(true) {
-                tokio::time::sleep(PARTING).await;
+        let (done, drained) = oneshot::channel();
+        let drain = async {
+            self.notify(Notice::Terminating(Drain { namespace, address, done })).await;
+            if drained.await == Ok(true) {
+                tokio::time::sleep(DRAIN_DELAY).await;
             }
         };
-        if tokio::time::timeout(limit, parting).await.is_err() {
+        if tokio::time::timeout(limit, drain).await.is_err() {
             tracing::debug!(pod = pod.metadata.name, "a pod ends before services are known to lead elsewhere");
         }
     }
 
-    async fn tell(&self, notice: Notice) {
+    async fn notify(&self, notice: Notice) {
         if let Some(notices) = &self.notices {
             // Without a keeper the agent is ending.
             let _ = notices.send(notice).await;

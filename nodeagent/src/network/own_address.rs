@@ -1,8 +1,8 @@
 //! The rules for a node whose address belongs to a container on Docker's bridge. The host forwards its node ports and its pods'
 //! host ports, since bridged packets pass through the host's tables. Pure.
 
+use super::cache::Joined;
 use super::content::Content;
-use super::seen::Joined;
 use crate::api::Change;
 use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::Pod;
@@ -50,7 +50,7 @@ impl OwnAddress {
     }
 
     /// What is added to a new table.
-    pub fn frame(&self, table: &str) -> String {
+    pub fn base_rules(&self, table: &str) -> String {
         let (rule, own) = (format!("add rule ip {table}"), format!("ip daddr {}", self.address));
         let mut script = format!(
             "add chain ip {table} {CHAIN}\n{rule} enter ct state new {own} meta l4proto . th dport vmap @guarded_ports\n"

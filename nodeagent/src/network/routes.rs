@@ -8,6 +8,9 @@ use k8s_openapi::api::core::v1::{Node, NodeSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+#[doc(hidden)]
+pub use crate::compat::routes::*;
+
 /// Tells our routes from those of others, see `rtnetlink(7)`: a number that nobody is known to use.
 const PROTOCOL: u8 = 75;
 /// Number of the network within the tunnel.
@@ -15,7 +18,7 @@ const TUNNEL_ID: u32 = 75;
 
 /// How packets get to the pods of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum NextHop {
     /// By the host itself, which is on a network of this one.
     Link(Ipv4Addr),
     /// Within packets to the host: routers between would not know whose the pods' addresses are.
@@ -23,11 +26,11 @@ pub enum Way {
 }
 
 /// Ranges of pods' addresses, and what leads to them.
-pub type Routes = BTreeMap<IpNet, Way>;
+pub type Routes = BTreeMap<IpNet, NextHop>;
 
 /// The cluster around one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct ClusterRoutes {
     /// Ranges of the node's own pods, one a family; none until a controller gave them.
     pub own: Vec<IpNet>,
     /// Ways to the pods of other hosts.
@@ -39,7 +42,7 @@ pub struct Surroundings {
     pub hosts: BTreeSet<Ipv4Addr>,
 }
 
-impl Surroundings {
+impl ClusterRoutes {
     /// What `nodes` are to the one named `own`, whose address is `own_ip`, on a host with these links.
     pub fn new<'a>(nodes: impl IntoIterator<Item = &'a Node>, own: &str, own_ip: &str, links: &Links) -> Self {
         let own_ip: Option<Ipv4Addr> = own_ip.parse().ok();
@@ -59,7 +62,7 @@ impl Surroundings {
                 found.own = ranges;
             } else if let Some(host) = address.filter(|address| Some(*address) != own_ip) {
                 // Nodes on this host have bridges on it, to which the kernel knows the way.
-                found.routes.extend(ranges.into_iter().map(|range| (range, way(range, host, is_beside(&host)))));
+                found.routes.extend(ranges.into_iter().map(|range| (range, next_hop(range, host, is_beside(&host)))));
             }
         }
         found
@@ -67,8 +70,8 @@ impl Surroundings {
 }
 
 /// Hosts know each other by IPv4 addresses, which are no next hops for packets of IPv6.
-fn way(range: IpNet, host: Ipv4Addr, is_beside: bool) -> Way {
-    if is_beside && matches!(range, IpNet::V4(_)) { Way::Link(host) } else { Way::Tunnel(host) }
+fn next_hop(range: IpNet, host: Ipv4Addr, is_beside: bool) -> NextHop {
+    if is_beside && matches!(range, IpNet::V4(_)) { NextHop::Link(host) } else { NextHop::Tunnel(host) }
 }
 
 /// The ranges of a node's pods.
@@ -105,11 +108,11 @@ pub fn listed(text: &str, metric: u32) -> Routes {
         let after = |key: &str| words.iter().position(|word| *word == key).and_then(|i| words.get(i + 1));
         let range = words.first()?;
         let range = if range.contains('/') { range.parse().ok()? } else { IpNet::from(range.parse::<IpAddr>().ok()?) };
-        let way = match after("dst") {
-            Some(host) => Way::Tunnel(host.parse().ok()?),
-            None => Way::Link(after("via")?.parse().ok()?),
+        let next_hop = match after("dst") {
+            Some(host) => NextHop::Tunnel(host.parse().ok()?),
+            None => NextHop::Link(after("via")?.parse().ok()?),
         };
-        (after("metric")?.parse() == Ok(metric)).then_some((range, way))
+        (after("metric")?.parse() == Ok(metric)).then_some((range, next_hop))
     };
     text.lines().filter_map(read).collect()
 }
@@ -118,13 +121,13 @@ pub fn listed(text: &str, metric: u32) -> Routes {
 pub fn script(before: &Routes, after: &Routes, metric: u32) -> String {
     let gone = before.iter().filter(|(range, _)| !after.contains_key(range));
     let gone = gone.map(|(range, _)| format!("route del {range} proto {PROTOCOL} metric {metric}\n"));
-    let new = after.iter().filter(|(range, way)| before.get(range) != Some(way));
-    let new = new.map(|(range, way)| {
-        let way = match way {
-            Way::Link(host) => format!("via {host}"),
-            Way::Tunnel(host) => format!("encap ip id {TUNNEL_ID} dst {host} ttl 64 dev {DEVICE}"),
+    let new = after.iter().filter(|(range, next_hop)| before.get(range) != Some(next_hop));
+    let new = new.map(|(range, next_hop)| {
+        let next_hop = match next_hop {
+            NextHop::Link(host) => format!("via {host}"),
+            NextHop::Tunnel(host) => format!("encap ip id {TUNNEL_ID} dst {host} ttl 64 dev {DEVICE}"),
         };
-        format!("route replace {range} {way} proto {PROTOCOL} metric {metric}\n")
+        format!("route replace {range} {next_hop} proto {PROTOCOL} metric {metric}\n")
     });
     gone.chain(new).collect()
 }
@@ -156,14 +159,14 @@ mod tests {
             node("new", &[], "192.0.2.3"),
             node("far", &["10.244.3.0/24"], "198.51.100.1"),
         ];
-        let found = Surroundings::new(&nodes, "a", "192.0.2.1", &links);
+        let found = ClusterRoutes::new(&nodes, "a", "192.0.2.1", &links);
         assert_eq!(found.own, [net("10.244.0.0/24"), net("fd00::/64")]);
         let (near, far) = (Ipv4Addr::new(192, 0, 2, 2), Ipv4Addr::new(198, 51, 100, 1));
         let expected = [
-            (net("10.244.1.0/24"), Way::Link(near)),
-            (net("10.244.3.0/24"), Way::Tunnel(far)),
+            (net("10.244.1.0/24"), NextHop::Link(near)),
+            (net("10.244.3.0/24"), NextHop::Tunnel(far)),
             // Of the other family than the host's address.
-            (net("fd00:0:0:1::/64"), Way::Tunnel(near)),
+            (net("fd00:0:0:1::/64"), NextHop::Tunnel(near)),
         ];
         assert_eq!(found.routes, expected.into());
         let inside =
@@ -176,10 +179,10 @@ mod tests {
         );
         let hosts = [near, far, Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 3)];
         assert_eq!(found.hosts, hosts.into(), "those without pods too");
-        assert!(Surroundings::new(&nodes, "new", "192.0.2.3", &links).own.is_empty());
+        assert!(ClusterRoutes::new(&nodes, "new", "192.0.2.3", &links).own.is_empty());
         // Without knowledge of links every host is taken for a neighbour.
-        let plain = Surroundings::new(&nodes, "a", "192.0.2.1", &Links::default());
-        assert_eq!(plain.routes[&net("10.244.3.0/24")], Way::Link(far));
+        let plain = ClusterRoutes::new(&nodes, "a", "192.0.2.1", &Links::default());
+        assert_eq!(plain.routes[&net("10.244.3.0/24")], NextHop::Link(far));
     }
 
     #[test]
@@ -192,10 +195,10 @@ mod tests {
         assert_eq!(ranges, ["10.9.9.9/32", "10.244.1.0/24", "10.244.2.0/24", "fd00::/64"]);
         let host = Ipv4Addr::new(192, 0, 2, 2);
         let after = [
-            (net("10.244.1.0/24"), Way::Link(host)),
-            (net("10.244.2.0/24"), Way::Link(Ipv4Addr::new(192, 0, 2, 9))),
-            (net("10.244.4.0/24"), Way::Tunnel(host)),
-            (net("fd00::/64"), Way::Tunnel(host)),
+            (net("10.244.1.0/24"), NextHop::Link(host)),
+            (net("10.244.2.0/24"), NextHop::Link(Ipv4Addr::new(192, 0, 2, 9))),
+            (net("10.244.4.0/24"), NextHop::Tunnel(host)),
+            (net("fd00::/64"), NextHop::Tunnel(host)),
         ];
         assert_eq!(
             script(&before, &after.into(), 7),

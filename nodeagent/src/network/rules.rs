@@ -2,17 +2,20 @@
 //! guards. A packet costs one lookup, however many services there are. Pure.
 //! <https://wiki.nftables.org/wiki-nftables/index.php/Verdict_Maps_(vmaps)>
 
-use super::balance::{INSIDE, MASQUERADE_MARK, NODE, OUTSIDE};
 use super::content::Content;
 use super::firewall::PEER_MARK;
 use super::frontend::Frontend;
-use super::policy::Guards;
+use super::load_balancing::{INSIDE, MASQUERADE_MARK, NODE, OUTSIDE};
+use super::policy::PolicyChains;
 use super::protocol::Protocol;
 use super::sources;
 use super::tunnel::{DEVICE, PORT};
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+
+#[doc(hidden)]
+pub use crate::compat::rules::*;
 
 /// Every address there is.
 const EVERYTHING: &str = "0.0.0.0/0";
@@ -48,9 +51,9 @@ pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
         if frontend.backends.is_empty() {
             content.put("silent", within);
         } else {
-            INSIDE.lead(&mut content, frontend, &frontend.backends, within.collect());
+            INSIDE.add_backends(&mut content, frontend, &frontend.backends, within.collect());
         }
-        OUTSIDE.lead(&mut content, frontend, &frontend.external_backends, external().map(place).collect());
+        OUTSIDE.add_backends(&mut content, frontend, &frontend.external_backends, external().map(place).collect());
         if frontend.external_backends.is_empty() {
             // Where others answer, a client may come to one of them when it tries again.
             let set = if frontend.backends.is_empty() { "refused" } else { "dropped" };
@@ -58,14 +61,14 @@ pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
         }
         let free = frontend.node_ports.iter().filter(|port| !host.taken.contains(&(protocol, **port)));
         let free = free.map(|port| format!("{protocol} . {port}")).collect();
-        NODE.lead(&mut content, frontend, &frontend.external_backends, free);
+        NODE.add_backends(&mut content, frontend, &frontend.external_backends, free);
         sources::guard(&mut content, frontend, host);
     }
     content
 }
 
 /// What leads questions for names to the node's name server, who has the address `dns` in the cluster.
-pub fn names(dns: Ipv4Addr, dns_port: u16) -> Content {
+pub fn dns(dns: Ipv4Addr, dns_port: u16) -> Content {
     let mut content = Content::default();
     for protocol in ["udp", "tcp"].into_iter().filter(|_| dns_port > 0) {
         let chain = format!("names-{protocol}");
@@ -89,7 +92,7 @@ pub fn pods(pods: &BTreeSet<Ipv4Addr>, inside: &BTreeSet<IpNet>) -> Content {
 }
 
 /// What keeps the node's pods apart from those whom policies do not let through.
-pub fn guards(guards: &Guards) -> Content {
+pub fn policies(guards: &PolicyChains) -> Content {
     let mut content = Content { chains: guards.chains.clone(), ..Content::default() };
     for (map, pods) in [("arriving", &guards.ingress), ("leaving", &guards.egress)] {
         content.put(map, pods.iter().map(|(pod, chain)| format!("{pod} : goto {chain}")));
@@ -105,12 +108,13 @@ pub fn guards(guards: &Guards) -> Content {
 ///
 /// Packets to addresses outside that nobody here answers at end here: the network leads them to the host, which has no such
 /// address and would send them back, again and again.
-pub fn frame(table: &str, dns_port: u16) -> String {
+pub fn base_table(table: &str, dns_port: u16) -> String {
     let names = match dns_port {
         0 => String::new(),
         port => format!("    meta l4proto {{ tcp, udp }} th dport {port} iifname != \"lo\" ip saddr != @pods drop\n"),
     };
-    let backends: String = [INSIDE, OUTSIDE, NODE].iter().map(|entrance| format!("  {}\n", entrance.map())).collect();
+    let backends: String =
+        [INSIDE, OUTSIDE, NODE].iter().map(|entry_point| format!("  {}\n", entry_point.map())).collect();
     format!(
         "add table ip {table}
 delete table ip {table}
@@ -274,14 +278,14 @@ mod tests {
             assert!(!script.contains("192.0.2.2"), "{script}");
         }
         // Connections that are there go on, whatever is said of their addresses.
-        let frame = frame("t", 0);
+        let frame = base_table("t", 0);
         let mut refusals = frame.lines().filter(|line| line.ends_with("reject"));
         assert!(refusals.all(|line| line.trim().starts_with("ct state new ")), "{frame}");
     }
 
     #[test]
     fn the_hosts_own_packets_find_their_way_and_loopback_is_its_own() {
-        let frame = frame("t", 5_353);
+        let frame = base_table("t", 5_353);
         let (_, input) = frame.split_once("chain input {").expect("a chain");
         let rules: Vec<&str> = input.lines().skip(2).take_while(|line| line.trim() != "}").map(str::trim).collect();
         let expected = [
@@ -319,8 +323,9 @@ mod tests {
 
     #[test]
     fn a_client_stays_with_its_backend() {
-        let faithful = |seconds| Frontend { affinity_s: Some(seconds), ..service(&["10.0.0.1:8080", "10.0.0.2:8080"]) };
-        let script = whole(&[faithful(60)]);
+        let affinity_rules =
+            |seconds| Frontend { affinity_s: Some(seconds), ..service(&["10.0.0.1:8080", "10.0.0.2:8080"]) };
+        let script = whole(&[affinity_rules(60)]);
         for part in [
             "ip saddr @clients-60-default/web/tcp-80/10.0.0.1-8080 goto backend-default/web/tcp-80/10.0.0.1-8080",
             "update @clients-60-default/web/tcp-80/10.0.0.2-8080 { ip saddr }",
@@ -328,7 +333,7 @@ mod tests {
         ] {
             assert!(script.contains(part), "{part} in\n{script}");
         }
-        let longer = rules(&[faithful(90)]).after(&rules(&[faithful(60)]), "t");
+        let longer = rules(&[affinity_rules(90)]).after(&rules(&[affinity_rules(60)]), "t");
         assert!(longer.contains("timeout 90s") && longer.contains("delete set ip t clients-60-"), "{longer}");
     }
 }

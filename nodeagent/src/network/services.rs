@@ -1,6 +1,6 @@
 //! The services of the cluster as the node knows them, for whoever asks.
 
-use super::seen::{Key, follow};
+use super::cache::{Key, follow};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;

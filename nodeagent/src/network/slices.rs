@@ -1,6 +1,6 @@
 //! What is behind services, by service, without what nobody here asks for: there may be tens of thousands of endpoints.
 
-use super::seen::{Key, follow};
+use super::cache::{Key, follow};
 use crate::api::Change;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kube::ResourceExt;
@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a pod is to services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum EndpointState {
     /// No service leads to it.
     Unserved,
     /// New connections go there.
     Served,
     /// It is known to end: new connections go there only where there is nobody else.
-    Spared,
+    Terminating,
 }
 
 /// All slices. None is larger than a hundred endpoints or so, and most services have one.
@@ -69,16 +69,16 @@ impl Slices {
     }
 
     /// What the pod of a namespace with this address is to services.
-    pub fn standing(&self, namespace: &str, address: &str) -> Standing {
+    pub fn endpoint_state(&self, namespace: &str, address: &str) -> EndpointState {
         let own = self.known.range((namespace.to_owned(), String::new())..).take_while(|((of, _), _)| of == namespace);
         let endpoints = own.flat_map(|(_, slice)| slice.endpoints.iter().flatten());
-        let mut found = Standing::Unserved;
+        let mut found = EndpointState::Unserved;
         for endpoint in endpoints.filter(|endpoint| endpoint.addresses.iter().any(|own| own == address)) {
             let conditions = endpoint.conditions.as_ref();
             if conditions.and_then(|conditions| conditions.terminating) == Some(true) {
-                found = Standing::Spared;
+                found = EndpointState::Terminating;
             } else if is_ready(endpoint) {
-                return Standing::Served;
+                return EndpointState::Served;
             }
         }
         found
@@ -131,18 +131,18 @@ mod tests {
     #[test]
     fn pods_that_end_are_spared() {
         for (conditions, expected) in [
-            (json!({}), Standing::Served),
-            (json!({"ready": true, "serving": true, "terminating": false}), Standing::Served),
-            (json!({"ready": false, "serving": true, "terminating": true}), Standing::Spared),
+            (json!({}), EndpointState::Served),
+            (json!({"ready": true, "serving": true, "terminating": false}), EndpointState::Served),
+            (json!({"ready": false, "serving": true, "terminating": true}), EndpointState::Terminating),
             // Whoever wants pods that are not ready gets those that end too.
-            (json!({"ready": true, "serving": true, "terminating": true}), Standing::Spared),
-            (json!({"ready": false, "serving": false, "terminating": false}), Standing::Unserved),
+            (json!({"ready": true, "serving": true, "terminating": true}), EndpointState::Terminating),
+            (json!({"ready": false, "serving": false, "terminating": false}), EndpointState::Unserved),
         ] {
             let mut slices = Slices::default();
             slices.change(Change::Applied(slice("1", "web", &conditions)));
-            assert_eq!(slices.standing("a", "10.0.0.1"), expected, "{conditions}");
-            assert_eq!(slices.standing("b", "10.0.0.1"), Standing::Unserved);
-            assert_eq!(slices.standing("a", "10.0.0.11"), Standing::Unserved);
+            assert_eq!(slices.endpoint_state("a", "10.0.0.1"), expected, "{conditions}");
+            assert_eq!(slices.endpoint_state("b", "10.0.0.1"), EndpointState::Unserved);
+            assert_eq!(slices.endpoint_state("a", "10.0.0.11"), EndpointState::Unserved);
         }
     }
 }

@@ -4,7 +4,7 @@
 use super::firewall::Openings;
 use super::links::{self, Links};
 use super::options::Backend;
-use super::routes::{self, Routes, Surroundings, Way};
+use super::routes::{self, ClusterRoutes, NextHop, Routes};
 use super::status::Fault;
 use super::{NetworkConfig, Shared, host, kernel, tunnel};
 use crate::api::Change;
@@ -35,7 +35,7 @@ pub struct Layout {
 }
 
 /// Runs as long as somebody wants to know the layout. It is none until the node has a range of addresses.
-pub(super) async fn keep(
+pub(super) async fn run(
     Shared { config, options, api, status }: Shared,
     runtime: Arc<dyn Runtime>,
     layout: watch::Sender<Option<Layout>>,
@@ -46,7 +46,7 @@ pub(super) async fn keep(
         openings.send_replace(Some(Openings { bridge: bridge.to_owned(), pod_cidrs: pod_cidrs.to_vec(), api_ports }));
     };
     if !config.has_own_range {
-        open(host::ENGINE_BRIDGE, &[]);
+        open(host::DOCKER_BRIDGE, &[]);
         return layout.closed().await;
     }
     let table = host::table(&config.cluster, &config.node);
@@ -55,7 +55,7 @@ pub(super) async fn keep(
     let mut made: Option<(Vec<IpNet>, Option<PodNetwork>)> = None;
     let mut links = links(&config, options.network_backend).await;
     let mut due = Instant::now() + CHECK;
-    let mut seen = Surroundings::default();
+    let mut cluster = ClusterRoutes::default();
     loop {
         let mut is_due = false;
         tokio::select! {
@@ -72,18 +72,18 @@ pub(super) async fn keep(
             }
             () = layout.closed() => return,
         }
-        let now = Surroundings::new(nodes.values(), &config.node, &config.node_ip, &links);
-        if now == seen && !is_due {
+        let now = ClusterRoutes::new(nodes.values(), &config.node, &config.node_ip, &links);
+        if now == cluster && !is_due {
             continue;
         }
-        seen = now;
+        cluster = now;
         due = Instant::now() + CHECK;
         // A node that is registered anew keeps what it has until it gets another range.
-        if seen.own.is_empty() {
+        if cluster.own.is_empty() {
             continue;
         }
-        if made.as_ref().is_none_or(|(ranges, _)| *ranges != seen.own) {
-            let spec = NetworkSpec { ranges: seen.own.clone(), mtu: links.pod_mtu() };
+        if made.as_ref().is_none_or(|(ranges, _)| *ranges != cluster.own) {
+            let spec = NetworkSpec { ranges: cluster.own.clone(), mtu: links.pod_mtu() };
             let network = network(&*runtime, &spec).await;
             status.report(Fault::PodNetworkFailed, &network);
             let Ok(network) = network else {
@@ -92,16 +92,16 @@ pub(super) async fn keep(
             };
             match &network {
                 Some(network) => open(&network.bridge, &spec.ranges),
-                None => open(host::ENGINE_BRIDGE, &[]),
+                None => open(host::DOCKER_BRIDGE, &[]),
             }
             made = Some((spec.ranges, network));
         }
         let Some((_, Some(network))) = &made else {
-            layout.send_replace(Some(Layout { hosts: seen.hosts.clone(), ..Layout::default() }));
+            layout.send_replace(Some(Layout { hosts: cluster.hosts.clone(), ..Layout::default() }));
             continue;
         };
-        status.report(Fault::RouteSetupFailed, &lead_from(&seen, &links, routes::metric(&table)).await);
-        let (inside, hosts) = (seen.inside.clone(), seen.hosts.clone());
+        status.report(Fault::RouteSetupFailed, &sync_routes(&cluster, &links, routes::metric(&table)).await);
+        let (inside, hosts) = (cluster.inside.clone(), cluster.hosts.clone());
         let new = Some(Layout { network: Some(network.clone()), inside, hosts });
         layout.send_if_modified(|known| std::mem::replace(known, new.clone()) != new);
     }
@@ -134,27 +134,27 @@ async fn network(
 }
 
 /// Leads to every pod of the cluster, past routers where there are any between.
-async fn lead_from(seen: &Surroundings, links: &Links, metric: u32) -> Result<(), kernel::KernelError> {
-    let own = seen.own.iter().find_map(|range| match range {
+async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Result<(), kernel::KernelError> {
+    let own = cluster.own.iter().find_map(|range| match range {
         IpNet::V4(range) => Some(range.network()),
         IpNet::V6(_) => None,
     });
-    match own.filter(|_| seen.routes.values().any(|way| matches!(way, Way::Tunnel(_)))) {
+    match own.filter(|_| cluster.routes.values().any(|next_hop| matches!(next_hop, NextHop::Tunnel(_)))) {
         Some(own) => {
             // Hosts beside this one are reached without it.
             let opened = tunnel::open(own, links.pod_mtu()).await;
-            lead(&seen.routes, metric).await?;
+            apply_routes(&cluster.routes, metric).await?;
             opened
         }
         None => {
-            lead(&seen.routes, metric).await?;
+            apply_routes(&cluster.routes, metric).await?;
             tunnel::close_unused().await
         }
     }
 }
 
 /// Makes the kernel's routes of this agent these.
-async fn lead(wanted: &Routes, metric: u32) -> Result<(), kernel::KernelError> {
+async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::KernelError> {
     let mut have = Routes::new();
     for list in routes::LISTS {
         // A host may be without IPv6.
@@ -167,7 +167,7 @@ async fn lead(wanted: &Routes, metric: u32) -> Result<(), kernel::KernelError> {
 }
 
 /// Takes back the routes of the agent with that table.
-pub(super) async fn forget(table: &str) -> Result<(), kernel::KernelError> {
-    lead(&Routes::new(), routes::metric(table)).await?;
+pub(super) async fn remove_routes(table: &str) -> Result<(), kernel::KernelError> {
+    apply_routes(&Routes::new(), routes::metric(table)).await?;
     tunnel::close_unused().await
 }

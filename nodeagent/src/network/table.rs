@@ -1,8 +1,8 @@
 //! The node's table as many parts want it, each service one of them. What a change costs is what changed, however many parts
 //! there are. Pure.
 
+use super::cache::Key;
 use super::content::Content;
-use super::seen::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
     /// The cluster's name server.
-    Names,
+    Dns,
     /// Which pods are the node's own.
     Pods,
     /// What keeps them from others.
-    Guards,
+    Policies,
     /// A service.
     Service(Key),
 }
@@ -45,7 +45,7 @@ pub struct Table {
     /// Who wants each item. Two services may claim one outside address: who came first has it.
     claims: HashMap<Arc<Item>, Vec<Claim>>,
     /// What the kernel has of those items that are not any more what it was told.
-    told: BTreeMap<Arc<Item>, Option<Box<str>>>,
+    applied: BTreeMap<Arc<Item>, Option<Box<str>>>,
 }
 
 impl Table {
@@ -90,7 +90,7 @@ impl Table {
             (None, None) => {}
         }
         if claims.first().map(|claim| &claim.value) != before.as_ref() {
-            self.told.entry(item.clone()).or_insert(before);
+            self.applied.entry(item.clone()).or_insert(before);
         }
         if claims.is_empty() {
             self.claims.remove(item);
@@ -103,8 +103,8 @@ impl Table {
 
     /// The script that tells the kernel what changed. Empty where nothing did.
     pub fn changes(&self, name: &str) -> String {
-        let before = content(self.told.iter().filter_map(|(item, value)| Some((&**item, value.as_deref()?))));
-        let now = content(self.told.keys().filter_map(|item| Some((&**item, self.value(item)?))));
+        let before = content(self.applied.iter().filter_map(|(item, value)| Some((&**item, value.as_deref()?))));
+        let now = content(self.applied.keys().filter_map(|item| Some((&**item, self.value(item)?))));
         now.after(&before, name)
     }
 
@@ -124,8 +124,8 @@ impl Table {
     }
 
     /// The kernel has everything.
-    pub fn is_told(&mut self) {
-        self.told.clear();
+    pub fn mark_applied(&mut self) {
+        self.applied.clear();
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
         let whole = "add chain ip t any\nflush chain ip t any\nadd rule ip t any accept\n\
                      add element ip t services { 1 : goto any, 2 : goto any }\n";
         assert_eq!((table.changes("t").as_str(), table.whole("t").as_str()), (whole, whole));
-        table.is_told();
+        table.mark_applied();
         assert_eq!(table.changes("t"), "");
         // A chain stays as long as one of those that share it.
         table.set(service("a"), &Content::default());
@@ -190,15 +190,15 @@ mod tests {
         table.set(service("b"), &Content::default());
         let gone = "delete element ip t services { 1, 2 }\nflush chain ip t any\ndelete chain ip t any\n";
         assert_eq!(table.changes("t"), gone);
-        table.is_told();
+        table.mark_applied();
         assert!(table.claims.is_empty() && table.parts.is_empty());
     }
 
     #[test]
     fn sets_of_clients_are_known_while_somebody_wants_them() {
-        let (mut table, mut faithful) = (Table::default(), part("any", &["1"]));
-        faithful.clients.insert("clients-a".to_owned(), 60);
-        table.set(service("a"), &faithful);
+        let (mut table, mut affinity_rules) = (Table::default(), part("any", &["1"]));
+        affinity_rules.clients.insert("clients-a".to_owned(), 60);
+        table.set(service("a"), &affinity_rules);
         assert_eq!(table.clients(), ["clients-a"].into());
         table.set(service("a"), &Content::default());
         assert!(table.clients().is_empty());
@@ -210,7 +210,7 @@ mod tests {
         table.set(service("b"), &part("first", &["1"]));
         table.set(service("a"), &part("second", &["1"]));
         assert!(table.changes("t").contains("services { 1 : goto first }"));
-        table.is_told();
+        table.mark_applied();
         table.set(service("b"), &Content::default());
         let handed = table.changes("t");
         assert!(

@@ -1,7 +1,7 @@
 //! NetworkPolicies on a node that has no privileges to enforce them: selected pods do not start, and running ones get a warning.
 
+use super::cache::{Key, follow};
 use super::policy::selects;
-use super::seen::{Key, follow};
 use crate::api::NodeApi;
 use crate::event::{About, News, Recorder};
 use futures::StreamExt;

@@ -9,6 +9,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
+#[doc(hidden)]
+pub use crate::compat::images::*;
+
 /// How often the engine is asked.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How long it may take to answer.
@@ -20,7 +23,7 @@ const NAMES_LIMIT: usize = 5;
 
 /// Those of `all` that are told, the largest first: they take longest to pull. The same images are always told in the
 /// same way, so that nothing is written without a reason.
-fn told(mut all: Vec<NamedImage>) -> Vec<NamedImage> {
+fn reported(mut all: Vec<NamedImage>) -> Vec<NamedImage> {
     for image in &mut all {
         // Pods mostly ask for a tag.
         image.names.sort_by_cached_key(|name| (name.contains('@'), name.clone()));
@@ -32,9 +35,9 @@ fn told(mut all: Vec<NamedImage>) -> Vec<NamedImage> {
 }
 
 /// The images that are told now; none where the engine does not say.
-pub async fn look(runtime: &dyn Runtime) -> Option<Vec<NamedImage>> {
+pub async fn list(runtime: &dyn Runtime) -> Option<Vec<NamedImage>> {
     match tokio::time::timeout(TIMEOUT, runtime.images()).await {
-        Ok(Ok(all)) => Some(told(all)),
+        Ok(Ok(all)) => Some(reported(all)),
         Ok(Err(error)) => {
             tracing::debug!(%error, "cannot list the images");
             None
@@ -49,7 +52,7 @@ pub async fn follow(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !health.is_closed() {
         interval.tick().await;
-        let Some(now) = look(runtime.as_ref()).await else { continue };
+        let Some(now) = list(runtime.as_ref()).await else { continue };
         health.send_if_modified(|known| {
             let changed = known.images != now;
             known.images = now;
@@ -75,8 +78,8 @@ mod tests {
             image(5, &["a:1", "a:2", "a@sha256:1"]),
             image(1, &["n:1", "n:2", "n:3", "n:4", "n:5"]),
         ];
-        assert_eq!(told(all.clone()), expected);
-        assert_eq!(told(all.into_iter().rev().collect()), expected);
-        assert_eq!(told((0..99).map(|size| image(size, &["x"])).collect()).len(), IMAGES_LIMIT);
+        assert_eq!(reported(all.clone()), expected);
+        assert_eq!(reported(all.into_iter().rev().collect()), expected);
+        assert_eq!(reported((0..99).map(|size| image(size, &["x"])).collect()).len(), IMAGES_LIMIT);
     }
 }

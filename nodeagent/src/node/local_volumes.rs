@@ -43,7 +43,7 @@ pub(crate) async fn clean_with(api: Arc<dyn NodeApi>, runtime: Arc<dyn Runtime>,
             () = tokio::time::sleep(RETRY), if !left.is_empty() => {}
         }
         // Only what failed is looked at again.
-        left.retain(is_to_go);
+        left.retain(is_removable);
         let mut failed = Vec::new();
         for volume in left {
             if let Err(error) = remove(api.as_ref(), runtime.as_ref(), &volume, &directory).await {
@@ -56,14 +56,14 @@ pub(crate) async fn clean_with(api: Arc<dyn NodeApi>, runtime: Arc<dyn Runtime>,
     }
 }
 
-fn is_to_go(volume: &PersistentVolume) -> bool {
+fn is_removable(volume: &PersistentVolume) -> bool {
     let has = |name: &str| volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == name);
     volume.metadata.deletion_timestamp.is_some() && has(LOCAL_FINALIZER) && !has(VOLUME_PROTECTION)
 }
 
 /// The folder that goes with a volume, where it is one of ours. What else stands in a volume is not ours to remove, and what is
 /// in one that is to be retained outlives it.
-fn folder(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
+fn volume_path(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
     let spec = volume.spec.as_ref()?;
     let path = PathBuf::from(&spec.host_path.as_ref()?.path);
     let own = path.parent() == Some(directory) && path.file_name().is_some_and(|name| name != "..");
@@ -76,8 +76,8 @@ async fn remove(
     volume: &PersistentVolume,
     directory: &Path,
 ) -> Result<(), String> {
-    if let Some(folder) = folder(volume, directory) {
-        crate::pod::volumes::helper::remove(runtime, &folder).await?;
+    if let Some(volume_path) = volume_path(volume, directory) {
+        crate::pod::volumes::helper::remove(runtime, &volume_path).await?;
     }
     let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != LOCAL_FINALIZER);
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,
@@ -106,7 +106,7 @@ mod tests {
             let goes = |policy: &str| {
                 let spec = json!({"hostPath": {"path": path}, "persistentVolumeReclaimPolicy": policy});
                 let volume = serde_json::from_value(json!({"spec": spec})).expect("a volume");
-                folder(&volume, &directory(Path::new("/data"))).is_some()
+                volume_path(&volume, &directory(Path::new("/data"))).is_some()
             };
             assert_eq!((goes("Delete"), goes("Retain")), (own, false), "{path}");
         }
@@ -123,7 +123,7 @@ mod tests {
             let at = deleted.then_some("2026-01-01T00:00:00Z");
             let metadata = json!({"deletionTimestamp": at, "finalizers": finalizers});
             let volume = serde_json::from_value(json!({"metadata": metadata})).expect("a volume");
-            assert_eq!(is_to_go(&volume), expected, "{finalizers:?}");
+            assert_eq!(is_removable(&volume), expected, "{finalizers:?}");
         }
     }
 }

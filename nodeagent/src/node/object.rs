@@ -50,7 +50,7 @@ pub struct Health {
 
 impl Health {
     /// Why the node takes no pods, if it does not.
-    pub fn objection(&self) -> Option<&str> {
+    pub fn not_ready_reason(&self) -> Option<&str> {
         if self.ends { Some("node is shutting down") } else { self.trouble.as_deref() }
     }
 }
@@ -184,7 +184,7 @@ fn conditions(health: &Health, before: &[NodeCondition], now: Timestamp) -> Vec<
         let (reason, message) = texts[usize::from(holds)];
         (*kind, holds, reason, message)
     });
-    let ready = match health.objection() {
+    let ready = match health.not_ready_reason() {
         None => ("Ready", true, "KubeletReady", "kubelet is posting ready status"),
         Some(why) => ("Ready", false, "KubeletNotReady", why),
     };

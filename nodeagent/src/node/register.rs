@@ -13,6 +13,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+#[doc(hidden)]
+pub use crate::compat::register::*;
+
 /// How often the status is written without a reason.
 const REFRESH: Duration = Duration::from_secs(300);
 /// Least time between two writes, so that two writers of one condition do not race.
@@ -21,12 +24,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Keeps the node's object true for ever.
-pub async fn keep(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
-    keep_with(api, facts, health, watch::channel(Counts::default()).1, recorder).await;
+pub async fn run(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
+    run_with(api, facts, health, watch::channel(Counts::default()).1, recorder).await;
 }
 
 /// The same with the resources of device plugins.
-pub(crate) async fn keep_with(
+pub(crate) async fn run_with(
     api: Arc<dyn NodeApi>,
     facts: NodeFacts,
     mut health: watch::Receiver<Health>,

@@ -1,7 +1,7 @@
 //! A container of a pod as the runtime is told to make it.
 
 use super::definition;
-use super::env::Surroundings;
+use super::env::DownwardValues;
 use super::expansion::expand;
 use super::resources;
 use super::runtime_class;
@@ -121,7 +121,7 @@ pub struct Start<'a> {
     /// Its mounts of volumes in memory.
     pub memory: Vec<MemoryMount>,
     /// What the node is.
-    pub around: &'a Surroundings,
+    pub around: &'a DownwardValues,
     /// Which system calls it may make, if not those that the engine allows.
     pub seccomp: Option<String>,
     /// Container whose processes it is to see.
@@ -240,7 +240,7 @@ mod tests {
             env: vec![("A".into(), "echo".into())],
             mounts: vec![],
             memory: vec![],
-            around: &Surroundings::default(),
+            around: &DownwardValues::default(),
             seccomp: None,
             processes_of: None,
         });

@@ -6,7 +6,7 @@ use crate::event::{About, News, Recorder};
 use crate::image::ImageFetcher;
 use crate::image::pulled::PulledImages;
 use crate::network::Network;
-use crate::pod::env::Surroundings;
+use crate::pod::env::DownwardValues;
 use crate::pod::message::Record;
 use crate::runtime::{Runtime, SandboxInfo};
 use crate::static_pods::mirror::Mirrors;
@@ -89,10 +89,10 @@ impl Context {
     }
 
     /// What a pod's variables tell of the node.
-    pub fn surroundings(&self, sandbox: &SandboxInfo) -> Surroundings {
+    pub fn downward_values(&self, sandbox: &SandboxInfo) -> DownwardValues {
         let pod_ip = if sandbox.ip.is_empty() { &self.node.host_ip } else { &sandbox.ip };
         let all = [pod_ip, &sandbox.ipv6].into_iter().filter(|ip| !ip.is_empty());
-        Surroundings {
+        DownwardValues {
             host_ip: self.node.host_ip.clone(),
             pod_ip: pod_ip.clone(),
             pod_ips: all.map(String::as_str).collect::<Vec<_>>().join(","),

@@ -10,6 +10,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVar, Pod, ResourceFiel
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
+#[doc(hidden)]
+pub use crate::compat::env::*;
+
 /// ConfigMaps and Secrets of the pod's namespace by name; `None` is one that is not there.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
@@ -40,7 +43,7 @@ pub struct Needs {
 
 /// What a pod's variables tell of its node.
 #[derive(Clone, Debug, Default)]
-pub struct Surroundings {
+pub struct DownwardValues {
     /// Node's address.
     pub host_ip: String,
     /// Pod's address.
@@ -112,7 +115,7 @@ pub fn resolve(
     pod: &Pod,
     container: &Container,
     sources: &Sources,
-    around: &Surroundings,
+    downward: &DownwardValues,
 ) -> Result<Vec<(String, String)>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let links = super::state::spec(pod).enable_service_links != Some(false);
@@ -143,7 +146,7 @@ pub fn resolve(
         }
     }
     for variable in container.env.iter().flatten() {
-        if let Some(value) = value(pod, container, variable, sources, around, &env)? {
+        if let Some(value) = value(pod, container, variable, sources, downward, &env)? {
             env.set(variable.name.clone(), value);
         }
     }
@@ -180,7 +183,7 @@ fn value(
     container: &Container,
     variable: &EnvVar,
     sources: &Sources,
-    around: &Surroundings,
+    downward: &DownwardValues,
     env: &Variables,
 ) -> Result<Option<String>, EnvError> {
     let Some(from) = &variable.value_from else {
@@ -188,12 +191,12 @@ fn value(
     };
     let namespace = pod.metadata.namespace.clone().unwrap_or_default();
     if let Some(field) = &from.field_ref {
-        return self::field(pod, &field.field_path, around)
+        return self::field(pod, &field.field_path, downward)
             .map(Some)
             .ok_or_else(|| EnvError::Field(field.field_path.clone()));
     }
     if let Some(selector) = &from.resource_field_ref {
-        return resource(pod, container, selector, around).map(Some);
+        return resource(pod, container, selector, downward).map(Some);
     }
     if from.file_key_ref.is_some() {
         return Err(EnvError::File(variable.name.clone()));
@@ -220,7 +223,7 @@ fn value(
 }
 
 /// A field of the pod as text (`metadata.name`, `metadata.labels['a']`, `status.podIP`, …).
-pub fn field(pod: &Pod, path: &str, around: &Surroundings) -> Option<String> {
+pub fn field(pod: &Pod, path: &str, downward: &DownwardValues) -> Option<String> {
     let meta = &pod.metadata;
     let spec = super::state::spec(pod);
     if let Some((map, key)) = path.strip_suffix("']").and_then(|p| p.split_once("['")) {
@@ -242,9 +245,9 @@ pub fn field(pod: &Pod, path: &str, around: &Surroundings) -> Option<String> {
         "metadata.annotations" => Some(lines(meta.annotations.as_ref())),
         "spec.nodeName" => Some(spec.node_name.clone().unwrap_or_default()),
         "spec.serviceAccountName" => Some(spec.service_account_name.clone().unwrap_or_default()),
-        "status.hostIP" | "status.hostIPs" => Some(around.host_ip.clone()),
-        "status.podIP" => Some(around.pod_ip.clone()),
-        "status.podIPs" => Some(around.pod_ips.clone()),
+        "status.hostIP" | "status.hostIPs" => Some(downward.host_ip.clone()),
+        "status.podIP" => Some(downward.pod_ip.clone()),
+        "status.podIPs" => Some(downward.pod_ips.clone()),
         _ => None,
     }
 }
@@ -254,7 +257,7 @@ pub fn resource(
     pod: &Pod,
     container: &Container,
     selector: &ResourceFieldSelector,
-    around: &Surroundings,
+    downward: &DownwardValues,
 ) -> Result<String, EnvError> {
     let container = match selector.container_name.as_deref().filter(|n| !n.is_empty()) {
         Some(name) => super::state::containers(pod).map(|(c, _)| c).find(|c| c.name == name).unwrap_or(container),
@@ -270,8 +273,8 @@ pub fn resource(
         _ => return Err(unsupported()),
     };
     let node = match (list, name) {
-        ("limits", "cpu") => Quantity::from_milli(around.node_cpu_milli),
-        ("limits", "memory") => Quantity::from_bytes(around.node_memory_bytes),
+        ("limits", "cpu") => Quantity::from_milli(downward.node_cpu_milli),
+        ("limits", "memory") => Quantity::from_bytes(downward.node_memory_bytes),
         (_, "cpu" | "memory" | "ephemeral-storage") => Quantity::ZERO,
         _ => return Err(unsupported()),
     };
@@ -311,14 +314,14 @@ mod tests {
             secrets: BTreeMap::from([("s".to_owned(), Some(serde_json::from_value(secret).expect("secret")))]),
             ..Sources::default()
         };
-        let around = Surroundings {
+        let downward = DownwardValues {
             host_ip: "10.0.0.1".into(),
             pod_ip: "172.17.0.9".into(),
             pod_ips: "172.17.0.9,fd00::9".into(),
             node_cpu_milli: 2_000,
             node_memory_bytes: 1 << 30,
         };
-        resolve(&pod, &super::super::state::spec(&pod).containers[0], &sources, &around)
+        resolve(&pod, &super::super::state::spec(&pod).containers[0], &sources, &downward)
     }
 
     #[test]

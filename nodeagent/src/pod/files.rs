@@ -84,13 +84,13 @@ fn sources(followed: &mut [Followed], tokens: &BTreeMap<tokens::TokenNeed, Strin
 
 /// Writes what has changed. A volume whose sources are gone keeps its files.
 async fn write(context: &Context, pod: &Pod, sources: Sources) {
-    let (around, directory, ownership) =
-        (context.surroundings(&SandboxInfo::default()), pod_directory(context, pod), volumes::ownership(pod));
+    let (downward, directory, ownership) =
+        (context.downward_values(&SandboxInfo::default()), pod_directory(context, pod), volumes::ownership(pod));
     let mut plan = BTreeMap::new();
     // The tmpfs of a finished pod is gone.
     let is_present = |name: &str| volumes::volume_directory(&directory, name).exists();
     for volume in spec(pod).volumes.iter().flatten().filter(|volume| has_files(volume) && is_present(&volume.name)) {
-        match volumes::plan(pod, |other| other.name == volume.name, &sources, &around) {
+        match volumes::plan(pod, |other| other.name == volume.name, &sources, &downward) {
             Ok(planned) => plan.extend(planned),
             Err(error) => tracing::debug!(%error, "a volume stays as it is"),
         }

@@ -44,7 +44,7 @@ pub(super) fn start(state: &PodState, index: usize, id: &str, hook: Hook, out: &
 }
 
 /// Takes in what became of a hook of the container `id`.
-pub(super) fn heard(
+pub(super) fn handle_result(
     state: &mut PodState,
     id: &str,
     hook: Hook,

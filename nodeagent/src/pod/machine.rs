@@ -154,8 +154,8 @@ fn fold(state: &mut PodState, event: Event, now: Timestamp, out: &mut Out) -> bo
         Event::Started { index, result } => started(state, index, result, now, out),
         Event::Ended { id, exit, message } => ended(state, &id, |image| Ended::new(id.clone(), image, exit, message)),
         Event::Lost { id } => ended(state, &id, |image| Ended::lost(id.clone(), image, now)),
-        Event::Probed { id, kind, outcome } => probe::heard(state, &id, kind, outcome, now, out),
-        Event::Hooked { id, hook, result } => hook::heard(state, &id, hook, result, now, out),
+        Event::Probed { id, kind, outcome } => probe::handle_result(state, &id, kind, outcome, now, out),
+        Event::Hooked { id, hook, result } => hook::handle_result(state, &id, hook, result, now, out),
         Event::Removed(result) => {
             state.removal = match result {
                 Ok(()) => Removal::Done,

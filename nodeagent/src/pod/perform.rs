@@ -27,10 +27,10 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// How long services may take to lead to others before a pod ends all the same.
-const PARTING_LIMIT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a pod that the node runs by itself waits for its place in the network: without the API nobody knows the rules.
-const JOIN_LIMIT: Duration = Duration::from_secs(15);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Looks up what `needs` names in the namespace of `pod`.
 pub(super) async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Result<Sources, ApiFailure> {
@@ -112,7 +112,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     if is_gated && let Err(refusal) = context.network.admit(pod).await {
         return Event::SandboxStarted(Err(refusal));
     }
-    if let Err(error) = context.network.place(pod, &mut spec).await {
+    if let Err(error) = context.network.configure_sandbox(pod, &mut spec).await {
         return Event::SandboxStarted(Err(error.to_string()));
     }
     let Ok(permit) = context.starts.acquire().await else {
@@ -133,7 +133,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         };
         if context.mirrors.is_static(uid(pod)) {
             // It runs without the API too, and has its place as soon as the rules are known.
-            let _ = tokio::time::timeout(JOIN_LIMIT, joining).await;
+            let _ = tokio::time::timeout(JOIN_TIMEOUT, joining).await;
         } else {
             joining.await;
         }
@@ -163,11 +163,11 @@ async fn limit_pod(context: &Context, pod: &Pod) -> Result<(), String> {
 
 /// Signals a container. The first that ends of a pod that is deleted is told so once services lead to others, so that a program
 /// that stops listening at once fails nobody.
-pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, parted: &OnceCell<()>) -> Event {
+pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, drained: &OnceCell<()>) -> Event {
     if signal != "SIGKILL" && pod.metadata.deletion_timestamp.is_some() {
         let grace_s = u64::try_from(pod.metadata.deletion_grace_period_seconds.unwrap_or_default()).unwrap_or_default();
-        let limit = PARTING_LIMIT.min(Duration::from_secs(grace_s) / 2);
-        parted.get_or_init(|| context.network.part(pod, limit)).await;
+        let limit = DRAIN_TIMEOUT.min(Duration::from_secs(grace_s) / 2);
+        drained.get_or_init(|| context.network.drain(pod, limit)).await;
     }
     if let Err(error) = context.runtime.signal(id, signal).await {
         tracing::warn!(%id, %signal, %error, "cannot signal container");
@@ -273,11 +273,11 @@ async fn try_start(
         Err(ApiFailure::Unavailable(_)) if context.mirrors.is_static(uid(pod)) => Vec::new(),
         found => found.map_err(|e| config(e.to_string()))?,
     };
-    let around = context.surroundings(&start.sandbox);
-    let env = env::resolve(pod, container, &sources, &around).map_err(|e| config(e.to_string()))?;
+    let downward = context.downward_values(&start.sandbox);
+    let env = env::resolve(pod, container, &sources, &downward).map_err(|e| config(e.to_string()))?;
     let (mounts, memory) = {
         let (pod, container, env) = (pod.clone(), container.clone(), env.clone());
-        let (directory, attempt, addresses) = (pod_directory(context, &pod), start.attempt, around.pod_ips.clone());
+        let (directory, attempt, addresses) = (pod_directory(context, &pod), start.attempt, downward.pod_ips.clone());
         let prepare = move || {
             let (mut mounts, memory) = mounts(&pod, &container, &directory, &env, attempt)?;
             let hosts = etc_hosts::mount(&pod, &container, &directory, &addresses);
@@ -295,7 +295,7 @@ async fn try_start(
         env,
         mounts,
         memory,
-        around: &around,
+        around: &downward,
         seccomp,
         processes_of: start.processes_of,
     });

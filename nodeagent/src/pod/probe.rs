@@ -176,7 +176,14 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
 }
 
 /// Takes in what became of a probe of the container `id`.
-pub(super) fn heard(state: &mut PodState, id: &str, kind: Kind, outcome: Outcome, now: Timestamp, out: &mut Out) {
+pub(super) fn handle_result(
+    state: &mut PodState,
+    id: &str,
+    kind: Kind,
+    outcome: Outcome,
+    now: Timestamp,
+    out: &mut Out,
+) {
     let is_it = |run: &Run| matches!(run, Run::Running(Running { id: known, .. }) if known == id);
     let Some(index) = state.containers.iter().position(|c| is_it(&c.run)) else { return };
     let ends = state.intent != Intent::Run;

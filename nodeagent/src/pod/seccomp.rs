@@ -8,7 +8,7 @@ use super::volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// Folder of the node's own profiles in the agent's data directory.
-const FOLDER: &str = "seccomp";
+const DIRECTORY: &str = "seccomp";
 
 /// The profile of a container in the engine's words; none for the engine's own.
 pub(super) async fn profile(context: &Context, pod: &Pod, container: &Container) -> Result<Option<String>, String> {
@@ -19,7 +19,7 @@ pub(super) async fn profile(context: &Context, pod: &Pod, container: &Container)
         "Unconfined" => Ok(Some("unconfined".to_owned())),
         "Localhost" => {
             let name = profile.localhost_profile.as_deref().unwrap_or_default();
-            let file = context.node.data_dir.join(FOLDER).join(volumes::relative(name)?);
+            let file = context.node.data_dir.join(DIRECTORY).join(volumes::relative(name)?);
             let text = tokio::fs::read_to_string(&file).await;
             text.map(Some).map_err(|e| format!("cannot load seccomp profile {:?}: {e}", file.display().to_string()))
         }

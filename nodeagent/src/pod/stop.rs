@@ -41,9 +41,9 @@ pub(super) fn stop(state: &mut PodState, kill_at: Timestamp, cause: Cause, now: 
     if !containers(state, kill_at, now, out) || state.sandbox == Sandbox::Starting {
         return;
     }
-    let patience = after(kill_at, VOLUMES_S);
-    if state.volumes == Volumes::InFlight && now < patience {
-        return out.wake(patience);
+    let deadline = after(kill_at, VOLUMES_S);
+    if state.volumes == Volumes::InFlight && now < deadline {
+        return out.wake(deadline);
     }
     let stays = matches!(cause, Cause::Failed | Cause::Settled);
     if stays && !is_evicted(state) {

@@ -126,7 +126,7 @@ pub(crate) fn spawn_with(
         delete_sent: false,
         wake: None,
         silent: reception == Reception::Orphan,
-        parted: Arc::default(),
+        drained: Arc::default(),
     };
     tokio::spawn(async move {
         task.run(pod, observed, reception).await;
@@ -173,7 +173,7 @@ struct Task {
     /// The API is told nothing (any more).
     silent: bool,
     /// Set once services lead to others, because the pod is deleted.
-    parted: Arc<OnceCell<()>>,
+    drained: Arc<OnceCell<()>>,
 }
 
 impl Task {
@@ -342,8 +342,8 @@ impl Task {
             }
             .boxed(),
             Command::Signal { id, signal } => {
-                let parted = self.parted.clone();
-                async move { perform::signal(&context, &pod, &id, &signal, &parted).await }.boxed()
+                let drained = self.drained.clone();
+                async move { perform::signal(&context, &pod, &id, &signal, &drained).await }.boxed()
             }
             Command::RemoveContainer { id } => async move {
                 if let Err(error) = context.runtime.remove(&id).await {

@@ -27,13 +27,13 @@ pub(super) async fn message(context: &Context, pod: &Pod, observed: &Observed) -
     let container = containers(pod).map(|(c, _)| c).find(|c| c.name == observed.name);
     let policy = container.and_then(|c| c.termination_message_policy.as_deref());
     if text.is_empty() && exit.code != 0 && policy == Some("FallbackToLogsOnError") {
-        text = last_words(context, &observed.id, container.is_some_and(|c| c.tty == Some(true))).await;
+        text = log_tail(context, &observed.id, container.is_some_and(|c| c.tty == Some(true))).await;
     }
     String::from_utf8_lossy(&text).into_owned()
 }
 
 /// The end of a container's log.
-async fn last_words(context: &Context, id: &str, tty: bool) -> Vec<u8> {
+async fn log_tail(context: &Context, id: &str, tty: bool) -> Vec<u8> {
     let query = LogQuery { tail_lines: Some(LOG_LIMIT.0), tty, ..LogQuery::default() };
     let mut lines = context.runtime.logs(id, &query);
     let mut text = Vec::new();

@@ -3,7 +3,7 @@
 
 pub mod manifest;
 pub mod mirror;
-pub mod roster;
+pub mod reconciler;
 pub mod source;
 
 use crate::api::{ApiFailure, Change, NodeApi};
@@ -12,12 +12,15 @@ use crate::sync::Pods;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use k8s_openapi::api::core::v1::Pod;
-use roster::{Act, Roster};
+use reconciler::{MirrorAction, Reconciler};
 use source::Sources;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
+
+#[doc(hidden)]
+pub use crate::compat::static_pods::*;
 
 /// How often it is looked whether pods have ended and mirrors are there.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -37,36 +40,37 @@ pub async fn run(context: Arc<Context>, pods: Pods, sources: Sources, changes: m
         () = &mut following => return,
         read = wanted.wait_for(Option::is_some) => if read.is_err() { return },
     }
-    let mut roster = Roster::default();
-    roster.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
+    let mut reconciler = Reconciler::default();
+    reconciler.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
     // The agent is told of them before it hears what the API has: what nobody wants then is removed.
-    let mut news = roster.settle(|_| false);
+    let mut news = reconciler.settle(|_| false);
     let mut api = context.api.watch_pods();
     let mut interval = tokio::time::interval(INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut acting: Option<BoxFuture<'static, Duration>> = None;
     let mut act_after = Instant::now();
     loop {
-        context.mirrors.set(roster.uids());
+        context.mirrors.set(reconciler.uids());
         for change in news {
             if changes.send(change).await.is_err() {
                 return;
             }
         }
-        let acts = if acting.is_none() && act_after <= Instant::now() { roster.acts() } else { Vec::new() };
-        if !acts.is_empty() {
-            acting = Some(act(context.api.clone(), context.node.name.clone(), acts).boxed());
+        let mirror_actions =
+            if acting.is_none() && act_after <= Instant::now() { reconciler.mirror_actions() } else { Vec::new() };
+        if !mirror_actions.is_empty() {
+            acting = Some(act(context.api.clone(), context.node.name.clone(), mirror_actions).boxed());
         }
         news = tokio::select! {
             change = api.next() => match change {
-                Some(change) => roster.hear(change).into_iter().collect(),
+                Some(change) => reconciler.observe(change).into_iter().collect(),
                 None => return,
             },
             _ = interval.tick() => {
                 if wanted.has_changed().unwrap_or(false) {
-                    roster.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
+                    reconciler.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
                 }
-                roster.settle(|uid| pods.get(uid).is_some())
+                reconciler.settle(|uid| pods.get(uid).is_some())
             }
             pause = pending(&mut acting) => {
                 acting = None;
@@ -86,12 +90,12 @@ async fn pending(acting: &mut Option<BoxFuture<'static, Duration>>) -> Duration 
 }
 
 /// Does it; how long to wait before there is more to do. The watch tells what came of it.
-async fn act(api: Arc<dyn NodeApi>, node: String, acts: Vec<Act>) -> Duration {
+async fn act(api: Arc<dyn NodeApi>, node: String, mirror_actions: Vec<MirrorAction>) -> Duration {
     let mut pause = PAUSE;
-    for act in acts {
+    for act in mirror_actions {
         let done = match act {
-            Act::Create(pod) => create(api.as_ref(), &pod, &node).await,
-            Act::Delete { namespace, name, uid } => api.delete_pod(&namespace, &name, &uid).await,
+            MirrorAction::Create(pod) => create(api.as_ref(), &pod, &node).await,
+            MirrorAction::Delete { namespace, name, uid } => api.delete_pod(&namespace, &name, &uid).await,
         };
         match done {
             Ok(()) | Err(ApiFailure::Gone | ApiFailure::Exists) => {}

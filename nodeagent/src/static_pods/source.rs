@@ -12,9 +12,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How often the folder is looked at.
-const FOLDER_INTERVAL: Duration = Duration::from_secs(1);
+const DIRECTORY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the page is asked for, as kubelet does it.
-const PAGE_INTERVAL: Duration = Duration::from_secs(20);
+const URL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Where manifests are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ struct Read {
 
 /// Reads manifests for `node` for ever and tells the pods they ask for. The page is remembered in `data_dir`: a node that
 /// starts while it cannot be had runs on.
-pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, told: watch::Sender<Option<Vec<Pod>>>) {
+pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: watch::Sender<Option<Vec<Pod>>>) {
     let memory = sources
         .page
         .as_ref()
@@ -64,7 +64,7 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, told: wat
                 Err(error) => tracing::warn!(folder = %folder.display(), %error, "cannot read the folder of manifests"),
             }
         }
-        tell(&told, &files, &page);
+        publish(&wanted, &files, &page);
         if let Some(address) = sources.page.as_ref().filter(|_| next_page <= Instant::now()) {
             match page::read(address).await {
                 Ok(text) => {
@@ -76,16 +76,16 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, told: wat
                 }
                 Err(error) => tracing::warn!(%error, "its pods stay as they are"),
             }
-            next_page = Instant::now() + PAGE_INTERVAL;
-            tell(&told, &files, &page);
+            next_page = Instant::now() + URL_INTERVAL;
+            publish(&wanted, &files, &page);
         }
-        tokio::time::sleep(FOLDER_INTERVAL).await;
+        tokio::time::sleep(DIRECTORY_INTERVAL).await;
     }
 }
 
-fn tell(told: &watch::Sender<Option<Vec<Pod>>>, files: &BTreeMap<String, Read>, page: &Read) {
+fn publish(wanted: &watch::Sender<Option<Vec<Pod>>>, files: &BTreeMap<String, Read>, page: &Read) {
     let pods: Vec<Pod> = files.values().chain([page]).flat_map(|read| read.pods.iter().cloned()).collect();
-    told.send_if_modified(|known| {
+    wanted.send_if_modified(|known| {
         let changed = known.as_ref() != Some(&pods);
         *known = Some(pods);
         changed

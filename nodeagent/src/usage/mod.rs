@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+#[doc(hidden)]
+pub use crate::compat::usage::*;
+
 /// One look at all counters.
 #[derive(Clone, Debug)]
 pub struct Sample {
@@ -24,7 +27,7 @@ pub struct Sample {
 }
 
 /// Measures for ever; `newest` has the last look for whoever decides by it.
-pub async fn tell(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
+pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
     let Context { api, runtime, mirrors, .. } = context.as_ref();
     let mut interval = tokio::time::interval(Duration::from_millis(USAGE_INTERVAL_MS));
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

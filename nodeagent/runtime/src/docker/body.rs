@@ -1,4 +1,4 @@
-//! Sandboxes and containers in Docker's words.
+//! Builds Docker's create requests for sandboxes and containers.
 
 use super::{pause, volumes};
 use crate::{ContainerSpec, Owner, Processes, SANDBOX, SandboxSpec, label};
@@ -7,12 +7,12 @@ use bollard::models::{
 };
 use std::collections::HashMap;
 
-/// Weight of a sandbox, which does nothing.
+/// CPU weight of a sandbox, which is idle.
 const SANDBOX_CPU_SHARES: i64 = 2;
-/// A sandbox is killed for want of memory only after everything else.
+/// The OOM killer picks a sandbox last.
 const SANDBOX_OOM_SCORE: i64 = -998;
 
-/// Name of a pod's container or sandbox; one attempt can exist only once.
+/// Name of a pod's container or sandbox. Names are unique, so an attempt can exist only once.
 pub(super) fn name(owner: &Owner, container: &str, attempt: u32) -> String {
     let Owner { pod, namespace, uid, .. } = owner;
     format!("k8s_{container}_{pod}_{namespace}_{uid}_{attempt}")
@@ -43,7 +43,7 @@ pub(super) fn labels(
     .collect()
 }
 
-/// A runtime as the engine is told of it; of its own default it is told nothing.
+/// The request's `Runtime` field; unset for the daemon's default.
 fn runtime(handler: &str) -> Option<String> {
     Some(handler.to_owned()).filter(|name| !name.is_empty())
 }
@@ -74,7 +74,7 @@ pub(super) fn sandbox(spec: &SandboxSpec, cluster: &str, node: &str, oom_floor: 
         own => own,
     };
     ContainerCreateBody {
-        // The host's network has the host's name.
+        // A host-network pod has the host's name.
         hostname: Some(hostname).filter(|_| !spec.host_network),
         domainname: Some(spec.domain.clone()).filter(|d| !spec.host_network && !spec.qualified && !d.is_empty()),
         image: Some(format!("{}:{}", pause::IMAGE.0, pause::IMAGE.1)),
@@ -84,7 +84,7 @@ pub(super) fn sandbox(spec: &SandboxSpec, cluster: &str, node: &str, oom_floor: 
         host_config: Some(HostConfig {
             runtime: runtime(&spec.handler),
             network_mode: Some(network.to_owned()),
-            // Others may join it only if it says so.
+            // Other containers can join only a shareable IPC namespace.
             ipc_mode: Some(if spec.host_ipc { "host" } else { "shareable" }.to_owned()),
             port_bindings: Some(bindings).filter(|b| !b.is_empty()),
             extra_hosts: some(spec.extra_hosts.clone()),
@@ -101,7 +101,7 @@ pub(super) fn sandbox(spec: &SandboxSpec, cluster: &str, node: &str, oom_floor: 
     }
 }
 
-/// A container to create, with the mounts of `parts` of volumes, that `handler` runs.
+/// A container to create, with the subPath mounts `parts` and the Docker runtime `handler`.
 pub(super) fn container(
     spec: &ContainerSpec,
     cluster: &str,
@@ -117,7 +117,7 @@ pub(super) fn container(
     let mut mounts: Vec<Mount> = whole().filter(|m| m.propagation != "rprivate").map(mount).collect();
     mounts.extend(parts);
     mounts.extend(spec.memory.iter().map(|m| volumes::mount(m, &spec.owner, cluster, node)));
-    // Binds make a missing directory of the host, mounts refuse it; mounts know propagation.
+    // `Binds` creates a missing host directory, which `Mounts` rejects; `Mounts` is needed for propagation.
     let binds = whole().filter(|m| m.propagation == "rprivate").map(|m| {
         let mode = if m.read_only { "ro" } else { "rw" };
         format!("{}:{}:{mode}", m.source, m.target)
@@ -149,7 +149,7 @@ pub(super) fn container(
             cpu_quota: positive(limits.cpu_quota_us),
             cpu_period: positive(limits.cpu_period_us).filter(|_| limits.cpu_quota_us > 0),
             memory: positive(limits.memory_bytes),
-            // The same as the memory limit means no swap.
+            // Equal to the memory limit, which disables swap.
             memory_swap: positive(limits.memory_bytes),
             oom_score_adj: Some(limits.oom_score_adj.max(oom_floor)),
             privileged: Some(spec.privileged),

@@ -1,17 +1,17 @@
-//! What a container has used, from its control group: <https://docs.kernel.org/admin-guide/cgroup-v2.html> and version 1.
+//! Reads a container's usage from its cgroup, v1 or v2: <https://docs.kernel.org/admin-guide/cgroup-v2.html>.
 
 use super::DockerRuntime;
 use std::path::{Path, PathBuf};
 
-/// Where control groups are.
+/// The cgroup mount point.
 pub(super) const ROOT: &str = "/sys/fs/cgroup";
 
-/// CPU time up to now and memory in use.
+/// Cumulative CPU time and current memory usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
     /// Nanoseconds.
     pub cpu_ns: u64,
-    /// Bytes, without file pages that were not used lately.
+    /// The working set: bytes without inactive file pages.
     pub memory_bytes: u64,
 }
 
@@ -90,7 +90,7 @@ pub(super) fn find(runtime: &DockerRuntime, uid: &str, id: &str) -> Option<Files
     Files::of_container(Path::new(ROOT), runtime.pod_cgroup(uid).map(|pod| pod.path()).as_deref(), id)
 }
 
-/// The number behind a name, one a line.
+/// The value of `name` in a file of `key value` lines.
 pub(super) fn field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.find(|(key, _)| *key == name).and_then(|(_, value)| value.trim().parse().ok())

@@ -197,7 +197,7 @@ async fn systemctl(command: &[&str], arguments: Vec<String>) -> io::Result<()> {
 
 /// Removes the cgroups of a cluster's nodes, or of one of them, after their containers.
 pub async fn purge(docker: &Docker, root: &str, cluster: &str, node: Option<&str>) -> Result<(), RuntimeError> {
-    let info = docker.info().await.map_err(|error| failure("engine", error))?;
+    let info = docker.info().await.map_err(|error| failure("daemon", error))?;
     let Some(hierarchy) = Hierarchy::of(&info, root) else { return Ok(()) };
     if let Some(node) = node {
         hierarchy.node(cluster, node).remove().await;

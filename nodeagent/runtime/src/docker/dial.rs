@@ -1,5 +1,5 @@
-//! Connections to a pod's ports. They are made from inside the pod's network, so that a server that listens on the
-//! pod's loop-back alone is reached too; where the agent may not enter it, they go to the pod's address.
+//! Connects to a pod's ports from inside its network namespace, which also reaches servers that listen only on
+//! loopback. If the agent may not enter the namespace, it connects to the pod's IP address.
 
 use super::process;
 use crate::{Connection, DialError, SandboxInfo};
@@ -11,12 +11,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long a connection may take to be made, in milliseconds.
+/// Connect timeout in milliseconds.
 const DIAL_TIMEOUT_MS: u64 = 10_000;
-/// Where a pod's own servers are, in the order in which they are tried.
+/// Loopback addresses, in the order in which they are tried.
 const LOOPBACKS: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
-/// Connects to `port` of the pod behind `sandbox`, wherever in the pod it is served.
+/// Connects to `port` of the pod of `sandbox`.
 pub(super) async fn dial(docker: &Docker, sandbox: &SandboxInfo, port: u16) -> Result<Box<dyn Connection>, DialError> {
     let address = if sandbox.ip.is_empty() { Ok(LOOPBACKS[0]) } else { sandbox.ip.parse() };
     let address = SocketAddr::new(address.map_err(|_| DialError(format!("no address: {:?}", sandbox.ip)))?, port);
@@ -27,7 +27,7 @@ pub(super) async fn dial(docker: &Docker, sandbox: &SandboxInfo, port: u16) -> R
     }
 }
 
-/// Connects to an address of the pod behind `sandbox`. From inside, so that no policy of the network is in the way.
+/// Connects to an address of the pod of `sandbox`, from inside so that no NetworkPolicy applies.
 pub(super) async fn reach(
     docker: &Docker,
     sandbox: &SandboxInfo,
@@ -55,29 +55,29 @@ async fn connect(
     }
 }
 
-/// The network of a container's main process.
+/// The network namespace of a container's main process.
 fn network(process: i64, container: &str) -> Option<File> {
     let namespace = File::open(format!("/proc/{process}/ns/net")).ok()?;
-    // Asked after it was opened: the process may have ended in the meantime and its number be another's.
+    // Checked after opening: the process may have exited and its PID been reused.
     process::is_in_container(process, container).then_some(namespace)
 }
 
-/// Why there is no connection from inside.
+/// Why a connection from inside the namespace failed.
 enum Inside {
-    /// The network may not be entered.
+    /// The agent may not enter the namespace.
     Closed,
-    /// Nobody answers.
+    /// The connection attempt failed.
     Refused(io::Error),
 }
 
-/// Connects in a thread of its own that ends with it: a thread that has entered a network stays there.
+/// Connects on a dedicated thread, because a thread stays in the namespace that it enters.
 async fn inside(namespace: File, addresses: Vec<SocketAddr>) -> Result<TcpStream, Inside> {
     let (answer, answered) = oneshot::channel();
     let enter_and_connect = move || {
         let result = setns(&namespace, CloneFlags::CLONE_NEWNET)
             .map_err(|_| Inside::Closed)
             .and_then(|()| connect_blocking(&addresses).map_err(Inside::Refused));
-        // Nobody waits for it any longer where the client has left.
+        // The receiver is gone if the client disconnected.
         let _ = answer.send(result);
     };
     let spawned = std::thread::Builder::new().name("dial".to_owned()).spawn(enter_and_connect);

@@ -1,4 +1,4 @@
-//! News of the engine; after every new connection the containers are to be listed again, for what was missed.
+//! Docker's event stream. Every reconnect asks for a relist, because events may have been missed.
 
 use super::{DockerRuntime, listing};
 use crate::{RuntimeEvent, label};
@@ -8,30 +8,30 @@ use futures::stream::{self, BoxStream, Stream, StreamExt};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause before an engine that does not answer is asked again.
+/// Delay before reconnecting to the daemon.
 const RECONNECT: Duration = Duration::from_millis(500);
-/// Lists also come without a reason, in case an event was lost.
+/// Interval of periodic relists, in case an event was lost.
 const RELIST: Duration = Duration::from_secs(30);
 
-/// Seconds before a new connection whose events are asked for again.
+/// A new connection replays the events of this many seconds.
 const OVERLAP_S: i64 = 2;
 
 type Raw = BoxStream<'static, Result<EventMessage, bollard::errors::Error>>;
 
-/// News of the node's containers, for ever.
+/// An endless stream of events for the node's containers.
 pub(super) fn events(runtime: DockerRuntime) -> impl Stream<Item = RuntimeEvent> + Send + 'static {
     follow(move || open(&runtime), RELIST)
 }
 
-/// What the connections tell that `connect` makes. A new list is due after each new one, and every `interval`, however
-/// much there is to hear.
+/// Streams events from the connections that `connect` opens. Emits a relist after each connect, and every `interval`
+/// however busy the stream is.
 fn follow(
     connect: impl Fn() -> Raw + Send + 'static,
     interval: Duration,
 ) -> impl Stream<Item = RuntimeEvent> + Send + 'static {
     stream::unfold((connect, None::<(Raw, Instant)>), move |(connect, heard)| async move {
         let Some((mut raw, list_at)) = heard else {
-            // The connection is made when the stream is first read, after the list: `since` closes the gap.
+            // The connection opens on the first poll, after the relist; `since` closes the gap.
             let next = (connect(), Instant::now() + interval);
             return Some((Some(RuntimeEvent::Relist), (connect, Some(next))));
         };
@@ -47,7 +47,7 @@ fn follow(
                 Some((event, (connect, Some((raw, list_at)))))
             }
             Ok(Some(Err(_)) | None) => {
-                tracing::warn!("the engine's events ended, connecting again");
+                tracing::warn!("the Docker event stream ended; reconnecting");
                 tokio::time::sleep(RECONNECT).await;
                 Some((None, (connect, None)))
             }

@@ -1,7 +1,7 @@
-//! Connections to the engine that become a process' input and output.
+//! Hijacked HTTP connections to the daemon, which carry a process's stdin and output.
 //!
-//! The engine's client library guesses from the first byte whether output is framed. A terminal's is not and may begin
-//! with any byte, so that one program's output could be taken for the length of an endless frame. Here it is known.
+//! bollard guesses from the first byte whether output is framed. TTY output is not, and may start with any byte, so it
+//! could be misread as the length of an endless frame. Here the caller says which it is.
 
 use crate::{Output, RuntimeError};
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,22 +12,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::net::UnixStream;
 use tokio_util::codec::{Decoder, FramedRead};
 
-/// Longest head of an answer, and longest reason of a refusal, in bytes.
-const ANSWER_LIMIT_BYTES: usize = 16 * 1024;
-/// What is read from the engine at once, in bytes.
+/// Size limit of a response head and of an error body, in bytes.
+const RESPONSE_LIMIT_BYTES: usize = 16 * 1024;
+/// Read buffer size in bytes.
 const READ_BYTES: usize = 32 * 1024;
-/// Length of the head before each part of framed output, in bytes.
+/// Size of a frame header in bytes.
 const HEAD_BYTES: usize = 8;
 
-/// Both directions.
+/// Both directions of a hijacked connection.
 pub(super) struct Hijacked {
-    /// What the process says.
+    /// The process's output.
     pub(super) output: BoxStream<'static, Result<Output, RuntimeError>>,
-    /// What it is told.
+    /// Its stdin.
     pub(super) input: WriteHalf<UnixStream>,
 }
 
-/// Posts `body` (JSON, may be empty) to `path` of the engine behind `socket` and takes the connection over.
+/// Posts `body` (JSON, may be empty) to `path` on the daemon's `socket` and hijacks the connection.
 pub(super) async fn hijack(socket: &Path, path: &str, body: &str, tty: bool) -> Result<Hijacked, RuntimeError> {
     let request = format!(
         "POST {path} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\n\
@@ -45,13 +45,13 @@ pub(super) async fn get(
     path: &str,
     tty: bool,
 ) -> Result<BoxStream<'static, Result<Output, RuntimeError>>, RuntimeError> {
-    // In HTTP/1.0 there are no chunks: the rest of the connection is the answer.
+    // HTTP/1.0 has no chunked encoding: the rest of the connection is the body.
     let request = format!("GET {path} HTTP/1.0\r\nHost: docker\r\n\r\n");
     let (stream, buffer) = exchange(socket, path, &request).await?;
     Ok(frames(stream, buffer, Frames { is_whole: true, ..Frames::new(tty) }))
 }
 
-/// Sends a request; gives the connection, and what was read of the body already, or the engine's refusal.
+/// Sends a request. Returns the connection and the body bytes read so far, or the daemon's error.
 pub(super) async fn exchange(socket: &Path, path: &str, request: &str) -> Result<(UnixStream, BytesMut), RuntimeError> {
     let unreachable = |error: io::Error| RuntimeError::Unreachable(error.to_string());
     let mut stream = UnixStream::connect(socket).await.map_err(unreachable)?;
@@ -59,7 +59,7 @@ pub(super) async fn exchange(socket: &Path, path: &str, request: &str) -> Result
     let mut buffer = BytesMut::new();
     let head = read_head(&mut stream, &mut buffer).await.map_err(unreachable)?;
     let (code, length) = parse_head(&head);
-    // Older engines say 200 where they hand the connection over.
+    // Older daemons respond with 200 instead of 101.
     if !matches!(code, 101 | 200) {
         return Err(refusal(code, path, read_body(&mut stream, buffer, length).await));
     }
@@ -71,8 +71,8 @@ fn frames(
     buffer: BytesMut,
     decoder: Frames,
 ) -> BoxStream<'static, Result<Output, RuntimeError>> {
-    // What came together with the head is read first: were it put into the decoder's buffer, it would wait there until
-    // more comes, and a program that has said all would seem to say nothing.
+    // Chain the bytes that arrived with the head. In the decoder's buffer they would wait for more input, and a process
+    // that has already written everything would appear silent.
     let read = AsyncReadExt::chain(io::Cursor::new(buffer), read);
     let frames = FramedRead::with_capacity(read, decoder, READ_BYTES);
     frames.map(|item| item.map_err(|error| RuntimeError::Unreachable(error.to_string()))).boxed()
@@ -84,13 +84,13 @@ async fn read_head(stream: &mut UnixStream, buffer: &mut BytesMut) -> io::Result
             let head = buffer.split_to(end + 4);
             return Ok(head.freeze());
         }
-        if buffer.len() > ANSWER_LIMIT_BYTES || stream.read_buf(buffer).await? == 0 {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the engine's answer has no end"));
+        if buffer.len() > RESPONSE_LIMIT_BYTES || stream.read_buf(buffer).await? == 0 {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "incomplete response from the Docker daemon"));
         }
     }
 }
 
-/// Status code, and length of the body where it is told.
+/// The status code and the Content-Length, 0 if absent.
 fn parse_head(head: &[u8]) -> (u16, usize) {
     let text = String::from_utf8_lossy(head);
     let mut lines = text.split("\r\n");
@@ -103,7 +103,7 @@ fn parse_head(head: &[u8]) -> (u16, usize) {
 }
 
 async fn read_body(stream: &mut UnixStream, mut buffer: BytesMut, length: usize) -> Bytes {
-    let length = length.min(ANSWER_LIMIT_BYTES);
+    let length = length.min(RESPONSE_LIMIT_BYTES);
     while buffer.len() < length && stream.read_buf(&mut buffer).await.is_ok_and(|n| n > 0) {}
     buffer.freeze()
 }
@@ -114,16 +114,16 @@ fn refusal(code: u16, path: &str, body: Bytes) -> RuntimeError {
     match (code, message) {
         (404, None) => RuntimeError::NotFound(path.to_owned()),
         (_, Some(message)) => RuntimeError::Refused(message),
-        (_, None) => RuntimeError::Refused(format!("code {code} and no reason")),
+        (_, None) => RuntimeError::Refused(format!("status {code} without a message")),
     }
 }
 
-/// Output parts as they come: framed, or a terminal's bare bytes. Long parts are passed on in pieces.
+/// Decodes framed output or raw TTY bytes. Long frames are passed on in pieces.
 struct Frames {
     tty: bool,
     /// Frames of up to [`READ_BYTES`] are passed on in one piece.
     is_whole: bool,
-    /// Stream and bytes left of the part that is being read.
+    /// Stream number and remaining bytes of the current frame.
     part: Option<(u8, usize)>,
 }
 
@@ -155,7 +155,7 @@ impl Decoder for Frames {
                 None => {
                     let stream = source[0];
                     if stream > 2 {
-                        return Err(io::Error::new(io::ErrorKind::InvalidData, "the engine's output is not framed"));
+                        return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid frame in the Docker daemon's output"));
                     }
                     source.advance(4);
                     self.part = Some((stream, source.get_u32() as usize));
@@ -167,7 +167,7 @@ impl Decoder for Frames {
     fn decode_eof(&mut self, source: &mut BytesMut) -> io::Result<Option<Output>> {
         let last = self.decode(source)?;
         if last.is_none() {
-            // Half a head that will never be whole.
+            // Discard a truncated header.
             source.clear();
         }
         Ok(last)

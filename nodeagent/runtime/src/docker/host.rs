@@ -1,13 +1,13 @@
-//! What the engine's host is.
+//! Describes the Docker host.
 
 use super::failure;
 use crate::{HostFacts, RuntimeError};
 use bollard::Docker;
 use std::path::Path;
 
-/// Facts of the engine and its host; the size of the file system is that of `data_dir`.
+/// Describes the daemon and its host. The storage size is that of the file system of `data_dir`.
 pub(super) async fn facts(docker: &Docker, data_dir: &Path) -> Result<HostFacts, RuntimeError> {
-    let info = docker.info().await.map_err(|e| failure("engine", e))?;
+    let info = docker.info().await.map_err(|e| failure("daemon", e))?;
     let architecture = match info.architecture.as_deref() {
         Some("x86_64") => "amd64".to_owned(),
         Some("aarch64") => "arm64".to_owned(),
@@ -26,7 +26,7 @@ pub(super) async fn facts(docker: &Docker, data_dir: &Path) -> Result<HostFacts,
     })
 }
 
-/// Size of the file system `path` is on, 0 where it cannot be told.
+/// Size of the file system that holds `path`; 0 if unknown.
 fn storage_bytes(path: &Path) -> i64 {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return 0 };
     let bytes = u128::from(stat.blocks()) * u128::from(stat.fragment_size());

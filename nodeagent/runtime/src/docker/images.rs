@@ -1,4 +1,4 @@
-//! Images in the engine: found, removed, and the sandbox's own, made here.
+//! Finds, lists and removes images, and loads the pause image.
 
 use super::{failure, pause};
 use crate::{ImageInfo, NamedImage, RuntimeError};
@@ -13,7 +13,7 @@ fn info(reference: &str, details: ImageInspect) -> ImageInfo {
     let tags = details.repo_tags.unwrap_or_default();
     let repository = reference.split('@').next().unwrap_or(reference);
     let name = if tags.iter().any(|t| t == reference) { Some(reference.to_owned()) } else { tags.into_iter().next() };
-    // The digest of the repository that was asked for, if a registry gave one.
+    // Prefer the digest of the requested repository.
     let digests = details.repo_digests.unwrap_or_default();
     let base = repository.rsplit_once(':').map_or(repository, |(base, _)| base);
     let same = digests.iter().find(|d| d.split('@').next() == Some(base));
@@ -27,7 +27,7 @@ fn info(reference: &str, details: ImageInspect) -> ImageInfo {
     }
 }
 
-/// The image, if the engine has it.
+/// The image, if the daemon has it.
 pub(super) async fn find(docker: &Docker, reference: &str) -> Result<Option<ImageInfo>, RuntimeError> {
     match docker.inspect_image(reference).await {
         Ok(details) => Ok(Some(info(reference, details))),
@@ -43,21 +43,21 @@ pub(super) async fn all(docker: &Docker) -> Result<Vec<NamedImage>, RuntimeError
     let all = docker.list_images(None::<ListImagesOptions>).await.map_err(|e| failure("images", e))?;
     let named = all.into_iter().map(|image| {
         let names = image.repo_tags.into_iter().chain(image.repo_digests);
-        // So the engine writes that there is no name.
+        // Docker's placeholder for a missing name.
         let names = names.filter(|name| !name.contains("<none>")).collect();
         NamedImage { names, size: image.size }
     });
     Ok(named.filter(|image| !image.names.is_empty()).collect())
 }
 
-/// ids of the images of all containers, whoever made them.
+/// Image ids of all containers on the daemon.
 pub(super) async fn in_use(docker: &Docker) -> Result<BTreeSet<String>, RuntimeError> {
     let options = ListContainersOptions { all: true, ..ListContainersOptions::default() };
     let all = docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
     Ok(all.into_iter().filter_map(|container| container.image_id).collect())
 }
 
-/// Removes a name, and the image with its last one. Never by force: the engine refuses what a container has.
+/// Removes a name, and the image with its last name. Never forced, so the daemon keeps an image that a container uses.
 pub(super) async fn remove(docker: &Docker, reference: &str) -> Result<(), RuntimeError> {
     match docker.remove_image(reference, None::<RemoveImageOptions>, None).await {
         Ok(_) => Ok(()),
@@ -68,13 +68,13 @@ pub(super) async fn remove(docker: &Docker, reference: &str) -> Result<(), Runti
     }
 }
 
-/// Makes the sandbox's image if it is not there.
-pub(super) async fn make_pause(docker: &Docker) -> Result<(), RuntimeError> {
+/// Loads the pause image if it is missing.
+pub(super) async fn ensure_pause(docker: &Docker) -> Result<(), RuntimeError> {
     let (repository, tag) = pause::IMAGE;
     if find(docker, &format!("{repository}:{tag}")).await?.is_some() {
         return Ok(());
     }
-    let architecture = docker.info().await.map_err(|e| failure("engine", e))?.architecture.unwrap_or_default();
+    let architecture = docker.info().await.map_err(|e| failure("daemon", e))?.architecture.unwrap_or_default();
     let archive = pause::archive_for(&architecture).map_err(|e| RuntimeError::Refused(e.to_string()))?;
     let load = docker.import_image(ImportImageOptions::default(), bollard::body_full(archive.into()), None);
     load.try_for_each(|_| std::future::ready(Ok(()))).await.map_err(|e| failure(repository, e))

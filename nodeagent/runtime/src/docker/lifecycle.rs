@@ -1,4 +1,4 @@
-//! Makes, starts, signals and removes containers, with as few requests as it takes.
+//! Creates, starts, signals and removes containers with as few requests as possible.
 
 use super::{DockerRuntime, body, cgroup_files, failure, listing, network, node_sandbox, sub_path, volumes};
 use crate::{
@@ -13,26 +13,26 @@ use futures::stream::{self, StreamExt};
 
 /// Containers of one pod removed at the same time.
 const REMOVALS_IN_FLIGHT: usize = 4;
-/// How often a name that is taken by what was never started is cleared and tried again.
+/// How often creation is tried when a container that never started holds the name.
 const NAME_TRIES: usize = 3;
 
-/// Something made, or found to be there already.
-enum Made {
+/// A container that was created or already existed.
+enum Creation {
     New(String),
     Old(Box<Observed>),
 }
 
-/// Makes a container under a name that can exist only once. If it is there and was started, that is the container: an
-/// agent that died after starting it finds it here. If it was never started, it is made anew.
-async fn make(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Result<Made, RuntimeError> {
+/// Creates a container under a unique name. An existing one that was started is returned, so an agent that crashed
+/// after starting it finds it again. One that was never started is recreated.
+async fn create(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Result<Creation, RuntimeError> {
     let options = CreateContainerOptions { name: Some(name.to_owned()), ..CreateContainerOptions::default() };
     for _ in 0..NAME_TRIES {
         match docker.create_container(Some(options.clone()), body.clone()).await {
-            Ok(created) => return Ok(Made::New(created.id)),
+            Ok(created) => return Ok(Creation::New(created.id)),
             Err(Error::DockerResponseServerError { status_code: 409, .. }) => {
                 match listing::inspect(docker, name).await {
                     Ok(Observed { state: RunState::Created, id, .. }) => remove(docker, &id).await?,
-                    Ok(observed) => return Ok(Made::Old(Box::new(observed))),
+                    Ok(observed) => return Ok(Creation::Old(Box::new(observed))),
                     Err(RuntimeError::NotFound(_)) => {}
                     Err(error) => return Err(error),
                 }
@@ -40,43 +40,43 @@ async fn make(docker: &Docker, name: &str, body: &ContainerCreateBody) -> Result
             Err(error) => return Err(failure(name, error)),
         }
     }
-    Err(RuntimeError::Refused(format!("the name {name} stays in use")))
+    Err(RuntimeError::Refused(format!("the container name {name} is still in use")))
 }
 
-/// Makes and starts a sandbox.
+/// Creates and starts a sandbox.
 pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -> Result<SandboxInfo, RuntimeError> {
     let docker = &runtime.docker;
     let name = body::name(&spec.owner, SANDBOX, spec.attempt);
     let mut wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
     runtime.complete_sandbox(spec, &mut wanted);
     node_sandbox::write_resolver(runtime, spec).await?;
-    let id = match make(docker, &name, &wanted).await {
-        Ok(Made::New(id)) => id,
-        Ok(Made::Old(old)) => match old.state {
+    let id = match create(docker, &name, &wanted).await {
+        Ok(Creation::New(id)) => id,
+        Ok(Creation::Old(old)) => match old.state {
             RunState::Running { .. } => {
-                // Whoever started it may not have come to this.
+                // The agent that started it may have crashed before this step.
                 network::write_name_servers(docker, &old.id, spec).await?;
                 return Ok(SandboxInfo { id: old.id, ip: old.ip, ipv6: old.ipv6 });
             }
-            // One that ended is of no use; its name is needed.
+            // An exited sandbox is useless and holds the name.
             RunState::Exited(_) | RunState::Created => {
                 remove(docker, &old.id).await?;
-                return Err(RuntimeError::Refused(format!("an ended sandbox {name} was in the way and is removed")));
+                return Err(RuntimeError::Refused(format!("removed the exited sandbox {name}, which held the name")));
             }
         },
-        // The image was removed from the engine since the agent started.
+        // The pause image was removed after the agent started.
         Err(RuntimeError::NotFound(_)) => {
             runtime.prepare().await?;
-            match make(docker, &name, &wanted).await? {
-                Made::New(id) => id,
-                Made::Old(old) => old.id,
+            match create(docker, &name, &wanted).await? {
+                Creation::New(id) => id,
+                Creation::Old(old) => old.id,
             }
         }
         Err(error) => return Err(error),
     };
     if let Err(error) = docker.start_container(&id, None).await {
         let error = failure(&id, error);
-        // Nothing is left behind that would hold ports or names.
+        // Free its host ports and its name.
         remove(docker, &id).await?;
         return Err(error);
     }
@@ -85,7 +85,7 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
     Ok(SandboxInfo { id, ip: observed.ip, ipv6: observed.ipv6 })
 }
 
-/// Makes and starts a container.
+/// Creates and starts a container.
 pub(super) async fn start_container(
     runtime: &DockerRuntime,
     spec: &ContainerSpec,
@@ -93,23 +93,23 @@ pub(super) async fn start_container(
 ) -> Result<Observed, StartError> {
     let docker = &runtime.docker;
     let name = body::name(&spec.owner, &spec.name, spec.attempt);
-    // What was opened is held until the container has started.
+    // The subPaths stay mounted until the container has started.
     let (parts, _place) = sub_path::open(runtime, spec).await.map_err(StartError::Create)?;
-    // The sandbox knows, whatever has become of the pod's class, and can be asked without the API.
+    // Ask the sandbox: this works without the API server, and after the RuntimeClass has changed.
     let handler = match spec.like_sandbox {
         true => listing::handler(docker, &spec.sandbox_id).await.map_err(StartError::Create)?,
         false => String::new(),
     };
     let mut wanted = body::container(spec, &runtime.cluster, &runtime.node, runtime.oom_floor, parts, &handler);
     runtime.complete_container(spec, devices, &mut wanted);
-    let id = match make(docker, &name, &wanted).await.map_err(StartError::Create)? {
-        Made::New(id) => id,
-        Made::Old(old) => return Ok(*old),
+    let id = match create(docker, &name, &wanted).await.map_err(StartError::Create)? {
+        Creation::New(id) => id,
+        Creation::Old(old) => return Ok(*old),
     };
     if let Err(error) = docker.start_container(&id, None).await {
         let error = failure(&id, error);
         if matches!(error, RuntimeError::Unreachable(_)) {
-            // Whether it was started is not known: the same attempt finds it again.
+            // It may have started; a retry of the same attempt finds it.
             return Err(StartError::Create(error));
         }
         let exit_code = match listing::inspect(docker, &id).await {
@@ -121,7 +121,7 @@ pub(super) async fn start_container(
     if let Some(files) = cgroup_files::find(runtime, &spec.owner.uid, &id) {
         files.kill_together();
     }
-    // It tells the start's exact time, and whether the container ended already.
+    // Inspect for the exact start time, and in case it has already exited.
     listing::inspect(docker, &id).await.map_err(StartError::Create)
 }
 
@@ -129,13 +129,13 @@ pub(super) async fn start_container(
 pub(super) async fn signal(docker: &Docker, id: &str, signal: &str) -> Result<(), RuntimeError> {
     let options = KillContainerOptions { signal: signal.to_owned() };
     match docker.kill_container(id, Some(options)).await {
-        // 409: it does not run.
+        // 409: it is not running.
         Ok(()) | Err(Error::DockerResponseServerError { status_code: 404 | 409, .. }) => Ok(()),
         Err(error) => Err(failure(id, error)),
     }
 }
 
-/// Changes the limits of a container that runs.
+/// Changes the limits of a running container.
 pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -> Result<(), RuntimeError> {
     let docker = &runtime.docker;
     // On cgroup v2 the kernel would accept the limit and kill the container.
@@ -152,7 +152,7 @@ pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -
     let body = ContainerUpdateBody {
         cpu_shares: Some(limits.cpu_shares),
         cpu_period: Some(limits.cpu_period_us),
-        // Zero would leave it as it is.
+        // Zero would leave the quota unchanged.
         cpu_quota: Some(if limits.cpu_quota_us > 0 { limits.cpu_quota_us } else { -1 }),
         memory: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
         memory_swap: Some(limits.memory_bytes).filter(|bytes| *bytes > 0),
@@ -161,17 +161,17 @@ pub(super) async fn resize(runtime: &DockerRuntime, id: &str, limits: &Limits) -
     docker.update_container(id, body).await.map_err(|e| failure(id, e))
 }
 
-/// Kills and removes.
+/// Kills and removes a container.
 pub(super) async fn remove(docker: &Docker, id: &str) -> Result<(), RuntimeError> {
     let options = RemoveContainerOptions { v: true, force: true, link: false };
     match docker.remove_container(id, Some(options)).await {
-        // 409: its removal is under way.
+        // 409: its removal is in progress.
         Ok(()) | Err(Error::DockerResponseServerError { status_code: 404 | 409, .. }) => Ok(()),
         Err(error) => Err(failure(id, error)),
     }
 }
 
-/// Removes everything of a pod, the sandbox last.
+/// Removes a pod's containers, then its sandbox, cgroup and volumes.
 pub(super) async fn remove_pod(runtime: &DockerRuntime, uid: &str) -> Result<(), RuntimeError> {
     let all = listing::list_pod(runtime, uid).await?;
     let (sandboxes, others): (Vec<Listed>, Vec<Listed>) = all.into_iter().partition(|l| l.name == SANDBOX);

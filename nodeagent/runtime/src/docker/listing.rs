@@ -1,4 +1,4 @@
-//! Containers as the engine lists and describes them.
+//! Lists and inspects containers.
 
 use super::{DockerRuntime, failure};
 use crate::{Exit, ImageInfo, Listed, Observed, Owner, RunState, RuntimeError, label};
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// Exit code of a process that was killed by SIGKILL.
 const KILLED: i64 = 137;
-/// How long after a container's end the engine may still hear that it was killed for its memory.
-const OOM_NEWS: SignedDuration = SignedDuration::from_millis(500);
-/// How often it is asked meanwhile.
+/// How long after a container's exit the daemon may still receive its OOM event.
+const OOM_EVENT_DELAY: SignedDuration = SignedDuration::from_millis(500);
+/// Poll interval while waiting for that event.
 const OOM_POLL: Duration = Duration::from_millis(50);
 
 /// The filter for containers of one node (and one pod).
@@ -63,36 +63,36 @@ pub(super) fn owner(labels: &HashMap<String, String>) -> Owner {
     }
 }
 
-/// One container in full.
+/// Inspects one container.
 pub(super) async fn inspect(docker: &Docker, id: &str) -> Result<Observed, RuntimeError> {
     loop {
         let details = docker.inspect_container(id, None).await.map_err(|e| failure(id, e))?;
-        if !has_news_to_come(&details, Timestamp::now()) {
+        if !may_be_pending_oom(&details, Timestamp::now()) {
             return Ok(observed(details));
         }
         tokio::time::sleep(OOM_POLL).await;
     }
 }
 
-/// Which of the engine's runtimes runs a container.
+/// The Docker runtime of a container.
 pub(super) async fn handler(docker: &Docker, id: &str) -> Result<String, RuntimeError> {
     let details = docker.inspect_container(id, None).await.map_err(|e| failure(id, e))?;
     Ok(details.host_config.and_then(|config| config.runtime).unwrap_or_default())
 }
 
-/// The engine hears that a container ended before it hears, if at all, that the kernel killed it for its memory. Until then
-/// a container with a limit that was killed a moment ago may have been killed for either reason.
-fn has_news_to_come(details: &ContainerInspectResponse, now: Timestamp) -> bool {
+/// Whether an OOM event may still arrive. The daemon sees the exit first, so a container with a memory limit that has
+/// just died of SIGKILL may or may not have been OOM-killed.
+fn may_be_pending_oom(details: &ContainerInspectResponse, now: Timestamp) -> bool {
     let is_limited = details.host_config.as_ref().and_then(|config| config.memory).is_some_and(|bytes| bytes > 0);
     let Some(state) = details.state.as_ref().filter(|_| is_limited) else { return false };
-    let ended = moment(state.finished_at.as_ref());
+    let ended = timestamp(state.finished_at.as_ref());
     state.status == Some(ContainerStateStatusEnum::EXITED)
         && state.exit_code == Some(KILLED)
         && state.oom_killed != Some(true)
-        && ended.is_some_and(|at| now.duration_since(at) < OOM_NEWS)
+        && ended.is_some_and(|at| now.duration_since(at) < OOM_EVENT_DELAY)
 }
 
-/// What the engine's description of a container amounts to.
+/// Converts an inspect response.
 pub(super) fn observed(details: ContainerInspectResponse) -> Observed {
     let config = details.config.unwrap_or_default();
     let labels = config.labels.unwrap_or_default();
@@ -109,7 +109,7 @@ pub(super) fn observed(details: ContainerInspectResponse) -> Observed {
         owner: owner(&labels),
         name: text(&labels, label::CONTAINER_NAME),
         attempt: text(&labels, label::RESTART_COUNT).parse().unwrap_or(0),
-        state: state(details.state.unwrap_or_default(), moment(details.created.as_ref())),
+        state: state(details.state.unwrap_or_default(), timestamp(details.created.as_ref())),
         ip: ip.unwrap_or_default(),
         ipv6: ipv6.unwrap_or_default(),
         image,
@@ -117,13 +117,13 @@ pub(super) fn observed(details: ContainerInspectResponse) -> Observed {
     }
 }
 
-/// A moment as Docker writes it; it writes year 1 for never.
-fn moment(text: Option<&String>) -> Option<Timestamp> {
+/// Parses a Docker timestamp; year 1 means never.
+fn timestamp(text: Option<&String>) -> Option<Timestamp> {
     text.and_then(|t| t.parse::<Timestamp>().ok()).filter(|t| t.as_second() > 0)
 }
 
 fn state(state: ContainerState, created_at: Option<Timestamp>) -> RunState {
-    let started_at = moment(state.started_at.as_ref());
+    let started_at = timestamp(state.started_at.as_ref());
     match (state.status, started_at) {
         (Some(ContainerStateStatusEnum::RUNNING | ContainerStateStatusEnum::PAUSED), Some(started_at)) => {
             RunState::Running { started_at }
@@ -137,7 +137,7 @@ fn state(state: ContainerState, created_at: Option<Timestamp>) -> RunState {
             oom: state.oom_killed == Some(true),
             error: state.error.unwrap_or_default(),
             started_at,
-            finished_at: moment(state.finished_at.as_ref()).or(started_at).or(created_at).unwrap_or_default(),
+            finished_at: timestamp(state.finished_at.as_ref()).or(started_at).or(created_at).unwrap_or_default(),
         }),
     }
 }
@@ -166,7 +166,7 @@ mod tests {
             };
             let host_config = Some(HostConfig { memory: Some(memory), ..HostConfig::default() });
             let details = ContainerInspectResponse { state: Some(state), host_config, ..Default::default() };
-            assert_eq!(has_news_to_come(&details, now), waits, "{memory} {code} {oom} {finished}");
+            assert_eq!(may_be_pending_oom(&details, now), waits, "{memory} {code} {oom} {finished}");
         }
     }
 }

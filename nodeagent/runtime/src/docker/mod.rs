@@ -1,4 +1,4 @@
-//! Containers through Docker's Engine API.
+//! The Docker backend, over the Engine API.
 
 use crate::{
     Connection, ContainerSpec, Counters, Devices, DialError, ExecSpec, HostCounters, HostFacts, ImageInfo, Layer,
@@ -45,7 +45,7 @@ pub use cgroups::purge as purge_cgroups;
 pub use purge::{halt, purge};
 pub use settings::{NodeConfig, Settings};
 
-/// How long one request to the engine may take until its answer begins, in seconds.
+/// Timeout for the start of the daemon's response, in seconds.
 const REQUEST_TIMEOUT_S: u64 = 120;
 
 /// Docker for one node of one cluster. Clones share the connection.
@@ -55,14 +55,14 @@ pub struct DockerRuntime {
     cluster: String,
     node: String,
     data_dir: PathBuf,
-    /// The lowest out-of-memory score its containers may have.
+    /// The lowest OOM score adjustment that its containers may have.
     oom_floor: i64,
-    /// Where the engine listens, if that is a socket of this host.
+    /// The daemon's socket, if it is a Unix socket.
     socket: Option<PathBuf>,
     settings: Settings,
 }
 
-/// Turns what bollard says into what the agent understands; `id` is what was asked about.
+/// Converts a bollard error; `id` names the subject of the request.
 fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
     use bollard::errors::Error;
     match error {
@@ -73,7 +73,7 @@ fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
     }
 }
 
-/// Connects to the engine behind `socket` (a path; Docker's default if `None`) in a version it speaks.
+/// Connects to the daemon at `socket` (Docker's default if `None`) and negotiates the API version.
 pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
     let docker = match socket {
         Some(path) => {
@@ -81,12 +81,12 @@ pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
         }
         None => Docker::connect_with_local_defaults(),
     };
-    let docker = docker.map_err(|e| failure("engine", e))?;
-    docker.negotiate_version().await.map_err(|e| failure("engine", e))
+    let docker = docker.map_err(|e| failure("daemon", e))?;
+    docker.negotiate_version().await.map_err(|e| failure("daemon", e))
 }
 
 impl DockerRuntime {
-    /// For the containers of `node` in `cluster` on `docker`; `data_dir` is on the file system whose size the node tells.
+    /// A runtime for the containers of `node` in `cluster`. The node reports the size of the file system of `data_dir`.
     pub fn new(docker: Docker, cluster: &str, node: &str, data_dir: &Path) -> Self {
         Self {
             docker,
@@ -99,20 +99,20 @@ impl DockerRuntime {
         }
     }
 
-    /// With the socket that the engine was connected to, where it is not Docker's default.
+    /// Sets the daemon's socket, if it is not Docker's default.
     pub fn with_socket(self, socket: Option<&Path>) -> Self {
         let socket = socket.map_or_else(kubus_client::host::docker_socket, |path| Some(path.to_owned()));
         Self { socket, ..self }
     }
 
-    /// With a lowest out-of-memory score, see [`oom::floor`].
+    /// Sets the lowest OOM score adjustment, see [`oom::floor`].
     pub fn with_oom_floor(self, oom_floor: i64) -> Self {
         Self { oom_floor, ..self }
     }
 
-    /// Makes the image of sandboxes if the engine does not have it. Needs no registry.
+    /// Loads the pause image if the daemon lacks it. Needs no registry.
     pub async fn prepare(&self) -> Result<(), RuntimeError> {
-        images::make_pause(&self.docker).await
+        images::ensure_pause(&self.docker).await
     }
 }
 
@@ -122,7 +122,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn ping(&self) -> BoxFuture<'_, Result<(), RuntimeError>> {
-        async move { self.docker.ping().await.map(drop).map_err(|e| failure("engine", e)) }.boxed()
+        async move { self.docker.ping().await.map(drop).map_err(|e| failure("daemon", e)) }.boxed()
     }
 
     fn counters(&self) -> BoxFuture<'_, Result<Vec<Counters>, RuntimeError>> {

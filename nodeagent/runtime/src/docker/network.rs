@@ -1,4 +1,4 @@
-//! The network of a node's pods on the engine: a bridge with the node's own range of addresses.
+//! The Docker network of a node's pods: a bridge with the node's pod CIDRs.
 
 use super::{DockerRuntime, failure};
 use crate::{NetworkSpec, PodNetwork, RuntimeError, SandboxSpec, label};
@@ -8,12 +8,12 @@ use bollard::query_parameters::ListNetworksOptions;
 use ipnet::IpNet;
 use std::collections::HashMap;
 
-/// What the engine calls a bridge that was given no name: this, and so much of its id.
+/// Docker names an unnamed bridge with this prefix and this many characters of the network id.
 const BRIDGE: (&str, usize) = ("br-", 12);
-/// Engines from this version on drop what comes to a container from other hosts, unless a network says that it may.
+/// From this major version on, Docker drops traffic routed to containers from other hosts unless the network allows it.
 const GUARDED_SINCE: u32 = 28;
 
-/// Finds or makes the network with these ranges of addresses, and removes those that the node had before.
+/// Finds or creates the network with these CIDRs, and removes the node's earlier networks.
 pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Result<PodNetwork, RuntimeError> {
     let docker = &runtime.docker;
     let ranges: String = spec.ranges.iter().map(|range| format!("-{range}").replace(['/', ':'], "-")).collect();
@@ -25,8 +25,8 @@ pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Resul
         if known == name {
             found = Some(id);
         } else if let Err(error) = remove_one(docker, &id).await {
-            // It goes with its last pod, at the agent's next start.
-            tracing::info!(%error, network = known, "a former network of the node's pods is still in use");
+            // The agent's next start removes it, once its last pod is gone.
+            tracing::info!(%error, network = known, "a previous pod network is still in use");
         }
     }
     let id = match found {
@@ -42,12 +42,12 @@ async fn create(
     spec: &NetworkSpec,
     labels: [(&str, &String); 2],
 ) -> Result<String, RuntimeError> {
-    // The agent masquerades, and only what leaves the cluster.
+    // The agent does the masquerading, and only for traffic that leaves the cluster.
     let mut options = HashMap::from([
         ("com.docker.network.bridge.enable_ip_masquerade".to_owned(), "false".to_owned()),
         ("com.docker.network.driver.mtu".to_owned(), spec.mtu.to_string()),
     ]);
-    let version = docker.version().await.map_err(|e| failure("engine", e))?.version.unwrap_or_default();
+    let version = docker.version().await.map_err(|e| failure("daemon", e))?.version.unwrap_or_default();
     if version.split('.').next().and_then(|major| major.parse().ok()).unwrap_or(0) >= GUARDED_SINCE {
         for family in ["ipv4", "ipv6"] {
             options.insert(format!("com.docker.network.bridge.gateway_mode_{family}"), "nat-unprotected".to_owned());
@@ -77,7 +77,7 @@ async fn remove_one(docker: &Docker, id: &str) -> Result<(), RuntimeError> {
     docker.remove_network(id).await.map_err(|e| failure(id, e))
 }
 
-/// Removes the networks with these labels; their containers are gone.
+/// Removes the networks with these labels. Their containers must be gone.
 pub(super) async fn remove(docker: &Docker, labels: Vec<String>) -> Result<(), RuntimeError> {
     for (id, _) in list(docker, labels).await? {
         match remove_one(docker, &id).await {
@@ -88,22 +88,22 @@ pub(super) async fn remove(docker: &Docker, labels: Vec<String>) -> Result<(), R
     Ok(())
 }
 
-/// Lets a sandbox on such a network ask the name servers it should. The engine puts one of its own before them, which
-/// knows containers by name; that is written over, as every agent of Kubernetes does on Docker.
+/// Overwrites the sandbox's `resolv.conf`. On a user-defined network Docker points it at its embedded DNS server, which
+/// resolves container names. Kubernetes' Docker integrations do the same.
 pub(super) async fn write_name_servers(docker: &Docker, id: &str, spec: &SandboxSpec) -> Result<(), RuntimeError> {
     if spec.network.is_empty() || spec.host_network || spec.dns_servers.is_empty() {
         return Ok(());
     }
     let details = docker.inspect_container(id, None).await.map_err(|e| failure(id, e))?;
     let path = details.resolv_conf_path.unwrap_or_default();
-    // In place: containers have this very file.
+    // Write in place: containers have this inode mounted.
     if let Err(error) = tokio::fs::write(&path, name_servers(spec)).await {
-        tracing::warn!(%error, path, "a pod asks for names by way of the engine");
+        tracing::warn!(%error, path, "cannot write the pod's resolv.conf; it uses Docker's embedded DNS server");
     }
     Ok(())
 }
 
-/// What stands in `/etc/resolv.conf`.
+/// The contents of `/etc/resolv.conf`.
 pub(super) fn name_servers(spec: &SandboxSpec) -> String {
     let mut text = String::new();
     if !spec.dns_search.is_empty() {

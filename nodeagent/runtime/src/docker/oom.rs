@@ -1,24 +1,23 @@
-//! Whether the engine may protect a container from the kernel's out-of-memory killer: lowering a process' score takes
-//! CAP_SYS_RESOURCE, which an engine that itself runs in a container may lack, and then such a container cannot start.
+//! Detects whether the daemon may lower a container's OOM score. That needs CAP_SYS_RESOURCE, which a daemon that runs
+//! in a container may lack; such a container would then fail to start.
 
 use std::path::Path;
 use tokio::net::UnixStream;
 
 /// Bit of CAP_SYS_RESOURCE in a capability set, see capabilities(7).
 const SYS_RESOURCE: u32 = 24;
-/// The lowest score there is.
+/// The lowest OOM score adjustment.
 const LOWEST: i64 = -1_000;
 
-/// The lowest score that containers of the engine behind `socket` may have. An engine that cannot be looked
-/// at, from within a container above all, is taken for one that may lower none: a pod that starts without protection is
-/// better than one that never starts.
+/// The lowest OOM score adjustment for containers of the daemon at `socket`. If its capabilities cannot be read,
+/// typically from inside a container, this is 0: an unprotected pod is better than one that never starts.
 pub async fn floor(socket: Option<&Path>) -> i64 {
     let socket = socket.map(Path::to_owned).or_else(kubus_client::host::docker_socket);
-    let engine = async {
+    let daemon = async {
         let peer = UnixStream::connect(socket?).await.ok()?.peer_cred().ok()?.pid()?;
         std::fs::read_to_string(format!("/proc/{peer}/status")).ok()
     };
-    match engine.await.as_deref().and_then(may_lower) {
+    match daemon.await.as_deref().and_then(may_lower) {
         Some(true) => LOWEST,
         Some(false) | None => 0,
     }

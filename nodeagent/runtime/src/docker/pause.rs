@@ -1,20 +1,20 @@
-//! The sandbox's only program: it holds the pod's namespaces, reaps orphans and ends on SIGTERM.
+//! The pause binary: it holds the pod's namespaces, reaps orphans and exits on SIGTERM.
 //!
-//! A sandbox must start where no registry can be reached, so the image is made here from these bytes. They are what GNU
-//! `as` and `objcopy -O binary -j .text` make of `pause.s` beside this file: a whole static ELF program for x86-64 Linux.
-//! As process 1 it gets no signal it does not ask for; it blocks them all and waits for them instead, without handlers.
+//! A sandbox must start without a registry, so its image is built here from these bytes. They are a complete static
+//! Linux ELF binary, the output of GNU `as` and `objcopy -O binary -j .text` for `pause.s` beside this file. PID 1
+//! receives no signals by default; the binary blocks them all and waits for them instead of installing handlers.
 
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-/// Where the program is in its image.
+/// The binary's path in the image.
 pub const PATH: &str = "/pause";
 /// Name and tag of the image.
 pub const IMAGE: (&str, &str) = ("kubus/pause", "1");
-/// Architecture the program is for, as Docker's `info` names it.
+/// Architecture of [`PROGRAM`], as `docker info` names it.
 pub const ARCHITECTURE: &str = "x86_64";
 
-/// The program.
+/// The x86-64 binary.
 #[rustfmt::skip]
 pub const PROGRAM: [u8; 198] = [
     0x7f, 0x45, 0x4c, 0x46, 0x02, 0x01, 0x01, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x02, 0x00, 0x3e, 0x00,
@@ -61,8 +61,8 @@ fn append(archive: &mut tar::Builder<Vec<u8>>, name: &str, mode: u32, content: &
     archive.append_data(&mut header, name, content)
 }
 
-/// The image as `docker load` takes it. It has no time in it, so every agent makes the same image and those that start
-/// at the same moment do not replace each other's.
+/// The image as an archive for `docker load`. It is reproducible, so agents that start at the same time do not replace
+/// each other's image.
 pub fn archive() -> std::io::Result<Vec<u8>> {
     archive_for(ARCHITECTURE)
 }

@@ -1,23 +1,22 @@
-//! Processes of containers as the host sees them. The agent sees them where it runs on the engine's host.
+//! Container processes by their host PIDs, for an agent that runs on the Docker host.
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid};
 
-/// Whether a process of this host belongs to a container. Numbers of processes are used again, so that whoever acts on
-/// one asks first.
+/// Whether a process belongs to a container. PIDs are reused, so check this before acting on one.
 pub(super) fn is_in_container(process: i64, container: &str) -> bool {
     let groups = std::fs::read_to_string(format!("/proc/{process}/cgroup")).unwrap_or_default();
     process > 0 && !container.is_empty() && groups.contains(container)
 }
 
-/// Kills a process that was started in a container, and what it started and did not put into groups of their own.
+/// Kills a process in a container, with its process group if it leads one.
 pub(super) fn kill_in_container(process: i64, container: &str) {
     let Some(pid) = i32::try_from(process).ok().map(Pid::from_raw) else { return };
     if !is_in_container(process, container) {
         return;
     }
     let leads = getpgid(Some(pid)).is_ok_and(|group| group == pid);
-    // One that has ended by itself is what was wanted.
+    // It may have exited already.
     let _ = if leads { killpg(pid, Signal::SIGKILL) } else { kill(pid, Signal::SIGKILL) };
 }
 

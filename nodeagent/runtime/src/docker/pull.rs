@@ -59,7 +59,7 @@ pub(super) async fn pull(
     }
     match images::find(&runtime.docker, reference).await {
         Ok(Some(image)) => Ok(image),
-        Ok(None) => Err(PullError::Refused(format!("the engine has no image {reference} after its pull"))),
+        Ok(None) => Err(PullError::Refused(format!("the Docker daemon has no image {reference} after pulling it"))),
         Err(error) => Err(PullError::Refused(error.to_string())),
     }
 }

@@ -1,4 +1,4 @@
-//! What is done to all containers of a cluster or a node at once: removal at its end, a power cut.
+//! Removes or kills all containers of a cluster or a node.
 
 use super::{lifecycle, listing, network, volumes};
 use crate::{Listed, RuntimeError, label};
@@ -9,7 +9,7 @@ use std::collections::HashMap;
 /// Containers handled at the same time.
 const IN_FLIGHT: usize = 8;
 
-/// Kills and removes every container of `cluster` (of one `node`, if given) on `docker`; how many there were.
+/// Kills and removes every container of `cluster`, or of one `node`. Returns their number.
 pub async fn purge(docker: &Docker, cluster: &str, node: Option<&str>) -> Result<usize, RuntimeError> {
     let all = listed(docker, cluster, node).await?;
     let count = each(all, |container| async move { lifecycle::remove(docker, &container.id).await }).await?;
@@ -18,8 +18,8 @@ pub async fn purge(docker: &Docker, cluster: &str, node: Option<&str>) -> Result
     Ok(count)
 }
 
-/// Kills every running container of `cluster` (of one `node`, if given) and leaves what is left of it, as a power cut
-/// does; how many there were.
+/// Kills every running container of `cluster`, or of one `node`, without removing it, like a power failure. Returns
+/// their number.
 pub async fn halt(docker: &Docker, cluster: &str, node: Option<&str>) -> Result<usize, RuntimeError> {
     let running: Vec<Listed> = listed(docker, cluster, node).await?.into_iter().filter(|l| l.running).collect();
     each(running, |container| async move { lifecycle::signal(docker, &container.id, "KILL").await }).await

@@ -1,4 +1,4 @@
-//! Logs, exec and attach. What nobody reads is not read from the engine either, so the writer waits.
+//! Logs, exec and attach. Output is read from the daemon only as fast as the client reads it.
 
 use super::hijack::{Hijacked, get, hijack};
 use super::{DockerRuntime, failure, process};
@@ -10,9 +10,9 @@ use bollard::query_parameters::{AttachContainerOptions, LogsOptions, ResizeConta
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::time::Duration;
 
-/// First pause before the engine is asked again whether a process has ended, in milliseconds; it doubles.
+/// Initial interval in milliseconds for polling whether a process has exited; it doubles.
 const EXIT_POLL_MS: u64 = 5;
-/// Longest such pause, in milliseconds.
+/// The longest such interval, in milliseconds.
 const EXIT_POLL_LIMIT_MS: u64 = 500;
 
 fn output(id: &str, item: Result<LogOutput, bollard::errors::Error>) -> Result<Output, RuntimeError> {
@@ -81,11 +81,11 @@ pub(super) async fn exec(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -> 
             let items = items.map(move |item| output(&about, item)).boxed();
             Ok(Session { id: SessionId::Exec(exec), output: items, input })
         }
-        StartExecResults::Detached => Err(RuntimeError::Refused("the engine detached the process".to_owned())),
+        StartExecResults::Detached => Err(RuntimeError::Refused("the Docker daemon detached the process".to_owned())),
     }
 }
 
-/// Attaches to a container's main process; `spec.tty` says whether that is on a terminal.
+/// Attaches to a container's main process; `spec.tty` says whether that has a TTY.
 pub(super) async fn attach(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -> Result<Session, RuntimeError> {
     let docker = &runtime.docker;
     let ExecSpec { stdin, stdout, stderr, tty, .. } = *spec;
@@ -93,7 +93,7 @@ pub(super) async fn attach(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -
         let version = docker.client_version();
         let path = format!(
             "/v{version}/containers/{id}/attach?stream=true&stdin={stdin}&stdout={stdout}&stderr={}",
-            // A terminal has one output; the engine wants to hear of both.
+            // A TTY has one output stream, but the daemon needs both to be requested.
             stderr || tty
         );
         let Hijacked { output, input } = hijack(socket, &path, "", tty).await?;
@@ -106,7 +106,7 @@ pub(super) async fn attach(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -
     Ok(Session { id: SessionId::Attach(id.to_owned()), output: items, input: attached.input })
 }
 
-/// Kills the process of a session whose client has left; a container's own process goes on.
+/// Kills the process of an exec session whose client disconnected. An attached main process keeps running.
 pub(super) async fn abandon(docker: &Docker, id: &SessionId) -> Result<(), RuntimeError> {
     let SessionId::Exec(exec) = id else { return Ok(()) };
     let details = docker.inspect_exec(exec).await.map_err(|e| failure(exec, e))?;
@@ -135,7 +135,7 @@ pub(super) async fn exit_code(docker: &Docker, id: &SessionId) -> Result<Option<
     let SessionId::Exec(exec) = id else { return Ok(None) };
     let mut pause = Duration::from_millis(EXIT_POLL_MS);
     loop {
-        // The engine may say that the output has ended before it knows that the process has.
+        // The output may end before the daemon has seen the process exit.
         let details = docker.inspect_exec(exec).await.map_err(|e| failure(exec, e))?;
         if details.running != Some(true) {
             return Ok(details.exit_code.and_then(|c| i32::try_from(c).ok()));

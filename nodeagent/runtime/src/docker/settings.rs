@@ -58,11 +58,11 @@ impl Default for Settings {
 }
 
 impl DockerRuntime {
-    /// Prepares the daemon for the node's pods, which together may use the host's memory less `reserved_bytes`.
+    /// Prepares the daemon for the node's pods, and limits them to the host's memory less the reservation.
     pub async fn configure(mut self, config: &NodeConfig) -> Result<Self, RuntimeError> {
         let reserved_bytes = config.reserved_memory_bytes;
         self.prepare().await?;
-        let info = self.docker.info().await.map_err(|error| failure("engine", error))?;
+        let info = self.docker.info().await.map_err(|error| failure("daemon", error))?;
         let has = |name: &str| info.security_options.iter().flatten().any(|option| option.starts_with(name));
         let logs_to_files = matches!(info.logging_driver.as_deref(), Some("json-file" | "local"));
         self.settings = Settings {

@@ -34,7 +34,7 @@ async fn rows(runtime: &DockerRuntime, container: ContainerSummary) -> Vec<Stati
         ..pod.clone()
     };
     let Some(files) = cgroup_files::find(runtime, &row.owner.uid, &row.id) else {
-        let reading = usage::ask(&runtime.docker, &row.id).await;
+        let reading = usage::query_daemon(&runtime.docker, &row.id).await;
         return reading
             .map(|reading| Statistics { cpu_ns: reading.cpu_ns, working_set_bytes: reading.memory_bytes, ..row })
             .into_iter()

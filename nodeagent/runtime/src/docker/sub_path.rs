@@ -1,5 +1,5 @@
-//! Parts of volumes. Containers may change where a path in their volume leads, at any moment between a look at it and the
-//! engine's mount. So a part is opened without ever leaving the volume, and the engine is given just what was opened.
+//! subPath mounts. A container can swap in a symlink between a check of the path and Docker's mount. So the subPath is
+//! opened without leaving the volume, and Docker is given a bind mount of the opened file.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>
 
 use super::{DockerRuntime, body, volumes};
@@ -16,88 +16,90 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Where parts are mounted while their container starts. Not among the agent's files: whoever removes those must not come
-/// into a volume that way.
-const PLACES: &str = "/run/kubus";
-/// From this version of their interface on (Docker 26) engines open parts by themselves.
-const ENGINE_OPENS: ClientVersion = ClientVersion { major_version: 1, minor_version: 45 };
+/// Where subPaths are mounted while their container starts. It is outside the data directory, so that a recursive
+/// removal of that cannot reach into a volume.
+const STAGING_ROOT: &str = "/run/kubus";
+/// From this API version on (Docker 26), the daemon can open subPaths itself.
+const DAEMON_SUBPATH_VERSION: ClientVersion = ClientVersion { major_version: 1, minor_version: 45 };
 
-/// Where the parts of one container are mounted. They go when it is dropped; a container that has started has its own.
-pub(super) struct Place(PathBuf);
+/// Holds one container's subPath mounts, and unmounts them when dropped. A started container has its own copies.
+pub(super) struct StagingDir(PathBuf);
 
-impl Drop for Place {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         clear(&self.0);
     }
 }
 
-/// The mounts of the parts of volumes that a container has, and what is to be kept until it has started.
+/// Returns a container's subPath mounts, and a guard to hold until it has started.
 pub(super) async fn open(
     runtime: &DockerRuntime,
     spec: &ContainerSpec,
-) -> Result<(Vec<Mount>, Option<Place>), RuntimeError> {
+) -> Result<(Vec<Mount>, Option<StagingDir>), RuntimeError> {
     let wanted: Vec<BindMount> = spec.mounts.iter().filter(|mount| !mount.part.is_empty()).cloned().collect();
     if wanted.is_empty() {
         return Ok((Vec::new(), None));
     }
-    let (place, parts) = (Place(place(&spec.owner.uid, &spec.name)), wanted.clone());
-    let holding = tokio::task::spawn_blocking(move || hold(&place.0, &parts).map(|()| place));
+    let (staging, parts) = (StagingDir(staging(&spec.owner.uid, &spec.name)), wanted.clone());
+    let holding = tokio::task::spawn_blocking(move || hold(&staging.0, &parts).map(|()| staging));
     match holding.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
-        Ok(place) => {
-            let source = |index: usize| place.0.join(index.to_string()).display().to_string();
+        Ok(staging) => {
+            let source = |index: usize| staging.0.join(index.to_string()).display().to_string();
             let held = wanted.into_iter().enumerate().map(|(index, part)| BindMount { source: source(index), ..part });
             let mounts = held.map(|part| body::mount(&part)).collect();
-            Ok((mounts, Some(place)))
+            Ok((mounts, Some(staging)))
         }
-        // An agent that is no root, or that is in a container, may not mount.
+        // An agent that is not root, or runs in a container, may not mount.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            if runtime.docker.client_version() < ENGINE_OPENS {
-                let needed = "it takes a node agent that runs as root on the engine's host, or Docker 26";
+            if runtime.docker.client_version() < DAEMON_SUBPATH_VERSION {
+                let needed = "run the node agent as root on the Docker host, or upgrade to Docker 26";
                 return Err(RuntimeError::SubPath(format!("{error}; {needed}")));
             }
-            let left = |part: &BindMount| leave_to_engine(part, &spec.owner, &runtime.cluster, &runtime.node);
+            let left = |part: &BindMount| daemon_mount(part, &spec.owner, &runtime.cluster, &runtime.node);
             Ok((wanted.iter().map(left).collect(), None))
         }
         Err(error) => Err(RuntimeError::SubPath(error.to_string())),
     }
 }
 
-fn place(uid: &str, container: &str) -> PathBuf {
-    Path::new(PLACES).join(format!("{uid}_{container}"))
+fn staging(uid: &str, container: &str) -> PathBuf {
+    Path::new(STAGING_ROOT).join(format!("{uid}_{container}"))
 }
 
-/// Takes off what an agent left of a pod that was killed while a container started.
+/// Unmounts what an agent left behind if it was killed while a container of the pod was starting.
 pub(super) fn forget(uid: &str) {
     let prefix = format!("{uid}_");
-    let places = fs::read_dir(PLACES).into_iter().flatten().flatten();
+    let places = fs::read_dir(STAGING_ROOT).into_iter().flatten().flatten();
     let left = places.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
     left.for_each(|entry| clear(&entry.path()));
 }
 
-/// Takes off whatever is mounted at a place, with all that is in it.
-fn clear(place: &Path) {
-    // Where mounts are shared, what is mounted within a part would go from its volume too.
-    while set(place, MsFlags::MS_PRIVATE | MsFlags::MS_REC).is_ok() && umount2(place, MntFlags::MNT_DETACH).is_ok() {}
-    // Mostly there is none.
-    let _ = fs::remove_dir(place);
+/// Unmounts a staging directory recursively and removes it.
+fn clear(staging: &Path) {
+    // With shared propagation, mounts inside a subPath would also disappear from its volume.
+    while set(staging, MsFlags::MS_PRIVATE | MsFlags::MS_REC).is_ok() && umount2(staging, MntFlags::MNT_DETACH).is_ok()
+    {
+    }
+    // Usually it does not exist.
+    let _ = fs::remove_dir(staging);
 }
 
-/// Says with whom a mount is shared.
-fn set(place: &Path, flags: MsFlags) -> nix::Result<()> {
-    mount(None::<&str>, place, None::<&str>, flags, None::<&str>)
+/// Sets the propagation type of a mount.
+fn set(staging: &Path, flags: MsFlags) -> nix::Result<()> {
+    mount(None::<&str>, staging, None::<&str>, flags, None::<&str>)
 }
 
-/// Mounts each of the parts at the place, by its number.
-fn hold(place: &Path, parts: &[BindMount]) -> io::Result<()> {
+/// Mounts each subPath in the staging directory, named by its index.
+fn hold(staging: &Path, parts: &[BindMount]) -> io::Result<()> {
     let found: Vec<File> = parts.iter().map(|part| find(&part.source, &part.part)).collect::<io::Result<_>>()?;
-    clear(place);
-    fs::create_dir_all(place)?;
-    // In a file system of its own: an engine that does not see this agent's mounts finds nothing here and says so, where
-    // it would take an empty folder for the part.
-    mount(Some("tmpfs"), place, Some("tmpfs"), MsFlags::empty(), Some("mode=711"))?;
-    set(place, MsFlags::MS_PRIVATE)?;
+    clear(staging);
+    fs::create_dir_all(staging)?;
+    // Use a separate file system: a daemon that does not see this agent's mounts then reports a missing path instead of
+    // mounting an empty directory.
+    mount(Some("tmpfs"), staging, Some("tmpfs"), MsFlags::empty(), Some("mode=711"))?;
+    set(staging, MsFlags::MS_PRIVATE)?;
     for (index, part) in found.iter().enumerate() {
-        let (opened, at) = (format!("/proc/self/fd/{}", part.as_raw_fd()), place.join(index.to_string()));
+        let (opened, at) = (format!("/proc/self/fd/{}", part.as_raw_fd()), staging.join(index.to_string()));
         if part.metadata()?.is_dir() {
             fs::create_dir(&at)?
         } else {
@@ -108,8 +110,8 @@ fn hold(place: &Path, parts: &[BindMount]) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens a part of the volume `root`. Links are followed within the volume; directories that are missing are made, with the
-/// rights of the volume itself.
+/// Opens a subPath of the volume `root`. Symlinks are followed within the volume. Missing directories are created with
+/// the volume's permissions.
 fn find(root: &str, part: &str) -> io::Result<File> {
     let opened = || -> io::Result<File> {
         let volume = File::options().read(true).custom_flags(OFlag::O_PATH.bits()).open(root)?;
@@ -142,14 +144,14 @@ fn find(root: &str, part: &str) -> io::Result<File> {
     })
 }
 
-/// Opens a path of a volume; the kernel sees to it that no link on the way leads out.
+/// Opens a path in a volume; the kernel rejects symlinks that escape it.
 fn within(volume: &File, path: &Path, flags: OFlag) -> nix::Result<File> {
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     openat2(volume, path, OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(resolve)).map(File::from)
 }
 
-/// The mount of a part that the engine opens by itself, out of a volume of its own that is the pod's.
-fn leave_to_engine(part: &BindMount, owner: &Owner, cluster: &str, node: &str) -> Mount {
+/// A mount for which the daemon opens the subPath, through a Docker volume that belongs to the pod.
+fn daemon_mount(part: &BindMount, owner: &Owner, cluster: &str, node: &str) -> Mount {
     let name = format!("kubus_{}_{:x}", owner.uid, kubus_proto::names::fnv32a(part.source.as_bytes()));
     let options = [("type", "none"), ("o", "bind"), ("device", part.source.as_str())];
     let volume = volumes::volume(&name, options, owner, cluster, node);
@@ -197,7 +199,7 @@ mod tests {
     #[test]
     fn what_was_opened_stays_whatever_a_container_puts_in_its_place() {
         let folder = tempfile::tempdir().expect("folder");
-        let (root, place) = (folder.path().join("v"), Place(folder.path().join("place")));
+        let (root, staging) = (folder.path().join("v"), StagingDir(folder.path().join("place")));
         fs::create_dir_all(root.join("x/disk")).expect("made");
         // Something is mounted within the part, and mounts are shared, as they are on most hosts.
         let nothing = None::<&str>;
@@ -208,12 +210,12 @@ mod tests {
         fs::write(root.join("x/disk/own"), "").expect("written");
         let (source, target) = (root.display().to_string(), "/x".to_owned());
         let part = BindMount { source, part: "x".to_owned(), target, read_only: false, propagation: "rprivate" };
-        hold(&place.0, &[part]).expect("held");
+        hold(&staging.0, &[part]).expect("held");
         fs::rename(root.join("x"), root.join("y")).expect("moved");
         symlink("/", root.join("x")).expect("linked");
-        let is_held = place.0.join("0/disk/own").exists();
-        let at = place.0.clone();
-        drop(place);
+        let is_held = staging.0.join("0/disk/own").exists();
+        let at = staging.0.clone();
+        drop(staging);
         let is_whole = !at.exists() && root.join("y/disk/own").exists();
         clear(&root.join("y/disk"));
         clear(&root);
@@ -224,7 +226,7 @@ mod tests {
     fn an_engine_that_opens_parts_gets_the_volume_and_the_path() {
         let (source, target) = ("/srv/v".to_owned(), "/x".to_owned());
         let part = BindMount { source, part: "a/b".to_owned(), target, read_only: true, propagation: "rprivate" };
-        let mount = leave_to_engine(&part, &Owner { uid: "u".to_owned(), ..Owner::default() }, "c", "n");
+        let mount = daemon_mount(&part, &Owner { uid: "u".to_owned(), ..Owner::default() }, "c", "n");
         let options = mount.volume_options.expect("options");
         let driver = options.driver_config.and_then(|driver| driver.options).expect("a driver");
         assert_eq!((options.subpath.as_deref(), driver["device"].as_str()), (Some("a/b"), "/srv/v"));

@@ -1,4 +1,4 @@
-//! What containers and their host have used.
+//! Resource usage of containers and their host.
 
 use super::{DockerRuntime, cgroup_files, failure, listing};
 use crate::disk_usage;
@@ -10,12 +10,12 @@ use kubus_proto::usage::DiskUsage;
 use std::collections::HashMap;
 use std::path::Path;
 
-/// Containers looked at at the same time.
+/// Containers that are read concurrently.
 const IN_FLIGHT: usize = 8;
 /// Length of a tick in `/proc/stat`, which is the same on all Linux systems, in nanoseconds.
 const TICK_NS: u64 = 10_000_000;
 
-/// Every running container of a Kubus node on this engine, be it this node or another one.
+/// Usage of the running containers of every Kubus node on this daemon.
 pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, RuntimeError> {
     let filters = HashMap::from([("label".to_owned(), vec![label::CLUSTER.to_owned(), label::POD_UID.to_owned()])]);
     let options = ListContainersOptions { filters: Some(filters), ..ListContainersOptions::default() };
@@ -28,7 +28,7 @@ pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, R
         let files = cgroup_files::Files::of_container(Path::new(cgroup_files::ROOT), pod.as_deref(), &id);
         let reading = match files.and_then(|files| files.reading()) {
             Some(reading) => reading,
-            None => ask(&runtime.docker, &id).await?,
+            None => query_daemon(&runtime.docker, &id).await?,
         };
         let is = |key: &str, value: &str| labels.get(key).is_some_and(|known| known == value);
         Some(Counters {
@@ -40,12 +40,12 @@ pub(super) async fn counters(runtime: &DockerRuntime) -> Result<Vec<Counters>, R
             memory_bytes: reading.memory_bytes,
         })
     });
-    // One that has ended meanwhile uses nothing.
+    // Containers that have exited meanwhile are left out.
     Ok(stream::iter(readings).buffer_unordered(IN_FLIGHT).filter_map(std::future::ready).collect().await)
 }
 
-/// What the engine says, for an agent that does not see the engine's control groups.
-pub(super) async fn ask(docker: &Docker, id: &str) -> Option<cgroup_files::Reading> {
+/// Reads the daemon's statistics, for an agent that cannot see the cgroups.
+pub(super) async fn query_daemon(docker: &Docker, id: &str) -> Option<cgroup_files::Reading> {
     let options = StatsOptions { stream: false, one_shot: true };
     let stats = Box::pin(docker.stats(id, Some(options))).next().await?.ok()?;
     let memory = stats.memory_stats.unwrap_or_default();
@@ -57,12 +57,12 @@ pub(super) async fn ask(docker: &Docker, id: &str) -> Option<cgroup_files::Readi
     })
 }
 
-/// What each container of the node has written: its own layer, and its log where the agent sees it.
+/// Disk usage of each container of the node: its writable layer, and its log if the agent can see it.
 pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, RuntimeError> {
     let filters = Some(listing::filters(runtime, None));
     let options = ListContainersOptions { all: true, size: true, filters, ..ListContainersOptions::default() };
     let all = runtime.docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
-    let root = runtime.docker.info().await.map_err(|e| failure("engine", e))?.docker_root_dir.unwrap_or_default();
+    let root = runtime.docker.info().await.map_err(|e| failure("daemon", e))?.docker_root_dir.unwrap_or_default();
     let measure = move || {
         let layers = all.into_iter().filter_map(|container| {
             let (id, labels) = (container.id?, container.labels.unwrap_or_default());
@@ -78,9 +78,9 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
     tokio::task::spawn_blocking(measure).await.map_err(|e| RuntimeError::Unreachable(e.to_string()))
 }
 
-/// The engine's host, which is the agent's, with the disks of pods' files and of images.
+/// Usage of the host, which the agent and the daemon share, and of the disks for pod files and images.
 pub(super) async fn host(runtime: &DockerRuntime) -> Result<HostCounters, RuntimeError> {
-    let info = runtime.docker.info().await.map_err(|e| failure("engine", e))?;
+    let info = runtime.docker.info().await.map_err(|e| failure("daemon", e))?;
     let images = info.docker_root_dir.unwrap_or_default();
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let (memory_bytes, memory_available_bytes) = memory(&read("/proc/meminfo"));
@@ -108,7 +108,7 @@ fn disk(path: &Path) -> Option<DiskUsage> {
     })
 }
 
-/// Time that all processors together have worked, out of `/proc/stat`.
+/// Total busy time of all CPUs, from `/proc/stat`.
 fn busy_ns(stat: &str) -> u64 {
     let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
     let ticks: Vec<u64> = line.split_whitespace().filter_map(|ticks| ticks.parse().ok()).collect();
@@ -117,14 +117,14 @@ fn busy_ns(stat: &str) -> u64 {
     busy.sum::<u64>().saturating_mul(TICK_NS)
 }
 
-/// Processes that there can be, and that can still be started, out of `pid_max` and `/proc/loadavg`.
+/// The PID limit and the number of unused PIDs, from `pid_max` and `/proc/loadavg`.
 fn processes(limit: &str, load: &str) -> (u64, u64) {
     let limit = limit.trim().parse().unwrap_or(0);
     let running = load.split_whitespace().nth(3).and_then(|counts| counts.split_once('/')?.1.parse().ok());
     running.map_or((0, 0), |running: u64| (limit, limit.saturating_sub(running)))
 }
 
-/// All memory and what can still be had of it, out of `/proc/meminfo`.
+/// Total and available memory, from `/proc/meminfo`.
 fn memory(meminfo: &str) -> (u64, u64) {
     let kibibytes = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

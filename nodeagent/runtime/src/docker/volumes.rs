@@ -1,5 +1,5 @@
-//! Volumes in memory: Docker volumes of the type tmpfs, which a pod's sandbox holds for its containers and which are empty
-//! as soon as nobody does.
+//! Docker volumes of a pod. A tmpfs volume loses its contents when no container has it mounted, so the sandbox keeps it
+//! mounted.
 
 use super::failure;
 use crate::{MemoryMount, MemoryVolume, Owner, RuntimeError, label};
@@ -9,24 +9,24 @@ use bollard::models::{Mount, MountType, MountVolumeOptions, MountVolumeOptionsDr
 use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptions};
 use std::collections::HashMap;
 
-/// Where the sandbox has them.
+/// Where the sandbox mounts tmpfs volumes.
 const IN_SANDBOX: &str = "/volumes";
 
-/// The mount that keeps a volume for the time of its sandbox.
+/// The mount that keeps a volume alive as long as the sandbox.
 pub(super) fn held(volume: &MemoryVolume, owner: &Owner, cluster: &str, node: &str) -> Mount {
     let target = format!("{IN_SANDBOX}/{}", volume.name);
     mount(&MemoryMount { volume: volume.clone(), target, read_only: false }, owner, cluster, node)
 }
 
-/// A mount of a volume in memory, which is made where it is not there yet.
+/// A mount of a tmpfs volume, which Docker creates if necessary.
 pub(super) fn mount(mount: &MemoryMount, owner: &Owner, cluster: &str, node: &str) -> Mount {
     let size = match mount.volume.size_bytes {
         0 => String::new(),
         bytes => format!(",size={bytes}"),
     };
-    let rights = mount.volume.group.map_or_else(|| "mode=1777".to_owned(), |group| format!("mode=2777,gid={group}"));
-    let rights = format!("{rights}{size}");
-    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", rights.as_str())];
+    let mode = mount.volume.group.map_or_else(|| "mode=1777".to_owned(), |group| format!("mode=2777,gid={group}"));
+    let mode = format!("{mode}{size}");
+    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", mode.as_str())];
     Mount {
         target: Some(mount.target.clone()),
         read_only: Some(mount.read_only),
@@ -34,7 +34,7 @@ pub(super) fn mount(mount: &MemoryMount, owner: &Owner, cluster: &str, node: &st
     }
 }
 
-/// A volume of the engine for one pod, still without its place in a container. It goes with the pod.
+/// A mount of a Docker volume, without its target. The labels let it be removed with the pod.
 pub(super) fn volume(name: &str, options: [(&str, &str); 3], owner: &Owner, cluster: &str, node: &str) -> Mount {
     let text = |pairs: &[(&str, &str)]| -> HashMap<String, String> {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

@@ -1,5 +1,5 @@
-//! Containers that are only pretended, for thousands of nodes in one process: delays instead of work, and programs that
-//! run for ever unless their command says `sleep N` or `exit N`.
+//! A simulated runtime, for thousands of nodes in one process. Operations are only delays, and containers run forever
+//! unless their command contains `sleep N` or `exit N`.
 
 use crate::{
     Connection, ContainerSpec, Counters, DialError, ExecSpec, Exit, HostCounters, HostFacts, ImageInfo, Layer, Limits,
@@ -23,15 +23,15 @@ mod session;
 
 pub use program::Program;
 
-/// Events a slow reader may lag behind before it has to list again.
+/// Events that a slow reader may lag behind before it must relist.
 const EVENT_LAG_LIMIT: usize = 1_024;
-/// Image name that cannot be pulled, as a real one with a typing error cannot.
+/// Pulls of images with this in their name fail, like those of a mistyped name.
 const MISSING_IMAGE: &str = "missing";
-/// Name of images that are not on the host before they are pulled; all others are.
+/// Images with this in their name must be pulled; all others are already present.
 const REMOTE_IMAGE: &str = "remote";
-/// Size of the pretended disk.
+/// Size of the simulated disk.
 const DISK_BYTES: u64 = 100 << 30;
-/// Files it can hold.
+/// Its inodes.
 const DISK_INODES: u64 = 1 << 20;
 
 /// How the simulation behaves.
@@ -39,19 +39,19 @@ const DISK_INODES: u64 = 1 << 20;
 pub struct SimConfig {
     /// Time a start takes.
     pub start_delay: Duration,
-    /// Time from the start of a container to the answer that tells of it.
+    /// Time between a container's start and the response that reports it.
     pub answer_delay: Duration,
-    /// Time from SIGTERM to the end.
+    /// Time from SIGTERM to the exit.
     pub stop_delay: Duration,
-    /// Makes container ids and addresses; the same seed gives the same ones.
+    /// Seed for container ids and IP addresses.
     pub seed: u64,
-    /// Logical processors of the pretended host.
+    /// Logical CPUs of the simulated host.
     pub cpus: i64,
-    /// Memory of the pretended host in bytes.
+    /// Memory of the simulated host in bytes.
     pub memory_bytes: i64,
 }
 
-/// A pretended engine. Clones share it, so an agent that is started again finds its containers.
+/// A simulated daemon. Clones share its state, so a restarted agent finds its containers.
 #[derive(Clone)]
 pub struct SimRuntime {
     config: SimConfig,
@@ -64,9 +64,9 @@ struct State {
     containers: BTreeMap<String, Observed>,
     count: u64,
     starts: BTreeMap<String, u64>,
-    /// Exit codes of processes whose clients have not asked for them yet.
+    /// Exit codes that have not been collected yet, by session.
     sessions: BTreeMap<String, i32>,
-    /// What the host says of itself, where a test has its own idea of it.
+    /// Host counters set by a test.
     host: Option<HostCounters>,
     /// Memory that containers use, by pod and container.
     memory: BTreeMap<(String, String), u64>,
@@ -75,7 +75,7 @@ struct State {
 }
 
 impl SimRuntime {
-    /// An engine without containers.
+    /// A runtime without containers.
     pub fn new(config: SimConfig) -> Self {
         Self { config, state: Arc::default(), events: broadcast::channel(EVENT_LAG_LIMIT).0 }
     }
@@ -84,22 +84,22 @@ impl SimRuntime {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How often each container name was really started, for tests that nothing is started twice.
+    /// How often each container was started, so that tests can detect a double start.
     pub fn starts(&self) -> BTreeMap<String, u64> {
         self.state().starts.clone()
     }
 
-    /// How many processes were started in containers and are not over, for tests that nothing is left behind.
+    /// The number of open exec sessions, so that tests can detect leaks.
     pub fn sessions(&self) -> usize {
         self.state().sessions.len()
     }
 
-    /// Lets the host say this of itself from now on.
+    /// Overrides the host's counters.
     pub fn set_host(&self, host: HostCounters) {
         self.state().host = Some(host);
     }
 
-    /// Lets a container of a pod use so much memory, in bytes.
+    /// Sets a container's memory usage in bytes.
     pub fn set_memory(&self, pod: &str, container: &str, bytes: u64) {
         self.state().memory.insert((pod.to_owned(), container.to_owned()), bytes);
     }
@@ -118,9 +118,9 @@ impl SimRuntime {
         (format!("{mixed:016x}{n:048x}"), ip)
     }
 
-    /// The container of that name, if it was made before; else a new one. Names are unique, as an engine's are: of two
-    /// starts at once the later finds what the earlier made.
-    async fn make(
+    /// Finds or creates a container; the flag is true if it is new. Names are unique as in Docker, so the later of two
+    /// concurrent starts finds the earlier one's container.
+    async fn create(
         &self,
         owner: &super::Owner,
         name: &str,
@@ -158,7 +158,7 @@ impl SimRuntime {
         (made, true)
     }
 
-    /// Ends a container after `delay` if it still runs then.
+    /// Makes a container exit after `delay`, if it is still running.
     fn end_later(&self, id: &str, delay: Duration, code: i32) {
         let (runtime, id) = (self.clone(), id.to_owned());
         tokio::spawn(async move {
@@ -167,7 +167,7 @@ impl SimRuntime {
         });
     }
 
-    /// Ends a container that runs, now, as if its process had exited with `code`.
+    /// Makes a running container exit with `code`.
     pub fn end(&self, id: &str, code: i32) {
         let uid = {
             let mut state = self.state();
@@ -182,7 +182,7 @@ impl SimRuntime {
             });
             container.owner.uid.clone()
         };
-        // Nobody listens while the agent is down; it lists when it comes back.
+        // There is no receiver while the agent is down; it relists when it restarts.
         let _ = self.events.send(RuntimeEvent::Changed { uid, id: id.to_owned() });
     }
 }
@@ -315,7 +315,7 @@ impl Runtime for SimRuntime {
 
     fn start_sandbox<'a>(&'a self, spec: &'a SandboxSpec) -> BoxFuture<'a, Result<SandboxInfo, RuntimeError>> {
         async move {
-            let (made, _) = self.make(&spec.owner, SANDBOX, spec.attempt, ImageInfo::default(), "").await;
+            let (made, _) = self.create(&spec.owner, SANDBOX, spec.attempt, ImageInfo::default(), "").await;
             Ok(SandboxInfo { id: made.id, ip: made.ip, ipv6: made.ipv6 })
         }
         .boxed()
@@ -324,7 +324,7 @@ impl Runtime for SimRuntime {
     fn start_container<'a>(&'a self, spec: &'a ContainerSpec) -> BoxFuture<'a, Result<Observed, StartError>> {
         async move {
             let image = ImageInfo { id: spec.image.clone(), ..ImageInfo::default() };
-            let (made, new) = self.make(&spec.owner, &spec.name, spec.attempt, image, &spec.hash).await;
+            let (made, new) = self.create(&spec.owner, &spec.name, spec.attempt, image, &spec.hash).await;
             if new && let Program::Ends { after, code } = Program::of(&spec.command, &spec.args) {
                 self.end_later(&made.id, after, code);
             }

@@ -1,13 +1,13 @@
-//! What a pretended program does, read from its command.
+//! Derives a simulated process's behaviour from its command line.
 
 use std::time::Duration;
 
-/// A program's life.
+/// The behaviour of a simulated process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// Runs until it is told to stop.
+    /// Runs until it is stopped.
     Runs,
-    /// Ends by itself.
+    /// Exits by itself.
     Ends {
         /// How long it runs.
         after: Duration,
@@ -17,8 +17,8 @@ pub enum Program {
 }
 
 impl Program {
-    /// Of a command line: every `sleep N` (seconds) adds to its life and the first `exit N` ends it; `true`, `false` and
-    /// `echo` as the whole program end at once. A `sleep infinity` or a loop runs for ever.
+    /// Parses a command line. Each `sleep N` adds N seconds and the first `exit N` ends it; the commands `true`,
+    /// `false` and `echo` exit at once. `sleep infinity` and loops run forever.
     pub fn of(command: &[String], args: &[String]) -> Self {
         let line = command.iter().chain(args).map(String::as_str).collect::<Vec<_>>().join(" ");
         let words: Vec<&str> = line.split(|c: char| c.is_whitespace() || c == ';').filter(|w| !w.is_empty()).collect();

@@ -1,5 +1,4 @@
-//! Processes and connections that are only pretended, with input and output that are real: `cat`, `echo`, `yes`, and
-//! programs that end by themselves.
+//! Simulated processes and connections with real I/O: `cat`, `echo`, `yes`, and commands that exit by themselves.
 
 use super::Program;
 use crate::{Connection, ExecSpec, Output, RuntimeError, Session, SessionId};
@@ -9,16 +8,16 @@ use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 
-/// Bytes that may wait in a pretended pipe.
+/// Capacity of a simulated pipe.
 const PIPE_BYTES: usize = 64 * 1024;
-/// What `yes` says at once.
+/// One chunk of `yes` output.
 const YES: &[u8] = &[b'y'; 4 * 1024];
-/// Bytes of a request that a pretended web server reads.
+/// Bytes of a request that the simulated web server reads.
 const REQUEST_BYTES: usize = 1024;
-/// What it answers.
+/// Its response.
 const HEALTHY: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 
-/// A pretended process and the exit code it will have.
+/// A simulated process and its eventual exit code.
 pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
     let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
     let words: Vec<&str> = spec.command.iter().map(String::as_str).collect();
@@ -36,25 +35,25 @@ pub(super) fn exec(id: String, spec: &ExecSpec) -> (Session, i32) {
     (Session { id: SessionId::Exec(id), output, input: Box::pin(writer) }, code)
 }
 
-/// A container's main process, which says what it is told.
+/// A main process that echoes its input.
 pub(super) fn attach(id: &str) -> Session {
     let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
     Session { id: SessionId::Attach(id.to_owned()), output: echo(reader), input: Box::pin(writer) }
 }
 
-/// A connection that says what it is told.
+/// A connection to an echo server.
 pub(super) fn dial() -> Box<dyn Connection> {
     let (reader, writer) = tokio::io::simplex(PIPE_BYTES);
     Box::new(tokio::io::join(reader, writer))
 }
 
-/// A connection to a web server that is fine whatever it is asked.
+/// A connection to a web server that responds with 200 to any request.
 pub(super) fn web_server() -> Box<dyn Connection> {
     let (client, mut server) = tokio::io::duplex(REQUEST_BYTES);
     tokio::spawn(async move {
         let mut request = [0; REQUEST_BYTES];
         if server.read(&mut request).await.is_ok_and(|bytes| bytes > 0) {
-            // A client that has left wants no answer.
+            // The client may have disconnected.
             let _ = server.write_all(HEALTHY).await;
         }
     });

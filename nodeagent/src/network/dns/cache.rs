@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 /// Answers that are kept, at most.
 const LIMIT: usize = 10_000;
 /// Longest time that an answer is kept: names change before their time is up.
-const LONGEST: Duration = Duration::from_secs(30);
+const MAX_TTL: Duration = Duration::from_secs(30);
 
 /// Answers by their questions, without the ids of both.
 #[derive(Debug, Default)]
 pub struct Cache {
-    answers: HashMap<Vec<u8>, Answer>,
+    answers: HashMap<Vec<u8>, Entry>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Entry {
     message: Message,
     /// How long it was; written anew it may be longer than its client takes.
     length: usize,
@@ -27,10 +27,10 @@ struct Answer {
 
 impl Cache {
     /// The answer to a question that was answered a while ago.
-    pub fn find(&self, question: &[u8], now: Instant) -> Option<Vec<u8>> {
-        let answer = self.answers.get(question.get(2..)?).filter(|answer| answer.until > now)?;
+    pub fn find(&self, query: &[u8], now: Instant) -> Option<Vec<u8>> {
+        let answer = self.answers.get(query.get(2..)?).filter(|answer| answer.until > now)?;
         let mut message = answer.message.clone();
-        message.metadata.id = u16::from_be_bytes([*question.first()?, *question.get(1)?]);
+        message.metadata.id = u16::from_be_bytes([*query.first()?, *query.get(1)?]);
         let age_s = u32::try_from(now.saturating_duration_since(answer.since).as_secs()).unwrap_or(u32::MAX);
         for records in [&mut message.answers, &mut message.authorities, &mut message.additionals] {
             records.iter_mut().for_each(|record| record.ttl = record.ttl.saturating_sub(age_s));
@@ -39,22 +39,22 @@ impl Cache {
     }
 
     /// Keeps an answer, where it is one to be kept.
-    pub fn keep(&mut self, question: &[u8], answer: &[u8], now: Instant) {
-        let (Some(key), Ok(message)) = (question.get(2..), Message::from_vec(answer)) else { return };
-        let Some(life) = life(&message) else { return };
+    pub fn keep(&mut self, query: &[u8], answer: &[u8], now: Instant) {
+        let (Some(key), Ok(message)) = (query.get(2..), Message::from_vec(answer)) else { return };
+        let Some(ttl) = ttl(&message) else { return };
         if self.answers.len() >= LIMIT {
             self.answers.retain(|_, answer| answer.until > now);
         }
         if self.answers.len() < LIMIT {
             let length = answer.len();
-            self.answers.insert(key.to_vec(), Answer { message, length, since: now, until: now + life });
+            self.answers.insert(key.to_vec(), Entry { message, length, since: now, until: now + ttl });
         }
     }
 }
 
 /// How long an answer holds; none where it does not answer anything. That a name is not there holds as long as its zone says.
 /// <https://www.rfc-editor.org/rfc/rfc2308>
-fn life(message: &Message) -> Option<Duration> {
+fn ttl(message: &Message) -> Option<Duration> {
     let holds = matches!(message.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
     if !holds || message.metadata.truncation {
         return None;
@@ -67,7 +67,7 @@ fn life(message: &Message) -> Option<Duration> {
         Some(shortest) => shortest,
         None => message.authorities.iter().find_map(absence)?,
     };
-    Some(Duration::from_secs(seconds.into()).min(LONGEST)).filter(|life| !life.is_zero())
+    Some(Duration::from_secs(seconds.into()).min(MAX_TTL)).filter(|ttl| !ttl.is_zero())
 }
 
 #[cfg(test)]
@@ -87,11 +87,11 @@ mod tests {
     #[test]
     fn answers_are_kept_as_long_as_they_say() {
         let name = Name::from_ascii("example.com.").expect("a name");
-        let question = |id: u16| {
-            let mut question = Message::query();
-            question.metadata.id = id;
-            question.add_query(Query::query(name.clone(), RecordType::A));
-            question.to_vec().expect("a message")
+        let query = |id: u16| {
+            let mut query = Message::query();
+            query.metadata.id = id;
+            query.add_query(Query::query(name.clone(), RecordType::A));
+            query.to_vec().expect("a message")
         };
         let address = |ttl| Record::from_rdata(name.clone(), ttl, RData::A(A::new(192, 0, 2, 1)));
         let zone =
@@ -105,8 +105,8 @@ mod tests {
             (ResponseCode::ServFail, vec![], vec![zone.clone()], 0),
         ] {
             let (mut cache, now) = (Cache::default(), Instant::now());
-            cache.keep(&question(1), &message(1, code, answers, authorities), now);
-            let at = |second: u64| cache.find(&question(2), now + Duration::from_secs(second));
+            cache.keep(&query(1), &message(1, code, answers, authorities), now);
+            let at = |second: u64| cache.find(&query(2), now + Duration::from_secs(second));
             assert_eq!(at(seconds), None);
             let Some(last) = seconds.checked_sub(1) else { continue };
             let found = Message::from_vec(&at(last).expect("an answer")).expect("a message");

@@ -3,37 +3,40 @@
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>
 
 mod cache;
-pub mod directory;
-pub mod names;
-mod outside;
+mod forwarder;
+pub mod records;
 pub(super) mod server;
 mod settings;
 mod upstream;
+pub mod zone;
 
-use directory::Directory;
-use names::{Names, Reply, Wanted};
-use outside::Outside;
+use forwarder::Forwarder;
+use records::{Lookup, QueryType, Records};
 use std::sync::{PoisonError, RwLock};
+use zone::Zone;
+
+#[doc(hidden)]
+pub use crate::compat::dns::*;
 
 /// Where the host says whom it asks.
 pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// What the node's name server knows.
 #[derive(Debug, Default)]
-pub(super) struct Knowledge {
-    cluster: RwLock<Directory>,
+pub(super) struct DnsState {
+    cluster: RwLock<Zone>,
     /// Everything else.
-    pub(super) outside: Outside,
+    pub(super) forwarder: Forwarder,
 }
 
-impl Knowledge {
+impl DnsState {
     /// Makes the names of a service these; none where it is gone.
-    pub(super) fn set(&self, service: super::seen::Key, names: Option<Names>) {
+    pub(super) fn set(&self, service: super::cache::Key, names: Option<Records>) {
         self.cluster.write().unwrap_or_else(PoisonError::into_inner).set(service, names);
     }
 
     /// What the cluster says of a name.
-    fn reply(&self, name: &str, wanted: Wanted) -> Reply {
-        self.cluster.read().unwrap_or_else(PoisonError::into_inner).reply(name, wanted)
+    fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
+        self.cluster.read().unwrap_or_else(PoisonError::into_inner).lookup(name, wanted)
     }
 }

@@ -1,7 +1,7 @@
 //! The node's name server, over UDP and TCP on one port.
 
-use super::Knowledge;
-use super::names::{Meaning, Reply, Wanted};
+use super::DnsState;
+use super::records::{Lookup, QueryType, RecordData};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -17,7 +17,7 @@ use tokio::task::{Id, JoinSet};
 /// How long clients may keep an answer, in seconds: short, since services come and go.
 const TTL_S: u32 = 5;
 /// Questions answered at the same time; more wait.
-const QUESTIONS_LIMIT: usize = 1_024;
+const QUERIES_LIMIT: usize = 1_024;
 /// Connections by TCP at the same time; more wait.
 const CONNECTIONS_LIMIT: usize = 512;
 /// Those of one client; more are closed, so that no pod takes them all.
@@ -25,38 +25,38 @@ const CLIENT_CONNECTIONS_LIMIT: usize = 64;
 /// Largest message over UDP where a client does not say that it takes more.
 const DATAGRAM_LIMIT: usize = 512;
 /// How long a TCP client may be silent, and how long it may take nothing of its answer.
-const SILENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest chain of aliases that is followed.
 const ALIAS_LIMIT: usize = 8;
 
 /// Begins to answer; gives the port.
-pub async fn start(names: Arc<Knowledge>) -> std::io::Result<u16> {
+pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
     let tcp = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     let port = tcp.local_addr()?.port();
     let udp = Arc::new(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).await?);
-    let permits = Arc::new(Semaphore::new(QUESTIONS_LIMIT));
+    let permits = Arc::new(Semaphore::new(QUERIES_LIMIT));
     tokio::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
     tokio::spawn(serve_connections(tcp, names, permits));
     Ok(port)
 }
 
-async fn serve_datagrams(socket: Arc<UdpSocket>, names: Arc<Knowledge>, permits: Arc<Semaphore>) {
+async fn serve_datagrams(socket: Arc<UdpSocket>, names: Arc<DnsState>, permits: Arc<Semaphore>) {
     let mut buffer = vec![0; 65_535];
     loop {
         // An error is one client's: its port was closed before the answer came.
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        let (question, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
+        let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
         tokio::spawn(async move {
             let _permit = permit;
-            if let Some(answer) = answer(&question, &names, false).await {
+            if let Some(answer) = answer(&request, &names, false).await {
                 let _ = socket.send_to(&answer, client).await;
             }
         });
     }
 }
 
-async fn serve_connections(listener: TcpListener, names: Arc<Knowledge>, permits: Arc<Semaphore>) {
+async fn serve_connections(listener: TcpListener, names: Arc<DnsState>, permits: Arc<Semaphore>) {
     let (mut connections, mut clients) = (JoinSet::new(), HashMap::<Id, IpAddr>::new());
     loop {
         tokio::select! {
@@ -84,66 +84,66 @@ async fn serve_connections(listener: TcpListener, names: Arc<Knowledge>, permits
     }
 }
 
-async fn serve_connection(mut stream: TcpStream, names: &Knowledge, permits: &Semaphore) -> std::io::Result<()> {
-    while let Ok(length) = tokio::time::timeout(SILENCE, stream.read_u16()).await {
-        let mut question = vec![0; usize::from(length?)];
-        tokio::time::timeout(SILENCE, stream.read_exact(&mut question)).await??;
+async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Semaphore) -> std::io::Result<()> {
+    while let Ok(length) = tokio::time::timeout(IDLE_TIMEOUT, stream.read_u16()).await {
+        let mut request = vec![0; usize::from(length?)];
+        tokio::time::timeout(IDLE_TIMEOUT, stream.read_exact(&mut request)).await??;
         // Whoever is silent between questions keeps nobody else from asking.
         let permit = permits.acquire().await;
-        let Some(answer) = answer(&question, names, true).await else { return Ok(()) };
+        let Some(answer) = answer(&request, names, true).await else { return Ok(()) };
         drop(permit);
         let length = u16::try_from(answer.len()).unwrap_or(u16::MAX);
         let message = [&length.to_be_bytes()[..], &answer].concat();
-        tokio::time::timeout(SILENCE, stream.write_all(&message)).await??;
+        tokio::time::timeout(IDLE_TIMEOUT, stream.write_all(&message)).await??;
     }
     Ok(())
 }
 
 /// The answer to a message; none to what is no question.
-async fn answer(bytes: &[u8], names: &Knowledge, stream: bool) -> Option<Vec<u8>> {
+async fn answer(bytes: &[u8], names: &DnsState, stream: bool) -> Option<Vec<u8>> {
     let message = Message::from_vec(bytes).ok()?;
     let query = message.queries.first()?;
-    let reply = names.reply(&query.name().to_ascii(), wanted(query.query_type()));
-    if reply == Reply::Foreign {
-        return match names.outside.ask(&query.name().to_ascii(), bytes, stream).await {
+    let lookup = names.lookup(&query.name().to_ascii(), wanted(query.query_type()));
+    if lookup == Lookup::Foreign {
+        return match names.forwarder.forward(&query.name().to_ascii(), bytes, stream).await {
             Some(answer) => Some(answer),
             None => respond(&message, ResponseCode::ServFail, Vec::new(), stream),
         };
     }
-    let (code, records) = match reply {
-        Reply::Known(mut meanings) => {
+    let (code, records) = match lookup {
+        Lookup::Known(mut found) => {
             // Most clients take the first of them: it is another one each time, as ids are.
-            let first = usize::from(message.metadata.id).checked_rem(meanings.len()).unwrap_or(0);
-            meanings.rotate_left(first);
-            (ResponseCode::NoError, records(query.name(), &meanings))
+            let first = usize::from(message.metadata.id).checked_rem(found.len()).unwrap_or(0);
+            found.rotate_left(first);
+            (ResponseCode::NoError, records(query.name(), &found))
         }
-        Reply::Unknown | Reply::Foreign => (ResponseCode::NXDomain, Vec::new()),
+        Lookup::Unknown | Lookup::Foreign => (ResponseCode::NXDomain, Vec::new()),
     };
     let records = follow_aliases(records, query.query_type(), names).await;
     respond(&message, code, records, stream)
 }
 
-fn wanted(kind: RecordType) -> Wanted {
+fn wanted(kind: RecordType) -> QueryType {
     match kind {
-        RecordType::A => Wanted::Address,
-        RecordType::AAAA => Wanted::Ipv6Address,
-        RecordType::SRV => Wanted::Port,
-        RecordType::PTR => Wanted::Name,
-        _ => Wanted::Other,
+        RecordType::A => QueryType::Address,
+        RecordType::AAAA => QueryType::Ipv6Address,
+        RecordType::SRV => QueryType::Port,
+        RecordType::PTR => QueryType::Name,
+        _ => QueryType::Other,
     }
 }
 
-fn respond(question: &Message, code: ResponseCode, answers: Vec<Record>, stream: bool) -> Option<Vec<u8>> {
-    let mut response = Message::response(question.metadata.id, question.metadata.op_code);
+fn respond(request: &Message, code: ResponseCode, answers: Vec<Record>, stream: bool) -> Option<Vec<u8>> {
+    let mut response = Message::response(request.metadata.id, request.metadata.op_code);
     response.metadata.response_code = code;
     response.metadata.authoritative = code != ResponseCode::ServFail;
-    response.metadata.recursion_desired = question.metadata.recursion_desired;
+    response.metadata.recursion_desired = request.metadata.recursion_desired;
     response.metadata.recursion_available = true;
-    response.queries.clone_from(&question.queries);
+    response.queries.clone_from(&request.queries);
     response.answers = answers;
     let whole = response.to_vec().ok()?;
     let limit =
-        question.edns.as_ref().map_or(DATAGRAM_LIMIT, |edns| usize::from(edns.max_payload()).max(DATAGRAM_LIMIT));
+        request.edns.as_ref().map_or(DATAGRAM_LIMIT, |edns| usize::from(edns.max_payload()).max(DATAGRAM_LIMIT));
     if stream || whole.len() <= limit {
         return Some(whole);
     }
@@ -165,29 +165,29 @@ fn respond(question: &Message, code: ResponseCode, answers: Vec<Record>, stream:
     Some(part)
 }
 
-fn records(name: &Name, meanings: &[Meaning]) -> Vec<Record> {
-    let data = |meaning: &Meaning| {
+fn records(name: &Name, found: &[RecordData]) -> Vec<Record> {
+    let data = |data: &RecordData| {
         let other = |text: &str| Name::from_ascii(format!("{text}.")).ok();
-        Some(match meaning {
-            Meaning::Address(IpAddr::V4(address)) => RData::A(A(*address)),
-            Meaning::Address(IpAddr::V6(address)) => RData::AAAA(AAAA(*address)),
-            Meaning::Alias(to) => RData::CNAME(CNAME(other(to)?)),
-            Meaning::Port(port, host) => RData::SRV(SRV::new(0, 100, *port, other(host)?)),
-            Meaning::Name(name) => RData::PTR(PTR(other(name)?)),
+        Some(match data {
+            RecordData::Address(IpAddr::V4(address)) => RData::A(A(*address)),
+            RecordData::Address(IpAddr::V6(address)) => RData::AAAA(AAAA(*address)),
+            RecordData::Alias(to) => RData::CNAME(CNAME(other(to)?)),
+            RecordData::Port(port, host) => RData::SRV(SRV::new(0, 100, *port, other(host)?)),
+            RecordData::Name(name) => RData::PTR(PTR(other(name)?)),
         })
     };
-    meanings.iter().filter_map(data).map(|data| Record::from_rdata(name.clone(), TTL_S, data)).collect()
+    found.iter().filter_map(data).map(|data| Record::from_rdata(name.clone(), TTL_S, data)).collect()
 }
 
 /// Adds what the name behind an alias stands for, in the cluster or outside.
-async fn follow_aliases(mut records: Vec<Record>, kind: RecordType, names: &Knowledge) -> Vec<Record> {
+async fn follow_aliases(mut records: Vec<Record>, kind: RecordType, names: &DnsState) -> Vec<Record> {
     for _ in 0..ALIAS_LIMIT {
         let Some(RData::CNAME(CNAME(target))) = records.last().map(|record| record.data.clone()) else { break };
-        let reply = names.reply(&target.to_ascii(), wanted(kind));
-        let more = match reply {
-            Reply::Known(meanings) => self::records(&target, &meanings),
-            Reply::Unknown => Vec::new(),
-            Reply::Foreign => names.outside.look_up(&target, kind).await,
+        let lookup = names.lookup(&target.to_ascii(), wanted(kind));
+        let more = match lookup {
+            Lookup::Known(found) => self::records(&target, &found),
+            Lookup::Unknown => Vec::new(),
+            Lookup::Foreign => names.forwarder.look_up(&target, kind).await,
         };
         if more.is_empty() {
             break;
@@ -205,7 +205,7 @@ fn local(port: u16) -> std::net::SocketAddr {
 
 #[cfg(test)]
 mod tests {
-    use super::super::names::Names;
+    use super::super::records::Records;
     use super::super::upstream;
     use super::*;
     use hickory_proto::op::Query;
@@ -218,7 +218,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_keeps_connections_leaves_others_theirs() {
-        let port = start(Arc::new(Knowledge::default())).await.expect("a port");
+        let port = start(Arc::new(DnsState::default())).await.expect("a port");
         let connect = async |client: [u8; 4]| {
             let socket = TcpSocket::new_v4().expect("a socket");
             socket.bind(SocketAddr::from((client, 0))).expect("an address");
@@ -229,12 +229,12 @@ mod tests {
             held.push(connect([127, 0, 0, 1]).await);
         }
         let mut more = connect([127, 0, 0, 1]).await;
-        let closed = tokio::time::timeout(SILENCE / 2, more.read_u8()).await.expect("it is closed at once");
+        let closed = tokio::time::timeout(IDLE_TIMEOUT / 2, more.read_u8()).await.expect("it is closed at once");
         assert!(closed.is_err(), "{closed:?}");
 
-        let mut question = Message::query();
-        question.add_query(Query::query(Name::from_ascii("a.b.cluster.local.").expect("a name"), RecordType::A));
-        let bytes = question.to_vec().expect("a message");
+        let mut request = Message::query();
+        request.add_query(Query::query(Name::from_ascii("a.b.cluster.local.").expect("a name"), RecordType::A));
+        let bytes = request.to_vec().expect("a message");
         let mut other = connect([127, 0, 0, 2]).await;
         other.write_u16(u16::try_from(bytes.len()).expect("short")).await.expect("sent");
         other.write_all(&bytes).await.expect("sent");
@@ -251,15 +251,15 @@ mod tests {
             serde_json::from_value(json!({"metadata": {}, "addressType": "IPv4", "endpoints": endpoints}))
                 .expect("a slice");
         let key = ("default".to_owned(), "many".to_owned());
-        let known = Arc::new(Knowledge::default());
-        known.set(key.clone(), Some(Names::new([&service], &[(key, vec![&slice])].into())));
+        let known = Arc::new(DnsState::default());
+        known.set(key.clone(), Some(Records::new([&service], &[(key, vec![&slice])].into())));
         let name = Name::from_ascii("many.default.svc.cluster.local.").expect("a name");
         let mut found = Vec::new();
         for (id, stream) in [(7, false), (7, true), (8, true)] {
-            let mut question = Message::query();
-            question.metadata.id = id;
-            question.add_query(Query::query(name.clone(), RecordType::A));
-            let answer = answer(&question.to_vec().expect("a message"), &known, stream).await.expect("an answer");
+            let mut request = Message::query();
+            request.metadata.id = id;
+            request.add_query(Query::query(name.clone(), RecordType::A));
+            let answer = answer(&request.to_vec().expect("a message"), &known, stream).await.expect("an answer");
             assert!(stream || answer.len() <= DATAGRAM_LIMIT);
             found.push(Message::from_vec(&answer).expect("a message"));
         }
@@ -277,21 +277,21 @@ mod tests {
         let service: Service = serde_json::from_value(json!({"metadata": {"name": "kubia", "namespace": "default"},
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]}}))
         .expect("a service");
-        let names = Arc::new(Knowledge::default());
-        names.set(("default".into(), "kubia".into()), Some(Names::new([&service], &BTreeMap::new())));
+        let names = Arc::new(DnsState::default());
+        names.set(("default".into(), "kubia".into()), Some(Records::new([&service], &BTreeMap::new())));
         let port = start(names).await.expect("a port");
         for (name, code, answers) in [
             ("kubia.default.svc.cluster.local.", ResponseCode::NoError, 1),
             ("a.b.cluster.local.", ResponseCode::NXDomain, 0),
         ] {
-            let mut question = Message::query();
-            question.add_query(Query::query(Name::from_ascii(name).expect("a name"), RecordType::A));
-            let bytes = question.to_vec().expect("a message");
+            let mut request = Message::query();
+            request.add_query(Query::query(Name::from_ascii(name).expect("a name"), RecordType::A));
+            let bytes = request.to_vec().expect("a message");
             for stream in [false, true] {
-                let answer = upstream::ask(&bytes, stream, &[local(port)]).await.expect("an answer");
+                let answer = upstream::forward(&bytes, stream, &[local(port)]).await.expect("an answer");
                 let answer = Message::from_vec(&answer).expect("a message");
                 assert_eq!((answer.metadata.response_code, answer.answers.len()), (code, answers), "{name}");
-                assert_eq!(answer.metadata.id, question.metadata.id);
+                assert_eq!(answer.metadata.id, request.metadata.id);
             }
         }
     }

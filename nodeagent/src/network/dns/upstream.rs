@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 /// How long one server may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// After how long a datagram is sent once more: some get lost.
-const AGAIN: Duration = Duration::from_millis(600);
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
 
 /// The host's name servers, read anew each time: a host that changes networks changes them.
 pub fn servers() -> Vec<SocketAddr> {
@@ -24,60 +24,59 @@ fn parse(text: &str) -> Vec<SocketAddr> {
 }
 
 /// Asks one server after the other; the first answer counts.
-pub async fn ask(question: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
+pub async fn forward(query: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
     for server in servers {
-        let asked =
-            async { if stream { by_stream(question, *server).await } else { by_datagram(question, *server).await } };
-        if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, asked).await {
-            return Some(answer);
+        let asked = async { if stream { over_tcp(query, *server).await } else { over_udp(query, *server).await } };
+        if let Ok(Ok(response)) = tokio::time::timeout(TIMEOUT, asked).await {
+            return Some(response);
         }
     }
     None
 }
 
-async fn by_datagram(question: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> {
+async fn over_udp(query: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { std::net::Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
-    socket.send(question).await?;
-    let mut answer = vec![0; 65_535];
+    socket.send(query).await?;
+    let mut response = vec![0; 65_535];
     loop {
-        let Ok(received) = tokio::time::timeout(AGAIN, socket.recv(&mut answer)).await else {
-            socket.send(question).await?;
+        let Ok(received) = tokio::time::timeout(RETRANSMIT_DELAY, socket.recv(&mut response)).await else {
+            socket.send(query).await?;
             continue;
         };
         let length = received?;
         // The id tells an answer from a late one to somebody else who had this port before.
-        if answer.get(..2) == question.get(..2) {
-            answer.truncate(length);
-            return Ok(answer);
+        if response.get(..2) == query.get(..2) {
+            response.truncate(length);
+            return Ok(response);
         }
     }
 }
 
-async fn by_stream(question: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> {
+async fn over_tcp(query: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
-    stream.write_u16(u16::try_from(question.len()).map_err(std::io::Error::other)?).await?;
-    stream.write_all(question).await?;
-    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut answer).await?;
-    Ok(answer)
+    stream.write_u16(u16::try_from(query.len()).map_err(std::io::Error::other)?).await?;
+    stream.write_all(query).await?;
+    let mut response = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut response).await?;
+    Ok(response)
 }
 
 /// Records of a name outside the cluster.
 pub async fn look_up(name: &Name, kind: RecordType, servers: &[SocketAddr]) -> Vec<Record> {
-    let mut question = Message::query();
-    question.metadata.recursion_desired = true;
-    question.add_query(Query::query(name.clone(), kind));
-    let Ok(bytes) = question.to_vec() else { return Vec::new() };
-    let read = |answer: Vec<u8>| Message::from_vec(&answer).ok();
-    let mut answer = ask(&bytes, false, servers).await.and_then(read);
-    if answer.as_ref().is_some_and(|part| part.metadata.truncation) {
+    let mut query = Message::query();
+    query.metadata.recursion_desired = true;
+    query.add_query(Query::query(name.clone(), kind));
+    let Ok(bytes) = query.to_vec() else { return Vec::new() };
+    let read = |response: Vec<u8>| Message::from_vec(&response).ok();
+    let mut response = forward(&bytes, false, servers).await.and_then(read);
+    if response.as_ref().is_some_and(|part| part.metadata.truncation) {
         // There is more than a datagram holds.
-        answer = ask(&bytes, true, servers).await.and_then(read).or(answer);
+        response = forward(&bytes, true, servers).await.and_then(read).or(response);
     }
-    answer.map(|answer| answer.answers).unwrap_or_default()
+    response.map(|response| response.answers).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -97,11 +96,11 @@ mod tests {
         let server = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
         let address = server.local_addr().expect("an address");
         tokio::spawn(async move {
-            let mut question = [0; 16];
-            server.recv_from(&mut question).await.expect("a question");
-            let (length, client) = server.recv_from(&mut question).await.expect("the same question");
-            server.send_to(&question[..length], client).await.expect("sent");
+            let mut query = [0; 16];
+            server.recv_from(&mut query).await.expect("a question");
+            let (length, client) = server.recv_from(&mut query).await.expect("the same question");
+            server.send_to(&query[..length], client).await.expect("sent");
         });
-        assert_eq!(ask(&[1, 2, 3], false, &[address]).await, Some(vec![1, 2, 3]));
+        assert_eq!(forward(&[1, 2, 3], false, &[address]).await, Some(vec![1, 2, 3]));
     }
 }

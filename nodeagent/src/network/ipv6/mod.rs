@@ -5,13 +5,13 @@
 pub mod rules;
 pub mod services;
 
-use super::datagrams::Datagrams;
+use super::cache::{Joined, Key, follow};
+use super::controller::delete_stale_flows;
 use super::host::{CHECK, allow_ipv6, has_table, table};
-use super::keeper::forget;
-use super::policy::Guards;
-use super::seen::{Joined, Key, follow};
+use super::policy::PolicyChains;
 use super::status::Fault;
 use super::subnet::Layout;
+use super::udp::UdpBackends;
 use super::{Shared, kernel};
 use crate::api::Change;
 use futures::StreamExt;
@@ -31,7 +31,7 @@ use tokio::time::Instant;
 /// Pods that are waiting to be let in at the same time.
 const QUEUE_LIMIT: usize = 256;
 /// How long changes are gathered.
-const GATHERING: Duration = Duration::from_millis(15);
+const BATCH_DELAY: Duration = Duration::from_millis(15);
 /// Pause before a table that the kernel refused is tried again.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long a pod waits until it is served and guarded: it starts without the API too.
@@ -85,7 +85,7 @@ impl Ipv6 {
 
 /// What is known of the cluster as far as IPv6 is concerned.
 #[derive(Default)]
-struct Seen {
+struct Cache {
     services: BTreeMap<Key, Service>,
     slices: BTreeMap<Key, EndpointSlice>,
     policies: BTreeMap<Key, NetworkPolicy>,
@@ -94,7 +94,7 @@ struct Seen {
     own: BTreeMap<Ipv6Addr, Joined>,
 }
 
-impl Seen {
+impl Cache {
     fn follow_pods(&mut self, change: Change<Pod>) {
         let entry = |pod: &Pod| (pod.uid().unwrap_or_default(), Member::of(pod));
         match change {
@@ -123,7 +123,7 @@ impl Seen {
             pods: self.own.keys().copied().collect(),
             inside: layout.inside.clone(),
             ports: ports.collect(),
-            guards: Guards::new(&own, &self.policies.values().collect::<Vec<_>>()),
+            guards: PolicyChains::new(&own, &self.policies.values().collect::<Vec<_>>()),
         }
     }
 }
@@ -143,7 +143,7 @@ fn has_ipv6(layout: &Option<Layout>) -> bool {
 
 /// Waits for a range of IPv6, for ever where the cluster has none, and hears meanwhile who comes and goes, so that no pod waits
 /// with it. Whether there is one; otherwise the agent is ending.
-async fn wait_for_range(
+async fn wait_for_pod_cidr(
     own: &mut BTreeMap<Ipv6Addr, Joined>,
     notices: &mut mpsc::Receiver<Notice>,
     layouts: &mut watch::Receiver<Option<Layout>>,
@@ -166,45 +166,45 @@ async fn run(
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
 ) {
-    let mut seen = Seen::default();
-    if !wait_for_range(&mut seen.own, &mut notices, &mut layouts).await {
+    let mut cache = Cache::default();
+    if !wait_for_pod_cidr(&mut cache.own, &mut notices, &mut layouts).await {
         return;
     }
     let table = table(&config.cluster, &config.node);
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods) = (api.watch_network_policies(), api.watch_pods());
     // Nothing is replaced before it is known by what: services, slices, policies and pods.
-    let mut heard = [false; 4];
+    let mut synced = [false; 4];
     let (mut loaded, mut due) = (String::new(), None);
-    let mut datagrams = Datagrams::default();
+    let mut datagrams = UdpBackends::default();
     let mut check = tokio::time::interval(CHECK);
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     loop {
         tokio::select! {
             notice = notices.recv() => match notice {
                 Some(Notice::Joined(address, pod, done)) => {
-                    seen.own.insert(address, pod);
+                    cache.own.insert(address, pod);
                     waiting.push(done);
                 }
-                Some(Notice::Left(uid)) => seen.own.retain(|_, joined| joined.uid != uid),
+                Some(Notice::Left(uid)) => cache.own.retain(|_, joined| joined.uid != uid),
                 None => return,
             },
             Ok(()) = layouts.changed() => {}
             Some(change) = services.next() => {
-                follow(&mut seen.services, only(change, |service| services::address(service).is_some()));
-                heard[0] = true;
+                follow(&mut cache.services, only(change, |service| services::address(service).is_some()));
+                synced[0] = true;
             }
             Some(change) = slices.next() => {
-                follow(&mut seen.slices, only(change, |slice: &EndpointSlice| slice.address_type == "IPv6"));
-                heard[1] = true;
+                follow(&mut cache.slices, only(change, |slice: &EndpointSlice| slice.address_type == "IPv6"));
+                synced[1] = true;
             }
             Some(change) = policies.next() => {
-                follow(&mut seen.policies, change);
-                heard[2] = true;
+                follow(&mut cache.policies, change);
+                synced[2] = true;
             }
             Some(change) = pods.next() => {
-                seen.follow_pods(change);
-                heard[3] = true;
+                cache.follow_pods(change);
+                synced[3] = true;
             }
             _ = check.tick(), if !loaded.is_empty() => {
                 if has_table("ip6", &table).await {
@@ -212,9 +212,9 @@ async fn run(
                 }
                 loaded.clear();
             }
-            () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() && heard == [true; 4] => {
+            () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() && synced == [true; 4] => {
                 let layout = layouts.borrow().clone().unwrap_or_default();
-                let wanted = seen.wanted(&layout, &config.node);
+                let wanted = cache.wanted(&layout, &config.node);
                 let content = rules::content(&wanted);
                 due = None;
                 if content != loaded {
@@ -228,8 +228,8 @@ async fn run(
                         Ok(()) => {
                             loaded = content;
                             // All services together: they are few.
-                            datagrams.lead(&Key::default(), services::datagrams(&wanted.ports));
-                            forget(datagrams.take_changed());
+                            datagrams.set_backends(&Key::default(), services::datagrams(&wanted.ports));
+                            delete_stale_flows(datagrams.take_changed());
                         }
                         Err(_) => {
                             loaded.clear();
@@ -244,7 +244,7 @@ async fn run(
                 continue;
             }
         }
-        due = due.or(Some(Instant::now() + GATHERING));
+        due = due.or(Some(Instant::now() + BATCH_DELAY));
     }
 }
 
@@ -258,7 +258,7 @@ mod tests {
         let (notices, mut received) = mpsc::channel(QUEUE_LIMIT);
         let waiting = tokio::spawn(async move {
             let mut own = BTreeMap::new();
-            (wait_for_range(&mut own, &mut received, &mut layouts).await, own.len())
+            (wait_for_pod_cidr(&mut own, &mut received, &mut layouts).await, own.len())
         });
         let ipv6 = Ipv6(Some(notices));
         let pods = async {

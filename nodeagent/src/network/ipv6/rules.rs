@@ -1,7 +1,7 @@
 //! What the kernel is to do with packets of IPv6: the whole table as a script. Pure.
 
 use super::services::Port;
-use crate::network::policy::Guards;
+use crate::network::policy::PolicyChains;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use std::net::Ipv6Addr;
 const SEED: u32 = 0x4b75_6275;
 /// Lets pods of one bridge find each other: what they say for that passes the tables like any packet, and belongs to no
 /// connection.
-const NEIGHBOURS: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
+const NEIGHBOR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
 
 /// What a node is to do with IPv6.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Wanted {
     /// Ports of services.
     pub ports: Vec<Port>,
     /// Who may speak with the pods.
-    pub guards: Guards,
+    pub guards: PolicyChains,
 }
 
 /// The elements of a set or map, as it is declared.
@@ -82,14 +82,14 @@ pub fn content(wanted: &Wanted) -> String {
   chain leave {{
     type filter hook forward priority -4; policy accept;
     ct state established,related accept
-    {NEIGHBOURS}
+    {NEIGHBOR_DISCOVERY}
     ip6 saddr . ip6 daddr @selves accept
     ip6 saddr vmap @leaving
   }}
   chain arrive {{
     type filter hook forward priority -3; policy accept;
     ct state established,related accept
-    {NEIGHBOURS}
+    {NEIGHBOR_DISCOVERY}
     ip6 saddr . ip6 daddr @selves accept
     ip6 daddr vmap @arriving
   }}
@@ -167,7 +167,7 @@ mod tests {
         for map in ["@leaving", "@arriving"] {
             let (before, _) = text.split_once(&format!("vmap {map}")).expect("pods are guarded");
             let chain = before.rsplit("chain ").next().expect("a chain");
-            assert!(chain.contains(NEIGHBOURS), "{chain}");
+            assert!(chain.contains(NEIGHBOR_DISCOVERY), "{chain}");
         }
     }
 }

@@ -12,6 +12,9 @@ use kubus_proto::selector::Selector;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+#[doc(hidden)]
+pub use crate::compat::policy::*;
+
 /// Which way connections go, seen from the pod that is guarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
@@ -42,7 +45,7 @@ impl Direction {
 
 /// What guards the node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Guards {
+pub struct PolicyChains {
     /// Rules of each chain. One that lets a connection pass accepts it; what none accepts is dropped.
     pub chains: BTreeMap<String, Vec<String>>,
     /// Chains of pods that not everybody may reach.
@@ -51,7 +54,7 @@ pub struct Guards {
     pub egress: BTreeMap<IpAddr, String>,
 }
 
-impl Guards {
+impl PolicyChains {
     /// The guards of the node's `own` pods, by their addresses, which are all of one family.
     pub fn new<A: Copy + Into<IpAddr>>(own: &BTreeMap<A, &Member>, policies: &[&NetworkPolicy]) -> Self {
         let own: BTreeMap<IpAddr, &Member> = own.iter().map(|(address, pod)| ((*address).into(), *pod)).collect();

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Namespace and name of a pod, such as `xa`.
-type Place = &'static str;
+type NodeLocation = &'static str;
 
-const PLACES: [Place; 9] = ["xa", "xb", "xc", "ya", "yb", "yc", "za", "zb", "zc"];
+const PLACES: [NodeLocation; 9] = ["xa", "xb", "xc", "ya", "yb", "yc", "za", "zb", "zc"];
 const PORTS: [(&str, u16); 4] = [("tcp", 80), ("tcp", 81), ("udp", 80), ("udp", 81)];
 
-fn address(place: Place, is_ipv6: bool) -> IpAddr {
+fn address(place: NodeLocation, is_ipv6: bool) -> IpAddr {
     let number = PLACES.iter().position(|known| *known == place).expect("a place");
     let [space, pod] = [number / 3, number % 3 + 1].map(|number| u8::try_from(number).expect("small"));
     match is_ipv6 {
@@ -21,7 +21,7 @@ fn address(place: Place, is_ipv6: bool) -> IpAddr {
     }
 }
 
-fn member(place: Place) -> Member {
+fn member(place: NodeLocation) -> Member {
     let ports = json!([{"name": "serve-80", "containerPort": 80}, {"name": "serve-81", "containerPort": 81},
         {"name": "udp-80", "containerPort": 80, "protocol": "UDP"}]);
     let [first, second] = [false, true].map(|is_ipv6| address(place, is_ipv6));
@@ -77,7 +77,7 @@ impl Packet {
     }
 
     /// What a chain says of it, if anything.
-    fn verdict(&self, guards: &Guards, chain: &str) -> Option<bool> {
+    fn verdict(&self, guards: &PolicyChains, chain: &str) -> Option<bool> {
         guards.chains[chain].iter().find_map(|rule| {
             let (condition, verdict) = rule.rsplit_once(' ').unwrap_or(("", rule));
             match verdict {
@@ -88,14 +88,14 @@ impl Packet {
         })
     }
 
-    fn passes(&self, guards: &Guards) -> bool {
+    fn passes(&self, guards: &PolicyChains) -> bool {
         let chains = [guards.egress.get(&self.from), guards.ingress.get(&self.to)];
         chains.into_iter().flatten().all(|chain| self.verdict(guards, chain).expect("a verdict"))
     }
 }
 
 /// Policies, each with its namespace, as controllers leave them and a node with all the pods takes them.
-fn guards(policies: Vec<(&str, Value)>, is_ipv6: bool) -> Guards {
+fn guards(policies: Vec<(&str, Value)>, is_ipv6: bool) -> PolicyChains {
     let pods = PLACES.map(member);
     let namespaces = ["x", "y", "z"].map(|name| (name.to_owned(), [("ns".to_owned(), name.to_owned())].into()));
     let namespaces = namespaces.into();
@@ -110,7 +110,7 @@ fn guards(policies: Vec<(&str, Value)>, is_ipv6: bool) -> Guards {
     let policies: Vec<NetworkPolicy> = policies.into_iter().enumerate().map(written).collect();
     let own = pods.iter().flat_map(|pod| pod.addresses().map(move |address| (address, pod)));
     let own = own.filter(|(address, _)| address.is_ipv6() == is_ipv6).collect();
-    Guards::new(&own, &policies.iter().collect::<Vec<_>>())
+    PolicyChains::new(&own, &policies.iter().collect::<Vec<_>>())
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn the_matrix_holds() {
     let to_a = |rules: Value| json!({"podSelector": a, "ingress": rules, "policyTypes": ["Ingress"]});
     let from_a = |rules: Value| json!({"podSelector": a, "egress": rules, "policyTypes": ["Egress"]});
     let none = json!({"podSelector": {}, "policyTypes": ["Ingress"]});
-    type Expected = fn(Place, Place, &str, u16) -> bool;
+    type Expected = fn(NodeLocation, NodeLocation, &str, u16) -> bool;
     type Row = (&'static str, Vec<(&'static str, Value)>, Expected);
     let rows: Vec<Row> = vec![
         ("nothing is guarded", vec![], |_, _, _, _| true),
@@ -227,7 +227,7 @@ fn rules_that_somebody_wrote_by_hand_are_conditions_or_nothing() {
         let metadata = json!({"namespace": "x", "uid": "u", "annotations": {ANNOTATION: annotation}});
         let policy = json!({"metadata": metadata, "spec": {"podSelector": {}}});
         let policy: NetworkPolicy = serde_json::from_value(policy).expect("a policy");
-        let guards = Guards::new(&[(address("xa", false), &pod)].into(), &[&policy]);
+        let guards = PolicyChains::new(&[(address("xa", false), &pod)].into(), &[&policy]);
         guards.chains["ingress-u"].join("\n")
     };
     for (port, expected) in [

@@ -11,14 +11,14 @@ use tonic::{Code, Request, Status};
 
 /// `HealthCheckRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Question {
+struct HealthCheckRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
 /// `HealthCheckResponse`.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Answer {
+struct HealthCheckResponse {
     #[prost(int32, tag = "1")]
     status: i32,
 }
@@ -42,14 +42,14 @@ pub(super) async fn check(target: &Target<'_>, port: u16, service: &str, limit: 
                 return Outcome::Failure(format!("error: failed to connect service at {address:?}: {error}"));
             }
         };
-        told(ask(&address, connection, service).await)
+        outcome(call(&address, connection, service).await)
     };
     let seconds = limit.as_secs();
     let late = || Outcome::Failure(format!("timeout: health rpc did not complete within {seconds}s"));
     tokio::time::timeout(limit, asked).await.unwrap_or_else(|_| late())
 }
 
-async fn ask(address: &str, connection: Box<dyn crate::runtime::Connection>, service: &str) -> Result<i32, Status> {
+async fn call(address: &str, connection: Box<dyn crate::runtime::Connection>, service: &str) -> Result<i32, Status> {
     let broken = |error: &dyn std::error::Error| Status::unavailable(error.to_string());
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| broken(&e))?;
     let endpoint = endpoint.user_agent("kube-probe/1.36").map_err(|e| broken(&e))?;
@@ -61,15 +61,15 @@ async fn ask(address: &str, connection: Box<dyn crate::runtime::Connection>, ser
     let channel = endpoint.connect_with_connector(connector).await.map_err(|e| broken(&e))?;
     let mut client = tonic::client::Grpc::new(channel);
     client.ready().await.map_err(|e| broken(&e))?;
-    let codec = tonic_prost::ProstCodec::<Question, Answer>::default();
+    let codec = tonic_prost::ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
     let path = http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");
-    let answer = client.unary(Request::new(Question { service: service.to_owned() }), path, codec).await?;
-    Ok(answer.into_inner().status)
+    let response = client.unary(Request::new(HealthCheckRequest { service: service.to_owned() }), path, codec).await?;
+    Ok(response.into_inner().status)
 }
 
 /// What an answer says of the container.
-fn told(answer: Result<i32, Status>) -> Outcome {
-    match answer {
+fn outcome(response: Result<i32, Status>) -> Outcome {
+    match response {
         Ok(SERVING) => Outcome::Success,
         Ok(status) => {
             let name = usize::try_from(status).ok().and_then(|s| STATUSES.get(s)).copied();
@@ -100,7 +100,7 @@ mod tests {
     use hyper_util::rt::TokioExecutor;
 
     /// Answers that the service which is asked for has the status its name tells.
-    async fn answer(
+    async fn response(
         request: http::Request<Incoming>,
     ) -> io::Result<Response<impl hyper::body::Body<Data = Bytes, Error = io::Error>>> {
         assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
@@ -118,16 +118,16 @@ mod tests {
         for status in [1, 2] {
             let (client, server) = tokio::io::duplex(1 << 16);
             let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-            tokio::spawn(serving.serve_connection(TokioIo::new(server), service_fn(answer)));
-            let told = ask("10.0.0.1:80", Box::new(client), &status.to_string()).await;
-            assert_eq!(told.map_err(|e| e.to_string()), Ok(status));
+            tokio::spawn(serving.serve_connection(TokioIo::new(server), service_fn(response)));
+            let outcome = call("10.0.0.1:80", Box::new(client), &status.to_string()).await;
+            assert_eq!(outcome.map_err(|e| e.to_string()), Ok(status));
         }
     }
 
     #[test]
     fn answers_are_told_as_kubernetes_tells_them() {
         let failure = |text: &str| Outcome::Failure(text.to_owned());
-        for (answer, outcome) in [
+        for (response, outcome) in [
             (Ok(1), Outcome::Success),
             (Ok(2), failure("service unhealthy (responded with \"NOT_SERVING\")")),
             (Ok(9), failure("service unhealthy (responded with \"9\")")),
@@ -140,7 +140,7 @@ mod tests {
                 failure("error: health rpc probe failed: rpc error: code = NotFound desc = unknown service"),
             ),
         ] {
-            assert_eq!(told(answer), outcome);
+            assert_eq!(outcome(response), outcome);
         }
     }
 }

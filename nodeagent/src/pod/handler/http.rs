@@ -40,8 +40,8 @@ impl Url {
         let uri: Uri = location.parse().ok()?;
         let path = uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
         let Some(host) = uri.host() else {
-            let folder = self.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-            let path = if path.starts_with('/') { path } else { format!("{folder}/{path}") };
+            let directory = self.path.rsplit_once('/').map_or("", |(directory, _)| directory);
+            let path = if path.starts_with('/') { path } else { format!("{directory}/{path}") };
             return Some(Self { path, ..self.clone() });
         };
         let tls = uri.scheme_str() == Some("https");
@@ -51,7 +51,7 @@ impl Url {
 }
 
 /// What a server said.
-pub(super) struct Answer {
+pub(super) struct HttpResponse {
     status: u16,
     body: String,
 }
@@ -59,11 +59,11 @@ pub(super) struct Answer {
 /// Probes by a GET request.
 pub(super) async fn probe(target: &Target<'_>, action: &HTTPGetAction, limit: Duration) -> Result<Outcome, String> {
     Ok(match get(target, action, limit).await? {
-        Ok(Answer { status: 200..300, .. }) => Outcome::Success,
-        Ok(Answer { status: 300..400, body }) => {
+        Ok(HttpResponse { status: 200..300, .. }) => Outcome::Success,
+        Ok(HttpResponse { status: 300..400, body }) => {
             Outcome::Warning(format!("Probe terminated redirects, Response body: {body}"))
         }
-        Ok(Answer { status, .. }) => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
+        Ok(HttpResponse { status, .. }) => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
         Err(error) => Outcome::Failure(error),
     })
 }
@@ -73,7 +73,7 @@ pub(super) async fn get(
     target: &Target<'_>,
     action: &HTTPGetAction,
     limit: Duration,
-) -> Result<Result<Answer, String>, String> {
+) -> Result<Result<HttpResponse, String>, String> {
     let path = action.path.as_deref().unwrap_or_default();
     let url = Url {
         tls: action.scheme.as_deref().is_some_and(|s| s.eq_ignore_ascii_case("https")),
@@ -105,10 +105,10 @@ fn headers(action: &HTTPGetAction, url: &Url) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-async fn follow(target: &Target<'_>, mut url: Url, headers: HeaderMap) -> Result<Answer, String> {
+async fn follow(target: &Target<'_>, mut url: Url, headers: HeaderMap) -> Result<HttpResponse, String> {
     for _ in 0..REDIRECT_LIMIT {
         let (answer, location) =
-            ask(target, &url, &headers).await.map_err(|error| format!("Get {:?}: {error}", url.text()))?;
+            send(target, &url, &headers).await.map_err(|error| format!("Get {:?}: {error}", url.text()))?;
         let next = location.filter(|_| (300..400).contains(&answer.status)).and_then(|l| url.redirected(&l));
         match next {
             Some(next) => url = next,
@@ -118,7 +118,7 @@ async fn follow(target: &Target<'_>, mut url: Url, headers: HeaderMap) -> Result
     Err(format!("Get {:?}: stopped after {REDIRECT_LIMIT} redirects", url.text()))
 }
 
-async fn ask(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(Answer, Option<String>), String> {
+async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(HttpResponse, Option<String>), String> {
     let address = authority(&url.host, url.port);
     let connection = target.connect(&url.host, url.port).await.map_err(|e| dial_text(&address, &e))?;
     let connection: Box<dyn Connection> =
@@ -134,7 +134,7 @@ async fn ask(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(Ans
         // A body that is too long or breaks off does not matter: the status says all.
         let body = Limited::new(response.into_body(), OUTPUT_LIMIT).collect().await;
         let body = body.map(|b| String::from_utf8_lossy(&b.to_bytes()).into_owned()).unwrap_or_default();
-        Ok((Answer { status, body }, location))
+        Ok((HttpResponse { status, body }, location))
     };
     let answer = exchange.await;
     driver.abort();

@@ -18,7 +18,7 @@ pub(crate) use ownership::give as apply_ownership;
 pub use ownership::{Ownership, of as ownership};
 pub use payload::File;
 
-use super::env::{Needs, Sources, Surroundings};
+use super::env::{DownwardValues, Needs, Sources};
 use super::state::spec;
 use super::tokens::TokenNeed;
 use crate::runtime::MemoryVolume;
@@ -92,8 +92,8 @@ pub fn kept(data_dir: &Path) -> Vec<String> {
 }
 
 /// Removes a folder with everything that is in it; one that is not there is fine. Blocks.
-pub fn remove(folder: &Path) -> io::Result<()> {
-    match std::fs::remove_dir_all(folder) {
+pub fn remove(directory: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -139,13 +139,13 @@ pub fn plan(
     pod: &Pod,
     wanted: impl Fn(&Volume) -> bool,
     sources: &Sources,
-    around: &Surroundings,
+    downward: &DownwardValues,
 ) -> Result<BTreeMap<String, Backing>, VolumeError> {
     let volumes = spec(pod).volumes.iter().flatten().filter(|volume| wanted(volume));
-    volumes.map(|volume| Ok((volume.name.clone(), backing(pod, volume, sources, around)?))).collect()
+    volumes.map(|volume| Ok((volume.name.clone(), backing(pod, volume, sources, downward)?))).collect()
 }
 
-fn backing(pod: &Pod, volume: &Volume, sources: &Sources, around: &Surroundings) -> Result<Backing, VolumeError> {
+fn backing(pod: &Pod, volume: &Volume, sources: &Sources, downward: &DownwardValues) -> Result<Backing, VolumeError> {
     let named = || volume.name.clone();
     if let Some(empty) = &volume.empty_dir {
         let memory = empty.medium.as_deref() == Some("Memory");
@@ -158,7 +158,7 @@ fn backing(pod: &Pod, volume: &Volume, sources: &Sources, around: &Surroundings)
     if let Some(claim) = claim::name(pod, volume) {
         return claim::backing(pod, &claim, sources).map_err(|reason| VolumeError::Claim { volume: named(), reason });
     }
-    let files = payload::files(pod, volume, sources, around);
+    let files = payload::files(pod, volume, sources, downward);
     files.map(Backing::Files).map_err(|reason| VolumeError::SetUp { volume: named(), reason })
 }
 

@@ -9,9 +9,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown};
 use std::path::Path;
 
 /// What the group may do with files.
-const FILE: u32 = 0o660;
+const FILE_MODE: u32 = 0o660;
 /// What it may do with folders; what is made in them is the group's too.
-const FOLDER: u32 = 0o2770;
+const DIRECTORY_MODE: u32 = 0o2770;
 /// Deepest folder that is looked into.
 const DEPTH_LIMIT: usize = 256;
 
@@ -34,7 +34,7 @@ pub fn of(pod: &Pod) -> Option<Ownership> {
 /// Gives a volume to its group. Blocks, for long where there are many files: run it where blocking is allowed.
 pub fn give(volume: &Path, ownership: Ownership) -> io::Result<()> {
     let top = fs::metadata(volume)?;
-    let is_right = top.gid() == ownership.group && top.permissions().mode() & FOLDER == FOLDER;
+    let is_right = top.gid() == ownership.group && top.permissions().mode() & DIRECTORY_MODE == DIRECTORY_MODE;
     if ownership.trusts_top && is_right {
         return Ok(());
     }
@@ -44,11 +44,11 @@ pub fn give(volume: &Path, ownership: Ownership) -> io::Result<()> {
     allow(volume, &top)
 }
 
-fn below(folder: &Path, group: u32, depth: usize) -> io::Result<()> {
+fn below(directory: &Path, group: u32, depth: usize) -> io::Result<()> {
     if depth == 0 {
-        return Err(io::Error::other(format!("{} is too deep", folder.display())));
+        return Err(io::Error::other(format!("{} is too deep", directory.display())));
     }
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let (path, found) = (entry.path(), entry.metadata()?);
         if found.is_dir() {
@@ -64,7 +64,7 @@ fn below(folder: &Path, group: u32, depth: usize) -> io::Result<()> {
 }
 
 fn allow(path: &Path, found: &Metadata) -> io::Result<()> {
-    let mode = found.permissions().mode() | if found.is_dir() { FOLDER } else { FILE };
+    let mode = found.permissions().mode() | if found.is_dir() { DIRECTORY_MODE } else { FILE_MODE };
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn everything_in_a_volume_is_the_groups_unless_its_top_is_already() {
-        let folder = tempfile::tempdir().expect("folder");
-        let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
+        let directory = tempfile::tempdir().expect("folder");
+        let (volume, outside) = (directory.path().join("v"), directory.path().join("outside"));
         fs::create_dir_all(volume.join("deep")).expect("made");
         for file in [volume.join("deep/file"), outside.clone()] {
             fs::write(&file, "x").expect("written");
@@ -87,7 +87,10 @@ mod tests {
         let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o7777;
         let always = Ownership { group, trusts_top: false };
         give(&volume, always).expect("given");
-        assert_eq!((mode(&volume) & FOLDER, mode(&volume.join("deep")) & FOLDER), (FOLDER, FOLDER));
+        assert_eq!(
+            (mode(&volume) & DIRECTORY_MODE, mode(&volume.join("deep")) & DIRECTORY_MODE),
+            (DIRECTORY_MODE, DIRECTORY_MODE)
+        );
         assert_eq!((mode(&volume.join("deep/file")), mode(&outside)), (0o660, 0o600));
 
         fs::set_permissions(volume.join("deep/file"), Permissions::from_mode(0o600)).expect("closed");

@@ -1,7 +1,7 @@
 //! Files of volumes that are made of ConfigMaps, Secrets, the pod itself and tokens.
 
 use super::relative;
-use crate::pod::env::{EnvError, Sources, Surroundings, field, resource};
+use crate::pod::env::{DownwardValues, EnvError, Sources, field, resource};
 use crate::pod::state::{containers, spec};
 use crate::pod::tokens::TokenNeed;
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume, VolumeProjection};
@@ -29,9 +29,9 @@ pub fn files(
     pod: &Pod,
     volume: &Volume,
     sources: &Sources,
-    around: &Surroundings,
+    values: &DownwardValues,
 ) -> Result<BTreeMap<PathBuf, File>, String> {
-    let mut files = Files { files: BTreeMap::new(), mode: DEFAULT_MODE, pod, sources, around };
+    let mut files = Files { files: BTreeMap::new(), mode: DEFAULT_MODE, pod, sources, values };
     if let Some(map) = &volume.config_map {
         files.mode = map.default_mode.unwrap_or(DEFAULT_MODE);
         files.config_map(&map.name, map.items.as_deref(), map.optional)?;
@@ -55,7 +55,7 @@ struct Files<'a> {
     mode: i32,
     pod: &'a Pod,
     sources: &'a Sources,
-    around: &'a Surroundings,
+    values: &'a DownwardValues,
 }
 
 impl Files<'_> {
@@ -114,14 +114,14 @@ impl Files<'_> {
     fn downward(&mut self, items: Option<&[DownwardAPIVolumeFile]>) -> Result<(), String> {
         for item in items.into_iter().flatten() {
             let text = if let Some(reference) = &item.field_ref {
-                field(self.pod, &reference.field_path, self.around)
+                field(self.pod, &reference.field_path, self.values)
                     .ok_or_else(|| EnvError::Field(reference.field_path.clone()).to_string())?
             } else if let Some(selector) = &item.resource_field_ref {
                 let name = selector.container_name.as_deref().unwrap_or_default();
                 let named = containers(self.pod).map(|(c, _)| c).find(|c| c.name == name);
                 let container = named.or(spec(self.pod).containers.first());
                 let container = container.ok_or_else(|| format!("cannot find container {name}"))?;
-                resource(self.pod, container, selector, self.around).map_err(|e| e.to_string())?
+                resource(self.pod, container, selector, self.values).map_err(|e| e.to_string())?
             } else {
                 continue;
             };

@@ -40,8 +40,8 @@ pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result
     let all: Vec<Setup<'_>> =
         volumes.map(|volume| Setup { context, host, pod, volume, claimed: claimed(pod, volume, &sources) }).collect();
     let is_plain = |volume: &Volume| all.iter().any(|one| one.volume.name == volume.name && !one.is_external());
-    let around = context.surroundings(&SandboxInfo::default());
-    let mut plan = super::plan(pod, is_plain, &sources, &around).map_err(|error| error.to_string())?;
+    let downward = context.downward_values(&SandboxInfo::default());
+    let mut plan = super::plan(pod, is_plain, &sources, &downward).map_err(|error| error.to_string())?;
     for one in &all {
         one.prepare(&directory, plan.get_mut(&one.volume.name))
             .await

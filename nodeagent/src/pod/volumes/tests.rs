@@ -42,7 +42,7 @@ fn planned(volume: Value) -> Result<Backing, String> {
     let mut volume = volume;
     volume["name"] = json!("v");
     let pod = pod(json!([volume]), json!([]));
-    let plan = plan(&pod, |_| true, &sources(&pod), &Surroundings::default());
+    let plan = plan(&pod, |_| true, &sources(&pod), &DownwardValues::default());
     plan.map(|mut plan| plan.remove("v").expect("planned")).map_err(|error| error.to_string())
 }
 
@@ -88,7 +88,7 @@ fn every_volume_is_planned() {
     ] {
         if volume["ephemeral"].is_object() {
             let pod = pod(json!([volume]), json!([]));
-            let plan = plan(&pod, |_| true, &sources(&pod), &Surroundings::default()).expect("planned");
+            let plan = plan(&pod, |_| true, &sources(&pod), &DownwardValues::default()).expect("planned");
             assert_eq!(plan["own"], expected);
             continue;
         }
@@ -154,7 +154,7 @@ fn volumes_are_made_and_mounted() {
             {"name": "map", "mountPath": "/m"},
             {"name": "map", "mountPath": "/etc/k", "subPath": "k"}]),
     );
-    let plan = plan(&pod, |_| true, &sources(&pod), &Surroundings::default()).expect("planned");
+    let plan = plan(&pod, |_| true, &sources(&pod), &DownwardValues::default()).expect("planned");
     let pod_dir = folder.path().join("pod");
     apply(&pod_dir, &plan, None).expect("made");
     apply(&pod_dir, &plan, None).expect("made again");

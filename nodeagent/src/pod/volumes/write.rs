@@ -13,11 +13,11 @@ const DATA: &str = "..data";
 /// What begins with this is not a user's file.
 const HIDDEN: &str = "..";
 /// Mode of folders of files: read by whoever the container runs as.
-const FOLDER_MODE: u32 = 0o755;
+const DIRECTORY_MODE: u32 = 0o755;
 /// Mode of an emptyDir: everybody's.
 const SCRATCH_MODE: u32 = 0o777;
 /// What a group that a pod names for its volumes may do with their folders; what is made in them is the group's too.
-const GROUP_FOLDER: u32 = 0o2770;
+const GROUP_DIRECTORY: u32 = 0o2770;
 /// What it may do with their files.
 const GROUP_FILE: u32 = 0o440;
 const SETGID: u32 = 0o2000;
@@ -39,13 +39,13 @@ fn set(path: &Path, mode: u32, group: Option<u32>) -> io::Result<()> {
 
 /// Makes everything that is later created in `directory` belong to `group`.
 pub fn inherit_group(directory: &Path, group: u32) -> io::Result<()> {
-    set(directory, FOLDER_MODE | SETGID, Some(group))
+    set(directory, DIRECTORY_MODE | SETGID, Some(group))
 }
 
 /// An empty directory; one that is there keeps what is in it.
 pub fn scratch(directory: &Path, group: Option<u32>) -> Result<(), String> {
     fs::create_dir_all(directory).map_err(text)?;
-    set(directory, SCRATCH_MODE | group.map_or(0, |_| GROUP_FOLDER), group).map_err(text)
+    set(directory, SCRATCH_MODE | group.map_or(0, |_| GROUP_DIRECTORY), group).map_err(text)
 }
 
 /// A link to a path of the host.
@@ -81,20 +81,20 @@ pub fn files(directory: &Path, files: &BTreeMap<PathBuf, File>, group: Option<u3
     }
     let swap = || {
         fs::create_dir_all(directory)?;
-        set(directory, FOLDER_MODE, None)?;
+        set(directory, DIRECTORY_MODE, None)?;
         let old = fs::read_link(&data).ok();
-        let folder = beside(&data);
-        fs::create_dir(&folder)?;
-        set(&folder, FOLDER_MODE, None)?;
+        let data_dir = beside(&data);
+        fs::create_dir(&data_dir)?;
+        set(&data_dir, DIRECTORY_MODE, None)?;
         for (path, file) in files {
-            let at = folder.join(path);
+            let at = data_dir.join(path);
             if let Some(parent) = at.parent() {
                 fs::create_dir_all(parent)?;
             }
             fs::write(&at, &file.content)?;
             set(&at, mode(file), group)?;
         }
-        relink(&data, Path::new(folder.file_name().unwrap_or_default()))?;
+        relink(&data, Path::new(data_dir.file_name().unwrap_or_default()))?;
         links(directory, files)?;
         match old.map(|old| fs::remove_dir_all(directory.join(old))) {
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -114,8 +114,8 @@ fn holds(data: &Path, files: &BTreeMap<PathBuf, File>, mode: &dyn Fn(&File) -> u
     count(data) == files.len() && files.iter().all(same)
 }
 
-fn count(folder: &Path) -> usize {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn count(data_dir: &Path) -> usize {
+    let entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
     entries.map(|entry| if entry.path().is_dir() { count(&entry.path()) } else { 1 }).sum()
 }
 
@@ -157,8 +157,8 @@ mod tests {
 
     #[test]
     fn files_change_all_at_once_and_leave_nothing() {
-        let folder = tempfile::tempdir().expect("folder");
-        let at = folder.path().join("v");
+        let data_dir = tempfile::tempdir().expect("folder");
+        let at = data_dir.path().join("v");
         let read = |name: &str| fs::read_to_string(at.join(name)).expect(name);
         assert_eq!(files(&at, &of(&[("a", "1"), ("deep/b", "2"), ("deep/c", "3")]), None), Ok(true));
         assert_eq!((seen(&at), read("a"), read("deep/b")), (vec!["a".into(), "deep".into()], "1".into(), "2".into()));
@@ -178,8 +178,8 @@ mod tests {
 
     #[test]
     fn an_empty_directory_is_everybodys_and_keeps_what_is_in_it() {
-        let folder = tempfile::tempdir().expect("folder");
-        let at = folder.path().join("v");
+        let data_dir = tempfile::tempdir().expect("folder");
+        let at = data_dir.path().join("v");
         scratch(&at, None).expect("made");
         fs::write(at.join("x"), "kept").expect("written");
         scratch(&at, None).expect("made again");

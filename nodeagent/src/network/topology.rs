@@ -2,13 +2,13 @@
 //! for. Pure.
 //! <https://kubernetes.io/docs/reference/networking/virtual-ips/#traffic-distribution>
 
-use super::frontend::Place;
+use super::frontend::NodeLocation;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use kubus_proto::endpoints::is_ready;
 
 /// How far connections go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum Scope {
     /// To endpoints for this node.
     Node,
     /// To endpoints for its zone.
@@ -17,18 +17,18 @@ pub enum Reach {
     Anywhere,
 }
 
-impl Reach {
+impl Scope {
     /// What the hints of `endpoints` mean at `place`. They count only where every ready endpoint has one and there is somebody
     /// for this place: nobody is left without an answer because hints are late.
-    pub fn of<'a>(endpoints: impl Iterator<Item = &'a Endpoint> + Clone, place: &Place<'_>) -> Self {
+    pub fn of<'a>(endpoints: impl Iterator<Item = &'a Endpoint> + Clone, place: &NodeLocation<'_>) -> Self {
         let ready = || endpoints.clone().filter(|endpoint| is_ready(endpoint));
         let holds = |reach: &Self| {
-            ready().any(|endpoint| reach.includes(endpoint, place)) && ready().all(|endpoint| reach.is_told(endpoint))
+            ready().any(|endpoint| reach.includes(endpoint, place)) && ready().all(|endpoint| reach.has_hint(endpoint))
         };
         [Self::Node, Self::Zone].into_iter().find(holds).unwrap_or(Self::Anywhere)
     }
 
-    fn is_told(self, endpoint: &Endpoint) -> bool {
+    fn has_hint(self, endpoint: &Endpoint) -> bool {
         let hints = endpoint.hints.as_ref();
         match self {
             Self::Node => hints.and_then(|hints| hints.for_nodes.as_ref()).is_some_and(|nodes| !nodes.is_empty()),
@@ -38,7 +38,7 @@ impl Reach {
     }
 
     /// Whether connections from `place` go to an endpoint.
-    pub fn includes(self, endpoint: &Endpoint, place: &Place<'_>) -> bool {
+    pub fn includes(self, endpoint: &Endpoint, place: &NodeLocation<'_>) -> bool {
         let hints = endpoint.hints.as_ref();
         match self {
             Self::Node => hints.is_some_and(|h| h.for_nodes.iter().flatten().any(|node| node.name == place.node)),
@@ -58,21 +58,21 @@ mod tests {
     fn hints_count_where_all_have_them_and_one_is_for_here() {
         let zone = |name: &str| json!({"forZones": [{"name": name}]});
         let node = |node: &str, zone: &str| json!({"forNodes": [{"name": node}], "forZones": [{"name": zone}]});
-        let place = Place { node: "n1", addresses: &BTreeSet::new(), zone: "a" };
-        let cases: [(Vec<Value>, Reach, usize); 6] = [
-            (vec![zone("a"), zone("b")], Reach::Zone, 1),
-            (vec![zone("b"), zone("b")], Reach::Anywhere, 2),
-            (vec![zone("a"), json!({})], Reach::Anywhere, 2),
-            (vec![node("n1", "a"), node("n2", "a")], Reach::Node, 1),
-            (vec![node("n3", "a"), node("n2", "b")], Reach::Zone, 1),
-            (vec![], Reach::Anywhere, 0),
+        let place = NodeLocation { node: "n1", addresses: &BTreeSet::new(), zone: "a" };
+        let cases: [(Vec<Value>, Scope, usize); 6] = [
+            (vec![zone("a"), zone("b")], Scope::Zone, 1),
+            (vec![zone("b"), zone("b")], Scope::Anywhere, 2),
+            (vec![zone("a"), json!({})], Scope::Anywhere, 2),
+            (vec![node("n1", "a"), node("n2", "a")], Scope::Node, 1),
+            (vec![node("n3", "a"), node("n2", "b")], Scope::Zone, 1),
+            (vec![], Scope::Anywhere, 0),
         ];
         for (hints, reach, count) in cases {
             let endpoint = |hints: &Value| -> Endpoint {
                 serde_json::from_value(json!({"addresses": ["10.0.0.1"], "hints": hints})).expect("an endpoint")
             };
             let endpoints: Vec<Endpoint> = hints.iter().map(endpoint).collect();
-            assert_eq!(Reach::of(endpoints.iter(), &place), reach, "{hints:?}");
+            assert_eq!(Scope::of(endpoints.iter(), &place), reach, "{hints:?}");
             assert_eq!(endpoints.iter().filter(|e| reach.includes(e, &place)).count(), count, "{hints:?}");
         }
     }

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// What is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum QueryType {
     /// An IPv4 address.
     Address,
     /// An IPv6 address.
@@ -25,7 +25,7 @@ pub enum Wanted {
 
 /// One thing that a name stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum RecordData {
     /// An address.
     Address(IpAddr),
     /// Another name, which is asked for in its stead.
@@ -38,9 +38,9 @@ pub enum Meaning {
 
 /// What is to be answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum Lookup {
     /// The name exists; it may have nothing of what is asked for.
-    Known(Vec<Meaning>),
+    Known(Vec<RecordData>),
     /// There is no such name in the cluster.
     Unknown,
     /// The name is not of the cluster.
@@ -56,12 +56,12 @@ pub fn inner(name: &str) -> Option<&str> {
 
 /// All names of the cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Names {
-    known: BTreeMap<String, Vec<Meaning>>,
+pub struct Records {
+    known: BTreeMap<String, Vec<RecordData>>,
     namespaces: BTreeSet<String>,
 }
 
-impl Names {
+impl Records {
     /// The names of `services`, with the endpoints of those that have no address of their own.
     pub fn new<'a>(
         services: impl IntoIterator<Item = &'a Service>,
@@ -83,17 +83,17 @@ impl Names {
         self.known.keys().filter(|name| name.ends_with(".arpa"))
     }
 
-    fn say(&mut self, name: &str, meaning: Meaning) {
+    fn insert(&mut self, name: &str, data: RecordData) {
         let known = self.known.entry(name.to_lowercase()).or_default();
-        if !known.contains(&meaning) {
-            known.push(meaning);
+        if !known.contains(&data) {
+            known.push(data);
         }
     }
 
     fn add(&mut self, service: &Service, host: &str, slices: &[&EndpointSlice]) {
         let Some(spec) = &service.spec else { return };
         if let Some(elsewhere) = spec.external_name.as_ref().filter(|_| spec.type_.as_deref() == Some("ExternalName")) {
-            return self.say(host, Meaning::Alias(elsewhere.trim_end_matches('.').to_owned()));
+            return self.insert(host, RecordData::Alias(elsewhere.trim_end_matches('.').to_owned()));
         }
         let not_ready_too = spec.publish_not_ready_addresses == Some(true);
         let answers = |endpoint: &&Endpoint| not_ready_too || is_ready(endpoint);
@@ -102,22 +102,25 @@ impl Names {
         let addresses: Vec<IpAddr> = addresses.filter_map(|address| address.parse().ok()).collect();
         if !addresses.is_empty() {
             for address in addresses {
-                self.say(host, Meaning::Address(address));
-                self.say(&reverse(address), Meaning::Name(host.to_owned()));
+                self.insert(host, RecordData::Address(address));
+                self.insert(&reverse(address), RecordData::Name(host.to_owned()));
             }
             for port in spec.ports.iter().flatten() {
                 let Ok(number) = u16::try_from(port.port) else { continue };
                 // All ports stand at the service's own name too, as CoreDNS has it: peers look there for each other.
-                self.say(host, Meaning::Port(number, host.to_owned()));
+                self.insert(host, RecordData::Port(number, host.to_owned()));
                 if let Some(name) = &port.name {
-                    self.say(&format!("_{name}._{}.{host}", protocol(port)), Meaning::Port(number, host.to_owned()));
+                    self.insert(
+                        &format!("_{name}._{}.{host}", protocol(port)),
+                        RecordData::Port(number, host.to_owned()),
+                    );
                 }
             }
             // Pods of a StatefulSet have names of their own under any service, as CoreDNS has it.
             for endpoint in slices().flat_map(|slice| slice.endpoints.iter().flatten()).filter(answers) {
                 let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
                 if let (Some(name), Some(address)) = (&endpoint.hostname, address) {
-                    self.say(&format!("{name}.{host}"), Meaning::Address(address));
+                    self.insert(&format!("{name}.{host}"), RecordData::Address(address));
                 }
             }
             return;
@@ -130,16 +133,16 @@ impl Names {
                 };
                 let label = endpoint.hostname.clone().unwrap_or_else(|| dashed(address));
                 let own = format!("{label}.{host}");
-                self.say(host, Meaning::Address(address));
-                self.say(&own, Meaning::Address(address));
-                self.say(&reverse(address), Meaning::Name(own.clone()));
+                self.insert(host, RecordData::Address(address));
+                self.insert(&own, RecordData::Address(address));
+                self.insert(&reverse(address), RecordData::Name(own.clone()));
                 for port in slice.ports.iter().flatten() {
                     let name = port.name.clone().unwrap_or_default();
                     let Some(Ok(number)) = port.port.map(u16::try_from) else { continue };
-                    self.say(host, Meaning::Port(number, own.clone()));
+                    self.insert(host, RecordData::Port(number, own.clone()));
                     if !name.is_empty() {
                         let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
-                        self.say(&format!("_{name}._{protocol}.{host}"), Meaning::Port(number, own.clone()));
+                        self.insert(&format!("_{name}._{protocol}.{host}"), RecordData::Port(number, own.clone()));
                     }
                 }
             }
@@ -147,31 +150,33 @@ impl Names {
     }
 
     /// What is answered to a question for `name` (without a dot at its end, in any case).
-    pub fn reply(&self, name: &str, wanted: Wanted) -> Reply {
+    pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let name = name.trim_end_matches('.').to_lowercase();
         if let Some(known) = self.known.get(&name) {
-            let fits = |meaning: &&Meaning| match meaning {
-                Meaning::Address(IpAddr::V4(_)) => wanted == Wanted::Address,
-                Meaning::Address(IpAddr::V6(_)) => wanted == Wanted::Ipv6Address,
-                Meaning::Port(..) => wanted == Wanted::Port,
-                Meaning::Name(_) => wanted == Wanted::Name,
-                Meaning::Alias(_) => true,
+            let fits = |data: &&RecordData| match data {
+                RecordData::Address(IpAddr::V4(_)) => wanted == QueryType::Address,
+                RecordData::Address(IpAddr::V6(_)) => wanted == QueryType::Ipv6Address,
+                RecordData::Port(..) => wanted == QueryType::Port,
+                RecordData::Name(_) => wanted == QueryType::Name,
+                RecordData::Alias(_) => true,
             };
-            return Reply::Known(known.iter().filter(fits).cloned().collect());
+            return Lookup::Known(known.iter().filter(fits).cloned().collect());
         }
-        let Some(inner) = inner(&name) else { return Reply::Foreign };
+        let Some(inner) = inner(&name) else { return Lookup::Foreign };
         let labels: Vec<&str> = inner.split('.').collect();
         match labels.as_slice() {
             // Every address of a pod has a name, whether the pod is there or not.
             [address, _, "pod"] => match (undashed(address), wanted) {
-                (Some(address @ IpAddr::V4(_)), Wanted::Address)
-                | (Some(address @ IpAddr::V6(_)), Wanted::Ipv6Address) => Reply::Known(vec![Meaning::Address(address)]),
-                (Some(_), _) => Reply::Known(Vec::new()),
-                (None, _) => Reply::Unknown,
+                (Some(address @ IpAddr::V4(_)), QueryType::Address)
+                | (Some(address @ IpAddr::V6(_)), QueryType::Ipv6Address) => {
+                    Lookup::Known(vec![RecordData::Address(address)])
+                }
+                (Some(_), _) => Lookup::Known(Vec::new()),
+                (None, _) => Lookup::Unknown,
             },
-            [""] | ["svc" | "pod"] => Reply::Known(Vec::new()),
-            [namespace, "svc"] if self.namespaces.contains(*namespace) => Reply::Known(Vec::new()),
-            _ => Reply::Unknown,
+            [""] | ["svc" | "pod"] => Lookup::Known(Vec::new()),
+            [namespace, "svc"] if self.namespaces.contains(*namespace) => Lookup::Known(Vec::new()),
+            _ => Lookup::Unknown,
         }
     }
 }
@@ -204,7 +209,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn names() -> Names {
+    fn names() -> Records {
         let service = |value| serde_json::from_value::<Service>(value).expect("a service");
         let services = [
             service(json!({"metadata": {"name": "kubia", "namespace": "default"},
@@ -231,50 +236,58 @@ mod tests {
             "endpoints": [{"addresses": ["10.0.0.4"], "hostname": "kubia-0"}, {"addresses": ["10.0.0.5"]}]}))
         .expect("a slice");
         let key = |name: &str| ("default".to_owned(), name.to_owned());
-        Names::new(&services, &[(key("mongo"), vec![&slice, &ipv6]), (key("kubia"), vec![&own])].into())
+        Records::new(&services, &[(key("mongo"), vec![&slice, &ipv6]), (key("kubia"), vec![&own])].into())
     }
 
     #[test]
     fn names_mean_what_kubernetes_says() {
-        use Meaning::{Address, Alias, Name, Port};
+        use RecordData::{Address, Alias, Name, Port};
         let ip = |text: &str| Address(text.parse().expect(text));
         let [one, two] = ["10.0.0.1", "10.0.0.2"].map(ip);
         let kubia = || Name("kubia.default.svc.cluster.local".into());
         let rows = [
-            ("kubia.default.svc.cluster.local", Wanted::Address, vec![ip("10.96.0.7")]),
-            ("KUBIA.default.svc.cluster.local.", Wanted::Other, vec![]),
-            ("kubia-0.kubia.default.svc.cluster.local", Wanted::Address, vec![ip("10.0.0.4")]),
+            ("kubia.default.svc.cluster.local", QueryType::Address, vec![ip("10.96.0.7")]),
+            ("KUBIA.default.svc.cluster.local.", QueryType::Other, vec![]),
+            ("kubia-0.kubia.default.svc.cluster.local", QueryType::Address, vec![ip("10.0.0.4")]),
             (
                 "_http._tcp.kubia.default.svc.cluster.local",
-                Wanted::Port,
+                QueryType::Port,
                 vec![Port(80, "kubia.default.svc.cluster.local".into())],
             ),
-            ("kubia.default.svc.cluster.local", Wanted::Port, vec![Port(80, "kubia.default.svc.cluster.local".into())]),
+            (
+                "kubia.default.svc.cluster.local",
+                QueryType::Port,
+                vec![Port(80, "kubia.default.svc.cluster.local".into())],
+            ),
             (
                 "mongo.default.svc.cluster.local",
-                Wanted::Port,
+                QueryType::Port,
                 ["mongo-0", "10-0-0-2"]
                     .map(|pod| Port(27_017, format!("{pod}.mongo.default.svc.cluster.local")))
                     .into(),
             ),
-            ("kubia.default.svc.cluster.local", Wanted::Ipv6Address, vec![ip("fd00::7")]),
-            ("7.0.96.10.in-addr.arpa", Wanted::Name, vec![kubia()]),
-            ("7.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa", Wanted::Name, vec![kubia()]),
-            ("mongo.default.svc.cluster.local", Wanted::Ipv6Address, vec![ip("fd00::1"), ip("fd00::2")]),
-            ("mongo-0.mongo.default.svc.cluster.local", Wanted::Ipv6Address, vec![ip("fd00::1")]),
-            ("fd00--2.mongo.default.svc.cluster.local", Wanted::Ipv6Address, vec![ip("fd00::2")]),
-            ("mongo.default.svc.cluster.local", Wanted::Address, vec![one.clone(), two.clone()]),
-            ("mongo-0.mongo.default.svc.cluster.local", Wanted::Address, vec![one]),
-            ("10-0-0-2.mongo.default.svc.cluster.local", Wanted::Address, vec![two]),
-            ("outside.default.svc.cluster.local", Wanted::Address, vec![Alias("api.example.com".into())]),
-            ("10-1-2-3.default.pod.cluster.local", Wanted::Address, vec![ip("10.1.2.3")]),
-            ("fd00--3.default.pod.cluster.local", Wanted::Ipv6Address, vec![ip("fd00::3")]),
-            ("fd00--3.default.pod.cluster.local", Wanted::Address, vec![]),
-            ("default.svc.cluster.local", Wanted::Address, vec![]),
-            ("cluster.local", Wanted::Address, vec![]),
+            ("kubia.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::7")]),
+            ("7.0.96.10.in-addr.arpa", QueryType::Name, vec![kubia()]),
+            (
+                "7.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa",
+                QueryType::Name,
+                vec![kubia()],
+            ),
+            ("mongo.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::1"), ip("fd00::2")]),
+            ("mongo-0.mongo.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::1")]),
+            ("fd00--2.mongo.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::2")]),
+            ("mongo.default.svc.cluster.local", QueryType::Address, vec![one.clone(), two.clone()]),
+            ("mongo-0.mongo.default.svc.cluster.local", QueryType::Address, vec![one]),
+            ("10-0-0-2.mongo.default.svc.cluster.local", QueryType::Address, vec![two]),
+            ("outside.default.svc.cluster.local", QueryType::Address, vec![Alias("api.example.com".into())]),
+            ("10-1-2-3.default.pod.cluster.local", QueryType::Address, vec![ip("10.1.2.3")]),
+            ("fd00--3.default.pod.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::3")]),
+            ("fd00--3.default.pod.cluster.local", QueryType::Address, vec![]),
+            ("default.svc.cluster.local", QueryType::Address, vec![]),
+            ("cluster.local", QueryType::Address, vec![]),
         ];
-        for (name, wanted, meanings) in rows {
-            assert_eq!(names().reply(name, wanted), Reply::Known(meanings), "{name}");
+        for (name, wanted, found) in rows {
+            assert_eq!(names().lookup(name, wanted), Lookup::Known(found), "{name}");
         }
         for unknown in [
             "nobody.default.svc.cluster.local",
@@ -282,10 +295,10 @@ mod tests {
             "a.nowhere.svc.cluster.local",
             "x.y.cluster.local",
         ] {
-            assert_eq!(names().reply(unknown, Wanted::Address), Reply::Unknown, "{unknown}");
+            assert_eq!(names().lookup(unknown, QueryType::Address), Lookup::Unknown, "{unknown}");
         }
         for foreign in ["example.com", "1.1.1.1.in-addr.arpa", "kubia", "my-cluster.local", "www.mycluster.local"] {
-            assert_eq!(names().reply(foreign, Wanted::Address), Reply::Foreign, "{foreign}");
+            assert_eq!(names().lookup(foreign, QueryType::Address), Lookup::Foreign, "{foreign}");
         }
     }
 }

@@ -1,17 +1,17 @@
 //! Keeps the node's table and names as services, pods and policies want them. One task owns both; changes that come together
 //! are made together, and only what they are about is computed anew.
 
+use super::cache::{Cache, follow};
 use super::conntrack::{self, Backends};
-use super::dns::Knowledge;
-use super::host::{self, CHECK, ENGINE_BRIDGE, let_reach_themselves};
-use super::offer::Offer;
+use super::dns::DnsState;
+use super::draining::Drains;
+use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
 use super::own_address::OwnAddress;
-use super::parting::Partings;
-use super::seen::{Seen, follow};
+use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::Layout;
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, clients, dns, kernel, routes, rules};
+use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// How long changes are gathered.
-const GATHERING: Duration = Duration::from_millis(15);
+const BATCH_DELAY: Duration = Duration::from_millis(15);
 /// Pause before rules that the kernel refused are tried again, from the beginning.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long the first lists may take before the node reports that it is waiting for them.
@@ -32,7 +32,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 /// What has been heard of completely at least once. Nothing is replaced before everything has: connections begin as before
 /// while an agent is replaced.
 #[derive(Default)]
-struct Heard {
+struct Synced {
     services: bool,
     slices: bool,
     policies: bool,
@@ -41,7 +41,7 @@ struct Heard {
     own: bool,
 }
 
-struct Keeper {
+struct Controller {
     config: NetworkConfig,
     status: Status,
     dns_address: std::net::Ipv4Addr,
@@ -49,15 +49,15 @@ struct Keeper {
     own_address: Option<OwnAddress>,
     /// Name of the table.
     name: String,
-    seen: Seen,
-    offer: Offer,
+    cache: Cache,
+    service_sync: ServiceSync,
     table: Table,
     /// Whether the kernel has the table.
     is_loaded: bool,
-    has_stale_guards: bool,
+    has_stale_policies: bool,
     /// Pods that wait until their packets are led where they should be.
     joining: Vec<oneshot::Sender<()>>,
-    partings: Partings,
+    drains: Drains,
 }
 
 /// Runs until nobody can tell of pods any more.
@@ -66,7 +66,7 @@ pub(super) async fn run(
     known: Services,
     mut notices: mpsc::Receiver<Notice>,
     mut layouts: watch::Receiver<Option<Layout>>,
-    names: Arc<Knowledge>,
+    names: Arc<DnsState>,
 ) {
     let dns_port = loop {
         let started = dns::server::start(names.clone()).await;
@@ -78,106 +78,106 @@ pub(super) async fn run(
     };
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods, mut node) = (api.watch_network_policies(), api.watch_pods(), api.watch_node());
-    let mut keeper = Keeper {
+    let mut controller = Controller {
         name: host::table(&config.cluster, &config.node),
-        offer: Offer::new(names),
-        seen: Seen { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Seen::default() },
+        service_sync: ServiceSync::new(names),
+        cache: Cache { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Cache::default() },
         table: Table::default(),
         is_loaded: false,
-        has_stale_guards: true,
+        has_stale_policies: true,
         joining: Vec::new(),
-        partings: Partings::default(),
+        drains: Drains::default(),
         status,
         dns_address: options.cluster_dns,
         dns_port,
         own_address: options.own_address.map(OwnAddress::new),
         config,
     };
-    keeper.table.set(Part::Names, &rules::names(options.cluster_dns, dns_port));
-    let mut heard = Heard::default();
+    controller.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
+    let mut synced = Synced::default();
     let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
     let mut check = tokio::time::interval(CHECK);
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let is_heard = heard.services && heard.slices && heard.policies && heard.pods && heard.own;
-        if is_heard {
-            keeper.status.clear(Fault::NotSynced);
+        let is_synced = synced.services && synced.slices && synced.policies && synced.pods && synced.own;
+        if is_synced {
+            controller.status.clear(Fault::NotSynced);
         } else if sync_deadline.is_elapsed() {
-            keeper.status.set(Fault::NotSynced, "the node agent is still listing them; see its log");
+            controller.status.set(Fault::NotSynced, "the node agent is still listing them; see its log");
         }
-        let is_complete = is_heard && layouts.borrow().is_some();
-        let soon = || due.or(Some(Instant::now() + GATHERING));
+        let is_complete = is_synced && layouts.borrow().is_some();
+        let soon = || due.or(Some(Instant::now() + BATCH_DELAY));
         tokio::select! {
             notice = notices.recv() => {
                 let Some(notice) = notice else { return };
-                heard.own |= matches!(notice, Notice::Found(_));
-                if keeper.hear(notice, due.is_some()) {
+                synced.own |= matches!(notice, Notice::Found(_));
+                if controller.handle(notice, due.is_some()) {
                     due = Some(Instant::now());
                 }
             }
             Ok(()) = layouts.changed() => due = Some(Instant::now()),
             Some(change) = services.next() => {
                 due = soon();
-                keeper.offer.look_at(keeper.seen.services.change(change));
-                heard.services = true;
+                controller.service_sync.invalidate(controller.cache.services.change(change));
+                synced.services = true;
             }
             Some(change) = slices.next() => {
                 due = soon();
-                keeper.offer.look_at(keeper.seen.slices.change(change));
-                heard.slices = true;
+                controller.service_sync.invalidate(controller.cache.slices.change(change));
+                synced.slices = true;
             }
             Some(change) = policies.next() => {
                 due = soon();
-                follow(&mut keeper.seen.policies, change);
-                (heard.policies, keeper.has_stale_guards) = (true, true);
+                follow(&mut controller.cache.policies, change);
+                (synced.policies, controller.has_stale_policies) = (true, true);
             }
-            () = &mut sync_deadline, if !is_heard && !sync_deadline.is_elapsed() => {}
+            () = &mut sync_deadline, if !is_synced && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {
-                let has_new_ports = keeper.own_address.as_mut().is_some_and(|own| own.follow(&change));
-                if keeper.seen.follow_pods(change) || has_new_ports {
+                let has_new_ports = controller.own_address.as_mut().is_some_and(|own| own.follow(&change));
+                if controller.cache.follow_pods(change) || has_new_ports {
                     due = soon();
-                    keeper.has_stale_guards = true;
+                    controller.has_stale_policies = true;
                 }
-                heard.pods = true;
+                synced.pods = true;
             }
             Some(change) = node.next() => {
-                if keeper.follow_node(change) {
+                if controller.follow_node(change) {
                     due = soon();
                 }
             }
-            _ = check.tick(), if keeper.is_loaded => {
-                let matters = keeper.offer.look_at_processes();
-                if !keeper.is_whole().await || matters {
+            _ = check.tick(), if controller.is_loaded => {
+                let matters = controller.service_sync.poll_host_ports();
+                if !controller.has_table().await || matters {
                     due = Some(Instant::now());
                 }
             }
             () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() && is_complete => {
                 let layout = layouts.borrow_and_update().clone().unwrap_or_default();
-                due = keeper.load(layout).await;
+                due = controller.load(layout).await;
             }
         }
     }
 }
 
-impl Keeper {
+impl Controller {
     /// Takes in what happened to a pod; whether the table has to be looked at at once. `is_due` says that it will be anyway.
-    fn hear(&mut self, notice: Notice, is_due: bool) -> bool {
+    fn handle(&mut self, notice: Notice, is_due: bool) -> bool {
         match notice {
             Notice::Joined(address, pod, done) => {
-                self.seen.own.insert(address, pod);
+                self.cache.own.insert(address, pod);
                 self.joining.push(done);
             }
-            Notice::Found(pods) => self.seen.own.extend(pods),
-            Notice::Left(uid) => self.seen.own.retain(|_, joined| joined.uid != uid),
-            Notice::Ends(parting) => {
-                self.partings.add(parting);
+            Notice::Found(pods) => self.cache.own.extend(pods),
+            Notice::Left(uid) => self.cache.own.retain(|_, joined| joined.uid != uid),
+            Notice::Terminating(drain) => {
+                self.drains.add(drain);
                 if !is_due || !self.is_loaded {
-                    self.partings.answer(&self.seen.slices);
+                    self.drains.release(&self.cache.slices);
                 }
                 return false;
             }
         }
-        self.has_stale_guards = true;
+        self.has_stale_policies = true;
         true
     }
 
@@ -194,40 +194,40 @@ impl Keeper {
         let noted = routes::addresses(&node).map(|(_, address)| address);
         let addresses = noted.chain(self.config.node_ip.parse()).collect();
         let zone = node.metadata.labels.and_then(|mut labels| labels.remove(ZONE)).unwrap_or_default();
-        let has_moved = (&zone, &addresses) != (&self.seen.zone, &self.seen.addresses);
+        let has_moved = (&zone, &addresses) != (&self.cache.zone, &self.cache.addresses);
         if has_moved {
-            (self.seen.zone, self.seen.addresses) = (zone, addresses);
-            self.offer.look_at(self.seen.services.read().keys().cloned());
+            (self.cache.zone, self.cache.addresses) = (zone, addresses);
+            self.service_sync.invalidate(self.cache.services.read().keys().cloned());
         }
         has_moved
     }
 
     /// Makes the kernel's table what is wanted; gives the time at which that is to be tried again, where it did not work.
     async fn load(&mut self, Layout { network, inside, hosts }: Layout) -> Option<Instant> {
-        self.offer.update(&self.seen, &self.config, &hosts, &mut self.table);
-        if std::mem::take(&mut self.has_stale_guards) {
-            self.table.set(Part::Guards, &rules::guards(&self.seen.guards()));
+        self.service_sync.update(&self.cache, &self.config, &hosts, &mut self.table);
+        if std::mem::take(&mut self.has_stale_policies) {
+            self.table.set(Part::Policies, &rules::policies(&self.cache.policy_chains()));
         }
         if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
-            let bridge = network.as_ref().map_or(ENGINE_BRIDGE, |own| &own.bridge);
-            if let Err(error) = let_reach_themselves(bridge).await {
+            let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
+            if let Err(error) = enable_hairpin(bridge).await {
                 tracing::debug!(%error, "not every pod reaches itself through services");
             }
         }
         // Host-network pods of a node with its own address reach Services like any other pod.
-        let addresses = self.seen.own.keys().copied().chain(self.own_address.as_ref().map(|own| own.address));
+        let addresses = self.cache.own.keys().copied().chain(self.own_address.as_ref().map(|own| own.address));
         let mut pods = rules::pods(&addresses.collect(), &inside);
         if let Some(own) = &self.own_address {
-            own.forward(&self.seen.own, &mut pods);
+            own.forward(&self.cache.own, &mut pods);
         }
         pods.put("peers", hosts.iter().map(ToString::to_string));
         self.table.set(Part::Pods, &pods);
         let script = match self.is_loaded {
             true => self.table.changes(&self.name),
             false => {
-                let clients = clients::taken_over(&self.name, &self.table.clients()).await;
-                let own = self.own_address.as_ref().map(|own| own.frame(&self.name)).unwrap_or_default();
-                rules::frame(&self.name, self.dns_port) + &own + &self.table.whole(&self.name) + &clients
+                let clients = affinity::carry_over(&self.name, &self.table.clients()).await;
+                let own = self.own_address.as_ref().map(|own| own.base_rules(&self.name)).unwrap_or_default();
+                rules::base_table(&self.name, self.dns_port) + &own + &self.table.whole(&self.name) + &clients
             }
         };
         let loaded = if script.is_empty() { Ok(()) } else { kernel::nft(&script).await };
@@ -245,17 +245,17 @@ impl Keeper {
         if loaded.is_err() {
             return Some(Instant::now() + RETRY);
         }
-        self.table.is_told();
-        self.partings.answer(&self.seen.slices);
-        let mut changed = self.offer.datagrams.take_changed();
+        self.table.mark_applied();
+        self.drains.release(&self.cache.slices);
+        let mut changed = self.service_sync.datagrams.take_changed();
         // DNS queries are redirected to the agent, whatever endpoints that Service has.
         changed.retain(|frontend, _| frontend.ip() != self.dns_address);
-        forget(changed);
+        delete_stale_flows(changed);
         None
     }
 
     /// Whether the kernel still has the table.
-    async fn is_whole(&mut self) -> bool {
+    async fn has_table(&mut self) -> bool {
         self.is_loaded = host::has_table("ip", &self.name).await;
         if !self.is_loaded {
             let message = "another program removed the node's nftables rules; restoring Services and NetworkPolicy";
@@ -266,11 +266,11 @@ impl Keeper {
 }
 
 /// Lets datagrams that clients go on sending find their way anew, while packets are led already.
-pub(super) fn forget(datagrams: Backends) {
+pub(super) fn delete_stale_flows(datagrams: Backends) {
     if datagrams.is_empty() {
         return;
     }
-    tokio::task::spawn_blocking(move || match conntrack::forget(&datagrams) {
+    tokio::task::spawn_blocking(move || match conntrack::delete_stale(&datagrams) {
         Ok(count) => tracing::debug!(count, "flows to backends that are gone are forgotten"),
         Err(error) => tracing::warn!(%error, "datagrams may still go to backends that are gone"),
     });

@@ -12,7 +12,7 @@ type Name = (String, String);
 
 /// What is to be done to the API.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Act {
+pub enum MirrorAction {
     /// Show this pod.
     Create(Arc<Pod>),
     /// Remove a mirror that shows nothing that runs.
@@ -28,22 +28,22 @@ pub enum Act {
 
 /// The pods of the node's files, as they are and as they are to be.
 #[derive(Debug, Default)]
-pub struct Roster {
+pub struct Reconciler {
     wanted: BTreeMap<Name, Arc<Pod>>,
     /// Those the agent was told of.
-    told: BTreeMap<Name, Arc<Pod>>,
+    running: BTreeMap<Name, Arc<Pod>>,
     /// uids of those it was told to end; a pod waits for the one before it.
     ending: BTreeMap<Name, String>,
     mirrors: BTreeMap<Name, Pod>,
     /// Whether the mirrors that the API has are known.
-    heard: bool,
+    is_synced: bool,
 }
 
 fn name(pod: &Pod) -> Name {
     (pod.metadata.namespace.clone().unwrap_or_default(), pod.metadata.name.clone().unwrap_or_default())
 }
 
-impl Roster {
+impl Reconciler {
     /// Takes the pods that the node's files ask for now; of two with one name the first counts.
     pub fn want(&mut self, pods: &[Pod]) {
         self.wanted = pods.iter().rev().map(|pod| (name(pod), Arc::new(pod.clone()))).collect();
@@ -53,7 +53,7 @@ impl Roster {
     pub fn settle(&mut self, lives: impl Fn(&str) -> bool) -> Vec<Change<Pod>> {
         let mut changes = Vec::new();
         let wanted = &self.wanted;
-        let gone = self.told.extract_if(.., |name, pod| wanted.get(name).is_none_or(|new| uid(new) != uid(pod)));
+        let gone = self.running.extract_if(.., |name, pod| wanted.get(name).is_none_or(|new| uid(new) != uid(pod)));
         for (name, pod) in gone {
             self.ending.insert(name, uid(&pod).to_owned());
             changes.push(Change::Deleted(Pod::clone(&pod)));
@@ -63,8 +63,8 @@ impl Roster {
             self.ending.retain(|_, uid| lives(uid));
         }
         for (name, pod) in &self.wanted {
-            if !self.told.contains_key(name) && !self.ending.contains_key(name) {
-                self.told.insert(name.clone(), pod.clone());
+            if !self.running.contains_key(name) && !self.ending.contains_key(name) {
+                self.running.insert(name.clone(), pod.clone());
                 changes.push(Change::Applied(self.shown(name, pod)));
             }
         }
@@ -72,19 +72,19 @@ impl Roster {
     }
 
     /// Takes a change of the API; what the agent is to know of it.
-    pub fn hear(&mut self, change: Change<Pod>) -> Option<Change<Pod>> {
+    pub fn observe(&mut self, change: Change<Pod>) -> Option<Change<Pod>> {
         match change {
             Change::All(all) => {
                 let (mirrors, mut pods): (Vec<Pod>, Vec<Pod>) = all.into_iter().partition(mirror::is_mirror);
                 self.mirrors = mirrors.into_iter().map(|pod| (name(&pod), pod)).collect();
-                self.heard = true;
-                pods.extend(self.told.iter().map(|(name, pod)| self.shown(name, pod)));
+                self.is_synced = true;
+                pods.extend(self.running.iter().map(|(name, pod)| self.shown(name, pod)));
                 Some(Change::All(pods))
             }
             Change::Applied(pod) if mirror::is_mirror(&pod) => {
                 let name = name(&pod);
                 self.mirrors.insert(name.clone(), pod);
-                let own = self.told.get(&name).filter(|own| self.mirror(&name, own).is_some())?;
+                let own = self.running.get(&name).filter(|own| self.mirror(&name, own).is_some())?;
                 Some(Change::Applied(self.shown(&name, own)))
             }
             Change::Deleted(pod) if mirror::is_mirror(&pod) => {
@@ -119,31 +119,31 @@ impl Roster {
 
     /// uid of each pod on the node, with that of its mirror.
     pub fn uids(&self) -> BTreeMap<String, Option<String>> {
-        let told = self.told.iter().map(|(name, pod)| {
+        let running = self.running.iter().map(|(name, pod)| {
             let mirror = self.mirror(name, pod).and_then(|mirror| mirror.metadata.uid.clone());
             (uid(pod).to_owned(), mirror)
         });
         let ending = self.ending.values().map(|uid| (uid.clone(), None));
-        ending.chain(told).collect()
+        ending.chain(running).collect()
     }
 
     /// What the API lacks, and what it has too much. A mirror stays until its pod has ended.
-    pub fn acts(&self) -> Vec<Act> {
-        if !self.heard {
+    pub fn mirror_actions(&self) -> Vec<MirrorAction> {
+        if !self.is_synced {
             return Vec::new();
         }
         let stale = self.mirrors.iter().filter(|(name, mirror)| {
-            let shows = self.told.get(*name).is_some_and(|own| self.mirror(name, own).is_some());
+            let shows = self.running.get(*name).is_some_and(|own| self.mirror(name, own).is_some());
             let ends = self.ending.get(*name).is_some_and(|uid| mirror::hash(mirror) == Some(uid));
             !(shows || ends && mirror.metadata.deletion_timestamp.is_none())
         });
-        let stale = stale.map(|((namespace, name), mirror)| Act::Delete {
+        let stale = stale.map(|((namespace, name), mirror)| MirrorAction::Delete {
             namespace: namespace.clone(),
             name: name.clone(),
             uid: uid(mirror).to_owned(),
         });
-        let missing = self.told.iter().filter(|(name, _)| !self.mirrors.contains_key(*name));
-        stale.chain(missing.map(|(_, pod)| Act::Create(pod.clone()))).collect()
+        let missing = self.running.iter().filter(|(name, _)| !self.mirrors.contains_key(*name));
+        stale.chain(missing.map(|(_, pod)| MirrorAction::Create(pod.clone()))).collect()
     }
 }
 
@@ -173,54 +173,57 @@ mod tests {
         changes.into_iter().map(text).collect()
     }
 
-    fn acts(roster: &Roster) -> Vec<String> {
+    fn mirror_actions(reconciler: &Reconciler) -> Vec<String> {
         let text = |act| match act {
-            Act::Create(pod) => format!("create {}", uid(&pod)),
-            Act::Delete { uid, .. } => format!("delete {uid}"),
+            MirrorAction::Create(pod) => format!("create {}", uid(&pod)),
+            MirrorAction::Delete { uid, .. } => format!("delete {uid}"),
         };
-        roster.acts().into_iter().map(text).collect()
+        reconciler.mirror_actions().into_iter().map(text).collect()
     }
 
     #[test]
     fn pods_of_files_run_before_the_api_is_heard_of_and_are_shown_then() {
-        let mut roster = Roster::default();
-        roster.want(&[pod("a", "1")]);
-        assert_eq!(text(roster.settle(|_| false)), ["+1"]);
-        assert_eq!(text(roster.settle(|_| true)), [""; 0]);
-        assert_eq!(acts(&roster), [""; 0], "a mirror may be there");
-        assert_eq!(text(roster.hear(Change::All(vec![pod("x", "9")]))), ["all 9 1"]);
-        assert_eq!(acts(&roster), ["create 1"]);
-        assert_eq!(text(roster.hear(Change::Applied(stored("a", "m1", "1")))), ["+1 shown"]);
-        assert_eq!((acts(&roster), roster.uids()), (vec![], [("1".into(), Some("m1".into()))].into()));
+        let mut reconciler = Reconciler::default();
+        reconciler.want(&[pod("a", "1")]);
+        assert_eq!(text(reconciler.settle(|_| false)), ["+1"]);
+        assert_eq!(text(reconciler.settle(|_| true)), [""; 0]);
+        assert_eq!(mirror_actions(&reconciler), [""; 0], "a mirror may be there");
+        assert_eq!(text(reconciler.observe(Change::All(vec![pod("x", "9")]))), ["all 9 1"]);
+        assert_eq!(mirror_actions(&reconciler), ["create 1"]);
+        assert_eq!(text(reconciler.observe(Change::Applied(stored("a", "m1", "1")))), ["+1 shown"]);
+        assert_eq!(
+            (mirror_actions(&reconciler), reconciler.uids()),
+            (vec![], [("1".into(), Some("m1".into()))].into())
+        );
         // Somebody deletes the mirror: first it has a deletion time, then it is gone, then it comes back.
         let mut going = stored("a", "m1", "1");
         going.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).expect("a time");
-        assert_eq!(text(roster.hear(Change::Applied(going.clone()))), [""; 0]);
-        assert_eq!(acts(&roster), ["delete m1"]);
-        assert_eq!(text(roster.hear(Change::Deleted(going))), [""; 0]);
-        assert_eq!(acts(&roster), ["create 1"]);
+        assert_eq!(text(reconciler.observe(Change::Applied(going.clone()))), [""; 0]);
+        assert_eq!(mirror_actions(&reconciler), ["delete m1"]);
+        assert_eq!(text(reconciler.observe(Change::Deleted(going))), [""; 0]);
+        assert_eq!(mirror_actions(&reconciler), ["create 1"]);
     }
 
     #[test]
     fn a_pod_that_changed_waits_for_the_end_of_the_one_before() {
-        let mut roster = Roster::default();
-        roster.want(&[pod("a", "1")]);
-        roster.settle(|_| false);
-        roster.hear(Change::All(vec![stored("a", "m1", "1")]));
-        roster.want(&[pod("a", "2")]);
-        assert_eq!(text(roster.settle(|_| true)), ["-1"]);
-        assert_eq!(text(roster.settle(|uid| uid == "1")), [""; 0]);
-        assert_eq!(acts(&roster), [""; 0], "it still runs");
-        assert_eq!(text(roster.settle(|_| false)), ["+2"]);
-        assert_eq!(acts(&roster), ["delete m1"]);
-        roster.hear(Change::Deleted(stored("a", "m1", "1")));
-        assert_eq!(acts(&roster), ["create 2"]);
-        roster.want(&[]);
-        assert_eq!(text(roster.settle(|_| true)), ["-2"]);
-        roster.settle(|_| false);
-        assert_eq!(acts(&roster), [""; 0]);
+        let mut reconciler = Reconciler::default();
+        reconciler.want(&[pod("a", "1")]);
+        reconciler.settle(|_| false);
+        reconciler.observe(Change::All(vec![stored("a", "m1", "1")]));
+        reconciler.want(&[pod("a", "2")]);
+        assert_eq!(text(reconciler.settle(|_| true)), ["-1"]);
+        assert_eq!(text(reconciler.settle(|uid| uid == "1")), [""; 0]);
+        assert_eq!(mirror_actions(&reconciler), [""; 0], "it still runs");
+        assert_eq!(text(reconciler.settle(|_| false)), ["+2"]);
+        assert_eq!(mirror_actions(&reconciler), ["delete m1"]);
+        reconciler.observe(Change::Deleted(stored("a", "m1", "1")));
+        assert_eq!(mirror_actions(&reconciler), ["create 2"]);
+        reconciler.want(&[]);
+        assert_eq!(text(reconciler.settle(|_| true)), ["-2"]);
+        reconciler.settle(|_| false);
+        assert_eq!(mirror_actions(&reconciler), [""; 0]);
         // A mirror of nobody's is somebody's mistake.
-        roster.hear(Change::Applied(stored("b", "m9", "9")));
-        assert_eq!(acts(&roster), ["delete m9"]);
+        reconciler.observe(Change::Applied(stored("b", "m9", "9")));
+        assert_eq!(mirror_actions(&reconciler), ["delete m9"]);
     }
 }

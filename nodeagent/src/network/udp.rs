@@ -1,27 +1,27 @@
 //! Where datagrams to services go, and whose clients have to find their way anew after a change. Pure.
 
+use super::cache::Key;
 use super::conntrack::Backends;
 use super::frontend::Frontend;
 use super::protocol::Protocol;
-use super::seen::Key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// The backends of every service that takes datagrams.
 #[derive(Debug, Default)]
-pub struct Datagrams {
+pub struct UdpBackends {
     known: BTreeMap<Key, Backends>,
     changed: Backends,
 }
 
-impl Datagrams {
+impl UdpBackends {
     /// Takes in what a service's ports are now.
     pub fn set(&mut self, service: &Key, frontends: &[Frontend]) {
-        self.lead(service, backends(frontends));
+        self.set_backends(service, backends(frontends));
     }
 
     /// Takes in where datagrams to a service are led now.
-    pub fn lead(&mut self, service: &Key, now: Backends) {
+    pub fn set_backends(&mut self, service: &Key, now: Backends) {
         let before = self.known.remove(service).unwrap_or_default();
         for gone in before.keys().filter(|place| !now.contains_key(place)) {
             self.changed.entry(*gone).or_default();
@@ -70,7 +70,7 @@ mod tests {
             ..Frontend::default()
         };
         let key = |name: &str| ("a".to_owned(), name.to_owned());
-        let mut all = Datagrams::default();
+        let mut all = UdpBackends::default();
         all.set(&key("web"), &[frontend(Protocol::Tcp, &["10.0.0.1:53"])]);
         assert_eq!(all.take_changed(), Backends::new());
         all.set(&key("dns"), &[frontend(Protocol::Udp, &["10.0.0.1:53"])]);

@@ -7,7 +7,7 @@ use std::fmt::Write;
 use std::net::Ipv4Addr;
 
 /// The script that puts into `sets` of the new table whom those of the old one have.
-pub async fn taken_over(table: &str, sets: &BTreeSet<&str>) -> String {
+pub async fn carry_over(table: &str, sets: &BTreeSet<&str>) -> String {
     if sets.is_empty() {
         return String::new();
     }

@@ -52,13 +52,13 @@ pub async fn beat(
             // Whoever could tell is gone: that is leaving too.
             _ = leaving.wait_for(|l| *l) => true,
         };
-        let objection = health.borrow().objection().map(str::to_owned);
+        let not_ready_reason = health.borrow().not_ready_reason().map(str::to_owned);
         let heartbeat = Heartbeat {
             node: node.clone(),
             boot_id,
             sequence,
-            ready: objection.is_none() && !last,
-            message: objection.unwrap_or_default(),
+            ready: not_ready_reason.is_none() && !last,
+            message: not_ready_reason.unwrap_or_default(),
             leaving: last,
         };
         sequence += 1;

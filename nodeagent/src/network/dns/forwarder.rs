@@ -16,24 +16,24 @@ const REFRESH: Duration = Duration::from_secs(60);
 
 /// Everything outside.
 #[derive(Debug, Default)]
-pub struct Outside {
+pub struct Forwarder {
     settings: RwLock<Settings>,
     cache: Mutex<Cache>,
 }
 
-impl Outside {
+impl Forwarder {
     /// The answer to a question for `name`; none where nobody answers.
-    pub async fn ask(&self, name: &str, question: &[u8], stream: bool) -> Option<Vec<u8>> {
+    pub async fn forward(&self, name: &str, query: &[u8], stream: bool) -> Option<Vec<u8>> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         // What a stream carries may be too long for a datagram.
-        if let Some(known) = cache().find(question, Instant::now()).filter(|_| !stream) {
+        if let Some(known) = cache().find(query, Instant::now()).filter(|_| !stream) {
             return Some(known);
         }
-        let answer = upstream::ask(question, stream, &self.servers(name)).await?;
+        let response = upstream::forward(query, stream, &self.servers(name)).await?;
         if !stream {
-            cache().keep(question, &answer, Instant::now());
+            cache().keep(query, &response, Instant::now());
         }
-        Some(answer)
+        Some(response)
     }
 
     /// Records of a name.

@@ -1,26 +1,26 @@
 //! What the node serves of the cluster's services: rules, names, health. Looks only at services that something happened to.
 
 use super::NetworkConfig;
-use super::datagrams::Datagrams;
-use super::dns::Knowledge;
+use super::cache::{Cache, Key, Served};
+use super::dns::DnsState;
 use super::frontend::Frontend;
 use super::health::{Health, HealthPorts};
 use super::host::listening;
 use super::protocol::Protocol;
 use super::rules::{self, HostPorts};
-use super::seen::{Key, Seen, Served};
 use super::table::{Part, Table};
+use super::udp::UdpBackends;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 /// Everything that is served.
-pub struct Offer {
-    names: Arc<Knowledge>,
+pub struct ServiceSync {
+    names: Arc<DnsState>,
     health: BTreeMap<Key, BTreeMap<u16, Health>>,
     health_ports: HealthPorts,
     /// Where datagrams go.
-    pub datagrams: Datagrams,
+    pub datagrams: UdpBackends,
     /// Ports at addresses outside that services want, and what of that hosts have.
     outward: BTreeMap<Key, BTreeSet<(Protocol, u16)>>,
     host: HostPorts,
@@ -28,14 +28,14 @@ pub struct Offer {
     stale: BTreeSet<Key>,
 }
 
-impl Offer {
+impl ServiceSync {
     /// Nothing yet; `names` is told of names.
-    pub fn new(names: Arc<Knowledge>) -> Self {
+    pub fn new(names: Arc<DnsState>) -> Self {
         Self {
             names,
             health: BTreeMap::new(),
             health_ports: HealthPorts::default(),
-            datagrams: Datagrams::default(),
+            datagrams: UdpBackends::default(),
             outward: BTreeMap::new(),
             host: HostPorts::default(),
             stale: BTreeSet::new(),
@@ -43,20 +43,20 @@ impl Offer {
     }
 
     /// Something happened to these services.
-    pub fn look_at(&mut self, services: impl IntoIterator<Item = Key>) {
+    pub fn invalidate(&mut self, services: impl IntoIterator<Item = Key>) {
         self.stale.extend(services);
     }
 
     /// Looks again which ports the host's processes have; whether that matters to a service. They begin and end without a word.
-    pub fn look_at_processes(&mut self) -> bool {
-        let touched = if self.outward.is_empty() { Vec::new() } else { self.look_at_host() };
+    pub fn poll_host_ports(&mut self) -> bool {
+        let touched = if self.outward.is_empty() { Vec::new() } else { self.refresh_host_ports() };
         let matters = !touched.is_empty();
         self.stale.extend(touched);
         matters
     }
 
     /// Takes in the addresses of hosts. Control planes may be on hosts without a node: gateways are known too.
-    fn look_at_hosts(&mut self, hosts: &BTreeSet<Ipv4Addr>, own: &BTreeSet<Ipv4Addr>, config: &NetworkConfig) {
+    fn update_hosts(&mut self, hosts: &BTreeSet<Ipv4Addr>, own: &BTreeSet<Ipv4Addr>, config: &NetworkConfig) {
         let all = hosts.iter().copied().chain(config.gateways.iter().map(|gateway| *gateway.ip()));
         let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect();
         if self.host.others != others {
@@ -66,10 +66,10 @@ impl Offer {
     }
 
     /// Looks at them, and brings the table up to date in a cluster with these `hosts`.
-    pub fn update(&mut self, seen: &Seen, config: &NetworkConfig, hosts: &BTreeSet<Ipv4Addr>, table: &mut Table) {
-        self.look_at_hosts(hosts, &seen.addresses, config);
+    pub fn update(&mut self, cache: &Cache, config: &NetworkConfig, hosts: &BTreeSet<Ipv4Addr>, table: &mut Table) {
+        self.update_hosts(hosts, &cache.addresses, config);
         let look = |key: Key| {
-            let served = seen.served(&key, config);
+            let served = cache.served(&key, config);
             (key, served)
         };
         let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect();
@@ -83,29 +83,29 @@ impl Offer {
             }
         }
         if is_outward {
-            let others = self.look_at_host().into_iter().filter(|key| !all.contains_key(key));
+            let others = self.refresh_host_ports().into_iter().filter(|key| !all.contains_key(key));
             let others: Vec<_> = others.map(look).collect();
             all.extend(others);
         }
-        let mut has_news_of_health = false;
+        let mut health_changed = false;
         for (key, Served { frontends, names, health }) in all {
             table.set(Part::Service(key.clone()), &rules::services(&frontends, &self.host));
             self.datagrams.set(&key, &frontends);
             self.names.set(key.clone(), names);
             let before = self.health.remove(&key).unwrap_or_default();
-            has_news_of_health |= before != health;
+            health_changed |= before != health;
             if !health.is_empty() {
                 self.health.insert(key, health);
             }
         }
-        if has_news_of_health {
+        if health_changed {
             self.health_ports
                 .serve(self.health.values().flatten().map(|(port, health)| (*port, health.clone())).collect());
         }
     }
 
     /// Looks which ports the host's processes have; gives the services that it matters to.
-    fn look_at_host(&mut self) -> Vec<Key> {
+    fn refresh_host_ports(&mut self) -> Vec<Key> {
         let before = std::mem::replace(&mut self.host.taken, listening());
         let has_changed = |port: &(Protocol, u16)| before.contains(port) != self.host.taken.contains(port);
         let touched = self.outward.iter().filter(|(_, ports)| ports.iter().any(has_changed));

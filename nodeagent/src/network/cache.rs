@@ -1,9 +1,9 @@
 //! What the network has heard of the cluster, and what follows from it for the node. No I/O.
 
-use super::dns::names::Names;
-use super::frontend::{Frontend, Place, frontends, local_health};
+use super::dns::records::Records;
+use super::frontend::{Frontend, NodeLocation, frontends, local_health};
 use super::health::Health;
-use super::policy::Guards;
+use super::policy::PolicyChains;
 use super::slices::Slices;
 use super::{NetworkConfig, Services};
 use crate::api::Change;
@@ -28,7 +28,7 @@ pub struct Joined {
 
 /// What is known.
 #[derive(Default)]
-pub struct Seen {
+pub struct Cache {
     /// Every service; pods are told of them too.
     pub services: Services,
     /// What is behind them.
@@ -51,7 +51,7 @@ pub struct Served {
     /// Its ports.
     pub frontends: Vec<Frontend>,
     /// Its names; none where it is gone.
-    pub names: Option<Names>,
+    pub names: Option<Records>,
     /// What is told of it on ports of their own.
     pub health: BTreeMap<u16, Health>,
 }
@@ -84,7 +84,7 @@ pub fn follow<K: ResourceExt>(known: &mut BTreeMap<Key, K>, change: Change<K>) -
     }
 }
 
-impl Seen {
+impl Cache {
     /// Takes in a change of a pod; whether policies could see it.
     pub fn follow_pods(&mut self, change: Change<Pod>) -> bool {
         let uid = |pod: &Pod| pod.metadata.uid.clone().unwrap_or_default();
@@ -106,7 +106,7 @@ impl Seen {
         let services = self.services.read();
         let Some(service) = services.get(key) else { return Served::default() };
         let slices = [(key.clone(), self.slices.of(key))].into();
-        let place = Place { node: &config.node, addresses: &self.addresses, zone: &self.zone };
+        let place = NodeLocation { node: &config.node, addresses: &self.addresses, zone: &self.zone };
         let mut frontends = frontends([service], &slices, place);
         // Gateways are no pods: nobody but this node knows where it reaches them.
         for api in frontends.iter_mut().filter(|f| f.name.starts_with("default/kubernetes/")) {
@@ -115,14 +115,14 @@ impl Seen {
             }
         }
         Served {
-            names: Some(Names::new([service], &slices)),
+            names: Some(Records::new([service], &slices)),
             health: local_health([service], &slices, &config.node),
             frontends,
         }
     }
 
     /// What policies mean for the node's pods.
-    pub fn guards(&self) -> Guards {
+    pub fn policy_chains(&self) -> PolicyChains {
         let newest = |(address, joined): (&Ipv4Addr, &'_ Joined)| {
             // The newest of its labels; where the API has not heard of the pod's address yet, those that it began with.
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
@@ -130,6 +130,6 @@ impl Seen {
         };
         let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        Guards::new(&own, &self.policies.values().collect::<Vec<_>>())
+        PolicyChains::new(&own, &self.policies.values().collect::<Vec<_>>())
     }
 }

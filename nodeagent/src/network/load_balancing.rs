@@ -14,7 +14,7 @@ const BACKEND_MARK: u32 = 0x4b00_0000;
 
 /// A way for connections to come in.
 #[derive(Clone, Copy, Debug)]
-pub struct Entrance {
+pub struct EntryPoint {
     /// Begins the names of its chains.
     name: &'static str,
     /// Map that tells what becomes of a connection to a place.
@@ -28,15 +28,16 @@ pub struct Entrance {
 const ADDRESS: (&str, &str) = ("ip daddr . ", "ipv4_addr . ");
 
 /// To addresses of services, from pods and the node itself.
-pub const INSIDE: Entrance = Entrance { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS };
+pub const INSIDE: EntryPoint =
+    EntryPoint { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS };
 /// To addresses of services, from anywhere else.
-pub const OUTSIDE: Entrance =
-    Entrance { name: "outside", verdicts: "external", backends: "external_backends", address: ADDRESS };
+pub const OUTSIDE: EntryPoint =
+    EntryPoint { name: "outside", verdicts: "external", backends: "external_backends", address: ADDRESS };
 /// To ports of the node.
-pub const NODE: Entrance =
-    Entrance { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", "") };
+pub const NODE: EntryPoint =
+    EntryPoint { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", "") };
 
-impl Entrance {
+impl EntryPoint {
     /// Declares the map of its backends.
     pub fn map(&self) -> String {
         let Self { backends, address: (_, kind), .. } = self;
@@ -44,8 +45,14 @@ impl Entrance {
     }
 
     /// Adds to `content` what leads connections to `places` (without their ports' backends: nowhere) to `backends`.
-    pub fn lead(&self, content: &mut Content, frontend: &Frontend, backends: &[SocketAddrV4], places: Vec<String>) {
-        if backends.is_empty() || places.is_empty() {
+    pub fn add_backends(
+        &self,
+        content: &mut Content,
+        frontend: &Frontend,
+        backends: &[SocketAddrV4],
+        keys: Vec<String>,
+    ) {
+        if backends.is_empty() || keys.is_empty() {
             return;
         }
         // Pods know the way back to clients in the cluster; others are answered by the node that they spoke to.
@@ -54,14 +61,14 @@ impl Entrance {
         let (chain, rules) = match frontend.affinity_s {
             Some(affinity_s) => {
                 let mark = hides_source.then(|| format!("meta mark set meta mark or {MASQUERADE_MARK:#x}"));
-                let choice = faithful(content, frontend, affinity_s, backends);
+                let choice = affinity_rules(content, frontend, affinity_s, backends);
                 (format!("{}-{}", self.name, frontend.name), mark.into_iter().chain(choice).collect())
             }
             None => {
                 let first = BACKEND_MARK + if hides_source { MASQUERADE_MARK } else { 0 };
-                for place in &places {
+                for key in &keys {
                     let marked = (first..).zip(backends);
-                    let marked = marked.map(|(mark, to)| format!("{place} . {mark:#x} : {} . {}", to.ip(), to.port()));
+                    let marked = marked.map(|(mark, to)| format!("{key} . {mark:#x} : {} . {}", to.ip(), to.port()));
                     content.put(self.backends, marked);
                 }
                 let kind = if is_outside && !hides_source { "-as-they-are" } else { "" };
@@ -70,7 +77,7 @@ impl Entrance {
             }
         };
         content.chains.insert(chain.clone(), rules);
-        content.put(self.verdicts, places.into_iter().map(|place| format!("{place} : goto {chain}")));
+        content.put(self.verdicts, keys.into_iter().map(|key| format!("{key} : goto {chain}")));
     }
 
     /// The same for all places with so many backends, whose marks begin with `first`.
@@ -87,7 +94,12 @@ impl Entrance {
 }
 
 /// Rules that lead each client to the backend that it had before.
-fn faithful(content: &mut Content, frontend: &Frontend, affinity_s: u32, backends: &[SocketAddrV4]) -> Vec<String> {
+fn affinity_rules(
+    content: &mut Content,
+    frontend: &Frontend,
+    affinity_s: u32,
+    backends: &[SocketAddrV4],
+) -> Vec<String> {
     let (mut known, mut any) = (Vec::new(), Vec::new());
     for (i, backend) in backends.iter().enumerate() {
         let name = format!("{}/{}-{}", frontend.name, backend.ip(), backend.port());
@@ -95,8 +107,8 @@ fn faithful(content: &mut Content, frontend: &Frontend, affinity_s: u32, backend
         let (chain, clients) = (format!("backend-{name}"), format!("clients-{affinity_s}-{name}"));
         known.push(format!("ip saddr @{clients} goto {chain}"));
         any.push(format!("{i} : goto {chain}"));
-        let lead = format!("meta l4proto {} dnat ip to {backend}", frontend.protocol);
-        content.chains.insert(chain, vec![format!("update @{clients} {{ ip saddr }}"), lead]);
+        let dnat = format!("meta l4proto {} dnat ip to {backend}", frontend.protocol);
+        content.chains.insert(chain, vec![format!("update @{clients} {{ ip saddr }}"), dnat]);
         content.clients.insert(clients, affinity_s);
     }
     known.push(format!("numgen random mod {} vmap {{ {} }}", backends.len(), any.join(", ")));

@@ -1,11 +1,11 @@
 //! Pods that are about to end and wait until services lead to others.
 
-use super::slices::{Slices, Standing};
+use super::slices::{EndpointState, Slices};
 use tokio::sync::oneshot;
 
 /// One of them.
 #[derive(Debug)]
-pub struct Parting {
+pub struct Drain {
     /// Its namespace.
     pub namespace: String,
     /// Its address.
@@ -16,23 +16,23 @@ pub struct Parting {
 
 /// All that wait.
 #[derive(Debug, Default)]
-pub struct Partings(Vec<Parting>);
+pub struct Drains(Vec<Drain>);
 
-impl Partings {
+impl Drains {
     /// One more.
-    pub fn add(&mut self, parting: Parting) {
-        self.0.push(parting);
+    pub fn add(&mut self, drain: Drain) {
+        self.0.push(drain);
     }
 
     /// Answers those that the kernel's table, which is as `slices` want it, does not lead to any more.
-    pub fn answer(&mut self, slices: &Slices) {
-        for parting in std::mem::take(&mut self.0) {
+    pub fn release(&mut self, slices: &Slices) {
+        for drain in std::mem::take(&mut self.0) {
             // Whoever waited may have given up; then it does not matter what is said.
-            match slices.standing(&parting.namespace, &parting.address) {
-                Standing::Served if parting.done.is_closed() => {}
-                Standing::Served => self.0.push(parting),
-                Standing::Spared => drop(parting.done.send(true)),
-                Standing::Unserved => drop(parting.done.send(false)),
+            match slices.endpoint_state(&drain.namespace, &drain.address) {
+                EndpointState::Served if drain.done.is_closed() => {}
+                EndpointState::Served => self.0.push(drain),
+                EndpointState::Terminating => drop(drain.done.send(true)),
+                EndpointState::Unserved => drop(drain.done.send(false)),
             }
         }
     }

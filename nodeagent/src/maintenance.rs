@@ -10,14 +10,14 @@ use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
-/// The whole command line: an agent, or upkeep.
+/// The whole command line: an agent, or action.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "kubus-nodeagent", version, about = "Runs the pods of a node")]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct CommandLine {
     /// What to do instead of running an agent.
     #[command(subcommand)]
-    pub upkeep: Option<Upkeep>,
+    pub upkeep: Option<Maintenance>,
     /// How to run an agent.
     #[command(flatten)]
     pub agent: Option<crate::config::Arguments>,
@@ -25,7 +25,7 @@ pub struct CommandLine {
 
 /// What to do with containers.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Upkeep {
+pub enum Maintenance {
     /// Remove every container of a cluster or of one of its nodes
     Purge(Target),
     /// Kill every container of a node and leave its remains, as a power cut does
@@ -47,23 +47,23 @@ pub struct Target {
 }
 
 /// Does it and gives the number of containers.
-pub async fn run(upkeep: &Upkeep) -> anyhow::Result<usize> {
-    let (Upkeep::Purge(target) | Upkeep::Halt(target)) = upkeep;
+pub async fn run(action: &Maintenance) -> anyhow::Result<usize> {
+    let (Maintenance::Purge(target) | Maintenance::Halt(target)) = action;
     let (cluster, node) = (&target.cluster, target.node.as_deref());
-    if matches!(upkeep, Upkeep::Purge(_)) {
+    if matches!(action, Maintenance::Purge(_)) {
         // First, since it needs no engine.
         network::remove(cluster, node).await;
     }
-    let engine = docker::connect(target.docker_socket.as_deref()).await?;
-    Ok(match upkeep {
-        Upkeep::Purge(_) => docker::purge(&engine, cluster, node).await?,
-        Upkeep::Halt(_) => docker::halt(&engine, cluster, node).await?,
+    let daemon = docker::connect(target.docker_socket.as_deref()).await?;
+    Ok(match action {
+        Maintenance::Purge(_) => docker::purge(&daemon, cluster, node).await?,
+        Maintenance::Halt(_) => docker::halt(&daemon, cluster, node).await?,
     })
 }
 
 /// After a purge, removes the mounts, log files and cgroups that the pods had on the host.
-pub(crate) async fn clean_host(upkeep: &Upkeep, options: &NodeOptions) -> anyhow::Result<()> {
-    let Upkeep::Purge(Target { cluster, node, docker_socket }) = upkeep else { return Ok(()) };
+pub(crate) async fn clean_host(action: &Maintenance, options: &NodeOptions) -> anyhow::Result<()> {
+    let Maintenance::Purge(Target { cluster, node, docker_socket }) = action else { return Ok(()) };
     if !can_mount() {
         return Ok(());
     }
@@ -84,10 +84,12 @@ mod tests {
     #[test]
     fn upkeep_needs_no_agent_and_an_agent_no_upkeep() {
         let parse = |words: &[&str]| CommandLine::try_parse_from(std::iter::once(&"kubus-nodeagent").chain(words));
-        let purge = parse(&["purge", "--cluster", "c", "--node", "n"]).expect("upkeep");
-        assert!(matches!(purge.upkeep, Some(Upkeep::Purge(Target { node: Some(_), .. }))) && purge.agent.is_none());
+        let purge = parse(&["purge", "--cluster", "c", "--node", "n"]).expect("action");
+        assert!(
+            matches!(purge.action, Some(Maintenance::Purge(Target { node: Some(_), .. }))) && purge.agent.is_none()
+        );
         let agent = parse(&["--data-dir", "/d", "--credentials", "c"]).expect("agent");
-        assert!(agent.upkeep.is_none() && agent.agent.is_some());
+        assert!(agent.action.is_none() && agent.agent.is_some());
         assert!(parse(&["purge"]).is_err() && parse(&[]).is_err());
     }
 }

@@ -1,20 +1,20 @@
 //! The cluster's names service by service, so that a change costs only the names of the service that it is about. Pure.
 
-use super::names::{Names, Reply, Wanted, inner};
-use crate::network::seen::Key;
+use super::records::{Lookup, QueryType, Records, inner};
+use crate::network::cache::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// All names of the cluster.
 #[derive(Debug, Default)]
-pub struct Directory {
-    services: BTreeMap<Key, Names>,
+pub struct Zone {
+    services: BTreeMap<Key, Records>,
     /// Whose names addresses have: a pod may be of several services.
     addresses: HashMap<String, BTreeSet<Key>>,
 }
 
-impl Directory {
+impl Zone {
     /// Makes the names of a service these; none where it is gone.
-    pub fn set(&mut self, service: Key, names: Option<Names>) {
+    pub fn set(&mut self, service: Key, names: Option<Records>) {
         if let Some(before) = self.services.remove(&service) {
             for address in before.addresses() {
                 if let Some(known) = self.addresses.get_mut(address) {
@@ -34,25 +34,25 @@ impl Directory {
     }
 
     /// What is answered to a question for `name`, as [`Names::reply`].
-    pub fn reply(&self, name: &str, wanted: Wanted) -> Reply {
+    pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let name = name.trim_end_matches('.').to_lowercase();
         if let Some(services) = self.addresses.get(&name) {
             let replies =
-                services.iter().filter_map(|service| self.services.get(service)).map(|n| n.reply(&name, wanted));
-            let known = replies.filter_map(|reply| match reply {
-                Reply::Known(meanings) => Some(meanings),
-                Reply::Unknown | Reply::Foreign => None,
+                services.iter().filter_map(|service| self.services.get(service)).map(|n| n.lookup(&name, wanted));
+            let known = replies.filter_map(|lookup| match lookup {
+                Lookup::Known(found) => Some(found),
+                Lookup::Unknown | Lookup::Foreign => None,
             });
-            return Reply::Known(known.flatten().collect());
+            return Lookup::Known(known.flatten().collect());
         }
         match self.of(&name) {
-            Some(names) => names.reply(&name, wanted),
-            None => Names::default().reply(&name, wanted),
+            Some(names) => names.lookup(&name, wanted),
+            None => Records::default().lookup(&name, wanted),
         }
     }
 
     /// Who knows about a name: its service or, where there is none, any other of its namespace, which knows at least that.
-    fn of(&self, name: &str) -> Option<&Names> {
+    fn of(&self, name: &str) -> Option<&Records> {
         let mut labels = inner(name)?.strip_suffix(".svc")?.rsplit('.');
         let namespace = labels.next()?.to_owned();
         let service = labels.next().unwrap_or_default().to_owned();
@@ -67,14 +67,14 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use super::super::names::Meaning;
+    use super::super::records::RecordData;
     use super::*;
     use k8s_openapi::api::core::v1::Service;
     use k8s_openapi::api::discovery::v1::EndpointSlice;
     use serde_json::json;
 
     /// A headless service with one pod.
-    fn headless(name: &str) -> (Key, Option<Names>) {
+    fn headless(name: &str) -> (Key, Option<Records>) {
         let service: Service = serde_json::from_value(
             json!({"metadata": {"name": name, "namespace": "default"}, "spec": {"clusterIP": "None"}}),
         )
@@ -83,39 +83,39 @@ mod tests {
             "endpoints": [{"addresses": ["10.0.0.1"], "hostname": "pod"}]}))
         .expect("a slice");
         let key = ("default".to_owned(), name.to_owned());
-        (key.clone(), Some(Names::new([&service], &[(key, vec![&slice])].into())))
+        (key.clone(), Some(Records::new([&service], &[(key, vec![&slice])].into())))
     }
 
     #[test]
     fn each_service_answers_for_its_names() {
-        let mut all = Directory::default();
+        let mut all = Zone::default();
         for name in ["a", "b"] {
             let (key, names) = headless(name);
             all.set(key, names);
         }
-        let known = |all: &Directory, name: &str, wanted| match all.reply(name, wanted) {
-            Reply::Known(meanings) => Some(meanings.len()),
-            Reply::Unknown | Reply::Foreign => None,
+        let known = |all: &Zone, name: &str, wanted| match all.lookup(name, wanted) {
+            Lookup::Known(found) => Some(found.len()),
+            Lookup::Unknown | Lookup::Foreign => None,
         };
         for (name, wanted, expected) in [
-            ("a.default.svc.cluster.local", Wanted::Address, Some(1)),
-            ("POD.b.default.svc.cluster.local.", Wanted::Address, Some(1)),
-            ("other.b.default.svc.cluster.local", Wanted::Address, None),
-            ("c.default.svc.cluster.local", Wanted::Address, None),
-            ("default.svc.cluster.local", Wanted::Address, Some(0)),
-            ("other.svc.cluster.local", Wanted::Address, None),
-            ("10-1-2-3.other.pod.cluster.local", Wanted::Address, Some(1)),
-            ("1.0.0.10.in-addr.arpa", Wanted::Name, Some(2)),
+            ("a.default.svc.cluster.local", QueryType::Address, Some(1)),
+            ("POD.b.default.svc.cluster.local.", QueryType::Address, Some(1)),
+            ("other.b.default.svc.cluster.local", QueryType::Address, None),
+            ("c.default.svc.cluster.local", QueryType::Address, None),
+            ("default.svc.cluster.local", QueryType::Address, Some(0)),
+            ("other.svc.cluster.local", QueryType::Address, None),
+            ("10-1-2-3.other.pod.cluster.local", QueryType::Address, Some(1)),
+            ("1.0.0.10.in-addr.arpa", QueryType::Name, Some(2)),
         ] {
             assert_eq!(known(&all, name, wanted), expected, "{name}");
         }
         for foreign in ["example.com", "a.default.svc.mycluster.local"] {
-            assert_eq!(all.reply(foreign, Wanted::Address), Reply::Foreign, "{foreign}");
+            assert_eq!(all.lookup(foreign, QueryType::Address), Lookup::Foreign, "{foreign}");
         }
         all.set(headless("a").0, None);
-        let left = Reply::Known(vec![Meaning::Name("pod.b.default.svc.cluster.local".to_owned())]);
-        assert_eq!(all.reply("1.0.0.10.in-addr.arpa", Wanted::Name), left);
+        let left = Lookup::Known(vec![RecordData::Name("pod.b.default.svc.cluster.local".to_owned())]);
+        assert_eq!(all.lookup("1.0.0.10.in-addr.arpa", QueryType::Name), left);
         all.set(headless("b").0, None);
-        assert_eq!(all.reply("1.0.0.10.in-addr.arpa", Wanted::Name), Reply::Foreign);
+        assert_eq!(all.lookup("1.0.0.10.in-addr.arpa", QueryType::Name), Lookup::Foreign);
     }
 }
