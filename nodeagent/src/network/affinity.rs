@@ -1,29 +1,29 @@
-//! Clients that services remember, taken over from a table that another one is about to replace: they stay with their backends
-//! when an agent is replaced.
+//! Carries session affinity over from the old nftables table to its replacement, so that clients keep their backends
+//! when the agent restarts.
 
 use super::kernel;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-/// The script that puts into `sets` of the new table whom those of the old one have.
+/// The script that copies the clients of the current table into `sets` of the new one.
 pub async fn carry_over(table: &str, sets: &BTreeSet<&str>) -> String {
     if sets.is_empty() {
         return String::new();
     }
-    // A table that is not there remembers nobody.
+    // A missing table has no clients.
     let listed = kernel::output("nft", &["list", "table", "ip", table]).await.unwrap_or_default();
     script(table, sets, &listed)
 }
 
-/// The same from what `nft` lists. Clients begin their time anew: it is what they have after each connection too.
+/// Builds that script from the output of `nft list`. Each client's timeout restarts, as it does with every connection.
 fn script(table: &str, sets: &BTreeSet<&str>, listed: &str) -> String {
     let mut script = String::new();
     for part in listed.split("\n\tset ").skip(1) {
         let Some((name, rest)) = part.split_once(" {") else { continue };
         let own = rest.split("\n\t}").next().unwrap_or_default();
         let Some((_, elements)) = own.split_once("elements = {").filter(|_| sets.contains(name)) else { continue };
-        // Behind each address stands how long it is remembered.
+        // Each address is followed by its expiry.
         let addresses = elements.split(',').filter_map(|element| element.split_whitespace().next());
         let addresses: Vec<&str> = addresses.filter(|word| word.parse::<Ipv4Addr>().is_ok()).collect();
         if !addresses.is_empty() {

@@ -1,4 +1,4 @@
-//! What the network has heard of the cluster, and what follows from it for the node. No I/O.
+//! The cached cluster objects that the node's network is computed from. No I/O.
 
 use super::dns::records::Records;
 use super::frontend::{Frontend, NodeLocation, frontends, local_health};
@@ -22,18 +22,18 @@ pub type Key = (String, String);
 pub struct Joined {
     /// Its uid.
     pub uid: String,
-    /// What it was when it got the address; none where an agent before this one gave it.
+    /// The pod when it got the address; `None` if a previous agent started it.
     pub pod: Option<Member>,
 }
 
-/// What is known.
+/// The cached objects.
 #[derive(Default)]
 pub struct Cache {
-    /// Every service; pods are told of them too.
+    /// Every Service; also used for the pods' environment variables.
     pub services: Services,
-    /// What is behind them.
+    /// Their EndpointSlices.
     pub slices: Slices,
-    /// Who may speak with whom.
+    /// Every NetworkPolicy.
     pub policies: BTreeMap<Key, NetworkPolicy>,
     /// The node's pods by uid, as the API has them.
     pub pods: BTreeMap<String, Member>,
@@ -41,18 +41,18 @@ pub struct Cache {
     pub own: BTreeMap<Ipv4Addr, Joined>,
     /// The node's addresses.
     pub addresses: BTreeSet<Ipv4Addr>,
-    /// The node's zone; empty where it is in none.
+    /// The node's zone; empty if it has none.
     pub zone: String,
 }
 
-/// What is to be served of a service.
+/// What the node serves for one Service.
 #[derive(Default)]
 pub struct Served {
     /// Its ports.
     pub frontends: Vec<Frontend>,
-    /// Its names; none where it is gone.
+    /// Its DNS records; `None` if it was deleted.
     pub names: Option<Records>,
-    /// What is told of it on ports of their own.
+    /// Its health check responses by port.
     pub health: BTreeMap<u16, Health>,
 }
 
@@ -60,7 +60,7 @@ fn key<K: ResourceExt>(object: &K) -> Key {
     (object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// Brings what is known of a kind up to date; which objects changed.
+/// Applies a watch event to a cache and returns the keys that changed.
 pub fn follow<K: ResourceExt>(known: &mut BTreeMap<Key, K>, change: Change<K>) -> Vec<Key> {
     match change {
         Change::All(all) => {
@@ -85,7 +85,7 @@ pub fn follow<K: ResourceExt>(known: &mut BTreeMap<Key, K>, change: Change<K>) -
 }
 
 impl Cache {
-    /// Takes in a change of a pod; whether policies could see it.
+    /// Applies a change of a pod. Returns whether it can affect NetworkPolicy.
     pub fn follow_pods(&mut self, change: Change<Pod>) -> bool {
         let uid = |pod: &Pod| pod.metadata.uid.clone().unwrap_or_default();
         match change {
@@ -108,7 +108,7 @@ impl Cache {
         let slices = [(key.clone(), self.slices.of(key))].into();
         let place = NodeLocation { node: &config.node, addresses: &self.addresses, zone: &self.zone };
         let mut frontends = frontends([service], &slices, place);
-        // Gateways are no pods: nobody but this node knows where it reaches them.
+        // Gateways are not pods; only this node knows their addresses.
         for api in frontends.iter_mut().filter(|f| f.name.starts_with("default/kubernetes/")) {
             if api.backends.iter().all(|backend| api.cluster_addresses.contains(backend.ip())) {
                 api.backends.clone_from(&config.gateways);
@@ -121,10 +121,10 @@ impl Cache {
         }
     }
 
-    /// What policies mean for the node's pods.
+    /// The NetworkPolicy chains of the node's pods.
     pub fn policy_chains(&self) -> PolicyChains {
         let newest = |(address, joined): (&Ipv4Addr, &'_ Joined)| {
-            // The newest of its labels; where the API has not heard of the pod's address yet, those that it began with.
+            // Use the pod's current labels, or those it started with if the API does not show this address yet.
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
             known.or(joined.pod.as_ref()).map(|member| (*address, member.clone()))
         };

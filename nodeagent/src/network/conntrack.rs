@@ -1,5 +1,5 @@
-//! Makes the kernel forget where it led datagrams: a client that goes on sending from one port would go on reaching a backend
-//! that is gone. Connections of other protocols end by themselves.
+//! Deletes stale UDP conntrack entries. A client that keeps sending from one port would otherwise keep reaching a
+//! removed backend. Connections of other protocols close by themselves.
 //! <https://www.kernel.org/doc/html/latest/userspace-api/netlink/intro.html>
 
 use socket2::{Domain, Protocol, Socket, Type};
@@ -8,10 +8,10 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// Where datagrams to an address and port may be led. Without an address it is a port of the node itself. All are of one family.
+/// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for a node port.
 pub type Backends = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
 
-/// Numbers of `linux/netlink.h`, `linux/netfilter/nfnetlink.h` and `nfnetlink_conntrack.h`.
+/// Constants of `linux/netlink.h`, `linux/netfilter/nfnetlink.h` and `nfnetlink_conntrack.h`.
 mod number {
     pub const FAMILY: i32 = 16;
     pub const NETFILTER: i32 = 12;
@@ -29,25 +29,25 @@ mod number {
     pub const IPV6: u8 = 10;
 }
 
-/// Length of a message's header, and of what Netfilter puts behind it.
+/// Sizes of the netlink header and of the netfilter header after it.
 const HEADER: (usize, usize) = (16, 4);
 /// Longest batch of messages that the kernel sends.
 const BUFFER: usize = 1 << 16;
-/// How long the kernel may take to answer.
+/// Timeout for the kernel's response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One flow of datagrams.
+/// A UDP conntrack entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Flow {
-    /// What names it to the kernel.
+    /// The original tuple as an attribute, which identifies the entry.
     name: Vec<u8>,
-    /// Where its client sends to.
+    /// Original destination.
     to: SocketAddr,
-    /// Who answers.
+    /// Source of the replies, that is, the backend.
     reply_from: SocketAddr,
 }
 
-/// Forgets flows to the addresses in `wanted` that are led anywhere else than there; how many there were. Blocks.
+/// Deletes the entries for destinations in `wanted` whose backend is not listed there. Returns their number. Blocks.
 pub fn delete_stale(wanted: &Backends) -> io::Result<usize> {
     let mut socket = Socket::new(Domain::from(number::FAMILY), Type::RAW, Some(Protocol::from(number::NETFILTER)))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
@@ -55,14 +55,14 @@ pub fn delete_stale(wanted: &Backends) -> io::Result<usize> {
     let stale: Vec<Flow> = list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted)).collect();
     for flow in &stale {
         socket.write_all(&message(number::DELETE, number::REQUEST | number::ACKNOWLEDGE, family, &flow.name))?;
-        // It may have ended by itself.
+        // Ignore the result: the entry may have expired.
         let _ = socket.read(&mut [0; 1_024])?;
     }
     Ok(stale.len())
 }
 
 fn is_stale(flow: &Flow, wanted: &Backends) -> bool {
-    // What leaves for a port of that number elsewhere is answered from there, and nobody's business.
+    // A flow without DNAT goes to the same port on another host, and is left alone.
     let of_node = || wanted.get(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, flow.to.port())));
     let backends = wanted.get(&flow.to).or_else(|| of_node().filter(|_| flow.reply_from != flow.to));
     backends.is_some_and(|backends| !backends.contains(&flow.reply_from))
@@ -77,7 +77,7 @@ fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
         while let Some((kind, content, after)) = next_message(rest) {
             match kind {
                 number::DONE => return Ok(flows),
-                number::ERROR => return Err(io::Error::other("the kernel does not list its connections")),
+                number::ERROR => return Err(io::Error::other("the kernel rejected the conntrack dump request")),
                 _ => flows.extend(content.get(HEADER.1..).and_then(flow)),
             }
             rest = after;
@@ -113,14 +113,14 @@ fn attributes(mut bytes: &[u8]) -> BTreeMap<u16, &[u8]> {
     while let [a, b, c, d, ..] = bytes {
         let length = usize::from(u16::from_ne_bytes([*a, *b]));
         let Some(value) = bytes.get(4..length) else { break };
-        // The two highest bits say how the value is written.
+        // The two highest bits are encoding flags.
         found.insert(u16::from_ne_bytes([*c, *d]) & 0x3fff, value);
         bytes = bytes.get(aligned(length)..).unwrap_or_default();
     }
     found
 }
 
-/// A flow of datagrams in the attributes of a connection.
+/// Parses a conntrack entry's attributes; `None` unless it is UDP.
 fn flow(bytes: &[u8]) -> Option<Flow> {
     let all = attributes(bytes);
     let (original, reply) = (all.get(&number::ORIGINAL)?, all.get(&number::REPLY)?);
@@ -128,20 +128,20 @@ fn flow(bytes: &[u8]) -> Option<Flow> {
     let [reply_from, _] = ends(reply)?;
     let length = u16::try_from(original.len() + 4).ok()?;
     let mut name = length.to_ne_bytes().to_vec();
-    // An attribute that has others in it.
+    // NLA_F_NESTED
     name.extend((number::ORIGINAL | 0x8000).to_ne_bytes());
     name.extend(*original);
     Some(Flow { name, to, reply_from })
 }
 
-/// Source and destination of datagrams; `None` for other protocols.
+/// Source and destination of a UDP tuple; `None` for other protocols.
 fn ends(tuple: &[u8]) -> Option<[SocketAddr; 2]> {
     let parts = attributes(tuple);
     let (addresses, ports) = (attributes(parts.get(&1)?), attributes(parts.get(&2)?));
     if *ports.get(&1)?.first()? != number::UDP {
         return None;
     }
-    // Addresses of IPv4 have the numbers 1 and 2, those of IPv6 the next two.
+    // IPv4 addresses are attributes 1 and 2, IPv6 addresses 3 and 4.
     let address = |number: u16| match addresses.get(&number) {
         Some(bytes) => Some(IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(*bytes).ok()?))),
         None => Some(IpAddr::from(Ipv6Addr::from(<[u8; 16]>::try_from(*addresses.get(&(number + 2))?).ok()?))),

@@ -1,10 +1,9 @@
-//! What stands in a table of the kernel, as data, and the script that leads from one state to the next. Parts that change by
-//! themselves are compared by themselves. Pure.
+//! The contents of an nftables table as data, and the script that turns one state into the next. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-/// A text as part of a name in the tables: whatever no name can have becomes `-`, so that nothing ends a name before its time.
+/// Makes text safe for an nftables identifier: every other character becomes `-`, so that it cannot end the name early.
 pub fn name(text: &str) -> String {
     let can_be = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-' | '_' | '/');
     text.chars().map(|letter| if can_be(letter) { letter } else { '-' }).collect()
@@ -15,14 +14,14 @@ pub fn name(text: &str) -> String {
 pub struct Content {
     /// Rules of each chain.
     pub chains: BTreeMap<String, Vec<String>>,
-    /// Sets of clients that are remembered, and for how long, in seconds.
+    /// Session affinity sets, with their timeouts in seconds.
     pub clients: BTreeMap<String, u32>,
     /// Elements of the sets and maps that every table has; in a map, `key : verdict`.
     pub sets: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
 impl Content {
-    /// The script that leads from `before` to this and touches nothing else. Empty where nothing changes.
+    /// The script that turns `before` into `self` and touches nothing else. Empty if they are equal.
     pub fn after(&self, before: &Content, table: &str) -> String {
         let mut script = String::new();
         let mut say = |line: String| writeln!(script, "{line}").unwrap_or_default();

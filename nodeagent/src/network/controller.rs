@@ -1,5 +1,5 @@
-//! Keeps the node's table and names as services, pods and policies want them. One task owns both; changes that come together
-//! are made together, and only what they are about is computed anew.
+//! Reconciles the node's nftables table and DNS records with Services, pods and NetworkPolicies. One task owns both. It
+//! batches changes and recomputes only what they affect.
 
 use super::cache::{Cache, follow};
 use super::conntrack::{self, Backends};
@@ -20,24 +20,24 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// How long changes are gathered.
+/// How long changes are batched.
 const BATCH_DELAY: Duration = Duration::from_millis(15);
-/// Pause before rules that the kernel refused are tried again, from the beginning.
+/// Delay before a table that failed to load is loaded again from scratch.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long the first lists may take before the node reports that it is waiting for them.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
-/// Label of a node: its zone.
+/// The node's zone label.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// What has been heard of completely at least once. Nothing is replaced before everything has: connections begin as before
-/// while an agent is replaced.
+/// Which initial lists have arrived. The table is not replaced until all have, so the old rules keep working while an
+/// agent restarts.
 #[derive(Default)]
 struct Synced {
     services: bool,
     slices: bool,
     policies: bool,
     pods: bool,
-    /// Pods of an agent before this one.
+    /// The pods that a previous agent started.
     own: bool,
 }
 
@@ -52,15 +52,15 @@ struct Controller {
     cache: Cache,
     service_sync: ServiceSync,
     table: Table,
-    /// Whether the kernel has the table.
+    /// Whether the table is loaded in the kernel.
     is_loaded: bool,
     has_stale_policies: bool,
-    /// Pods that wait until their packets are led where they should be.
+    /// Pods that wait for their rules.
     joining: Vec<oneshot::Sender<()>>,
     drains: Drains,
 }
 
-/// Runs until nobody can tell of pods any more.
+/// Runs until every [`Network`](super::Network) handle is dropped.
 pub(super) async fn run(
     Shared { config, options, api, status }: Shared,
     known: Services,
@@ -160,7 +160,8 @@ pub(super) async fn run(
 }
 
 impl Controller {
-    /// Takes in what happened to a pod; whether the table has to be looked at at once. `is_due` says that it will be anyway.
+    /// Handles a pod notification. Returns whether the table must be updated at once; `is_due` says that an update is
+    /// already scheduled.
     fn handle(&mut self, notice: Notice, is_due: bool) -> bool {
         match notice {
             Notice::Joined(address, pod, done) => {
@@ -181,16 +182,16 @@ impl Controller {
         true
     }
 
-    /// Takes in a change of the node's own object; whether it has another zone or other addresses.
+    /// Handles a change of this Node. Returns whether its zone or addresses changed.
     fn follow_node(&mut self, change: Change<Node>) -> bool {
         let node = match change {
             Change::All(mut nodes) => nodes.pop(),
             Change::Applied(node) => Some(node),
             Change::Deleted(_) => None,
         };
-        // One that is registered anew is where it was.
+        // A deleted Node registers again with the same zone and addresses.
         let Some(node) = node else { return false };
-        // Others may have noted addresses that the agent does not know.
+        // Other components may have added addresses to the status.
         let noted = routes::addresses(&node).map(|(_, address)| address);
         let addresses = noted.chain(self.config.node_ip.parse()).collect();
         let zone = node.metadata.labels.and_then(|mut labels| labels.remove(ZONE)).unwrap_or_default();
@@ -202,7 +203,7 @@ impl Controller {
         has_moved
     }
 
-    /// Makes the kernel's table what is wanted; gives the time at which that is to be tried again, where it did not work.
+    /// Brings the kernel's table up to date. On failure, returns when to retry.
     async fn load(&mut self, Layout { network, inside, hosts }: Layout) -> Option<Instant> {
         self.service_sync.update(&self.cache, &self.config, &hosts, &mut self.table);
         if std::mem::take(&mut self.has_stale_policies) {
@@ -211,7 +212,7 @@ impl Controller {
         if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
             let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
             if let Err(error) = enable_hairpin(bridge).await {
-                tracing::debug!(%error, "not every pod reaches itself through services");
+                tracing::debug!(%error, "cannot enable hairpin mode on every bridge port");
             }
         }
         // Host-network pods of a node with its own address reach Services like any other pod.
@@ -239,7 +240,7 @@ impl Controller {
         // Before waiting pods go on, because they check it.
         self.status.report(Fault::RulesNotLoaded, &loaded);
         for done in self.joining.drain(..) {
-            // Whoever waited may have given up.
+            // The pod may have stopped waiting.
             let _ = done.send(());
         }
         if loaded.is_err() {
@@ -265,13 +266,15 @@ impl Controller {
     }
 }
 
-/// Lets datagrams that clients go on sending find their way anew, while packets are led already.
+/// Deletes stale UDP conntrack entries in the background, after the new rules are in place.
 pub(super) fn delete_stale_flows(datagrams: Backends) {
     if datagrams.is_empty() {
         return;
     }
     tokio::task::spawn_blocking(move || match conntrack::delete_stale(&datagrams) {
-        Ok(count) => tracing::debug!(count, "flows to backends that are gone are forgotten"),
-        Err(error) => tracing::warn!(%error, "datagrams may still go to backends that are gone"),
+        Ok(count) => tracing::debug!(count, "deleted stale UDP conntrack entries"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot delete stale UDP conntrack entries; traffic may go to removed endpoints")
+        }
     });
 }

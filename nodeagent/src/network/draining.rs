@@ -1,33 +1,33 @@
-//! Pods that are about to end and wait until services lead to others.
+//! Endpoint draining: terminating pods wait until Services no longer route to them.
 
 use super::slices::{EndpointState, Slices};
 use tokio::sync::oneshot;
 
-/// One of them.
+/// A terminating pod that waits.
 #[derive(Debug)]
 pub struct Drain {
     /// Its namespace.
     pub namespace: String,
     /// Its address.
     pub address: String,
-    /// Told once nothing new comes to the pod: whether anything did before.
+    /// Notified once the pod gets no new connections; true if it was an endpoint.
     pub done: oneshot::Sender<bool>,
 }
 
-/// All that wait.
+/// All waiting pods.
 #[derive(Debug, Default)]
 pub struct Drains(Vec<Drain>);
 
 impl Drains {
-    /// One more.
+    /// Adds a pod.
     pub fn add(&mut self, drain: Drain) {
         self.0.push(drain);
     }
 
-    /// Answers those that the kernel's table, which is as `slices` want it, does not lead to any more.
+    /// Releases the pods that no longer get new connections. The kernel's table must already reflect `slices`.
     pub fn release(&mut self, slices: &Slices) {
         for drain in std::mem::take(&mut self.0) {
-            // Whoever waited may have given up; then it does not matter what is said.
+            // A pod that has stopped waiting is dropped.
             match slices.endpoint_state(&drain.namespace, &drain.address) {
                 EndpointState::Served if drain.done.is_closed() => {}
                 EndpointState::Served => self.0.push(drain),

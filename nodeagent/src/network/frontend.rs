@@ -1,4 +1,4 @@
-//! Services as a node serves them: addresses and ports in front, ready pods behind. Pure.
+//! Computes each Service port's addresses and ready backends for one node. Pure.
 
 use super::content;
 use super::health::Health;
@@ -14,48 +14,48 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 #[doc(hidden)]
 pub use crate::compat::frontend::*;
 
-/// How long a client stays with its backend where the service does not say.
+/// Default session affinity timeout.
 const AFFINITY_DEFAULT_S: u32 = 10_800;
 
 /// One port of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontend {
-    /// `default/kubia/tcp-http`: a name that no other port has.
+    /// A unique name, such as `default/kubia/tcp-http`.
     pub name: String,
     /// Protocol of the port.
     pub protocol: Protocol,
-    /// Port at the addresses.
+    /// The Service port.
     pub port: u16,
-    /// Addresses in the cluster.
+    /// Cluster IPs.
     pub cluster_addresses: Vec<Ipv4Addr>,
-    /// Addresses outside that lead here, whichever node their packets are at.
+    /// External and load balancer IPs, which every node intercepts.
     pub external_addresses: Vec<Ipv4Addr>,
-    /// Ports of the node that lead here.
+    /// Ports on the node's own addresses.
     pub node_ports: Vec<u16>,
-    /// How long a client stays with its backend, in seconds.
+    /// Session affinity timeout in seconds.
     pub affinity_s: Option<u32>,
     /// Backends for clients in the cluster.
     pub backends: Vec<SocketAddrV4>,
     /// Backends for clients outside.
     pub external_backends: Vec<SocketAddrV4>,
-    /// Clients outside are seen with their own addresses.
+    /// The source IP of external clients is preserved.
     pub keeps_source: bool,
-    /// Whom the load balancer lets in; none where everybody.
+    /// `loadBalancerSourceRanges`; `None` allows all clients.
     pub sources: Option<Sources>,
 }
 
-/// Where a node is.
+/// The name, addresses and zone of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLocation<'a> {
     /// Its name.
     pub node: &'a str,
     /// Its addresses.
     pub addresses: &'a BTreeSet<Ipv4Addr>,
-    /// Its zone; empty where it is in none.
+    /// Its zone; empty if it has none.
     pub zone: &'a str,
 }
 
-/// Every port of every service with an address, for a node.
+/// The frontends of every Service that has a cluster IP.
 pub fn frontends<'a>(
     services: impl IntoIterator<Item = &'a Service>,
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
@@ -108,7 +108,7 @@ fn number(port: i32) -> u16 {
     u16::try_from(port).unwrap_or_default()
 }
 
-/// `tcp`, as names and variables have it.
+/// The protocol in lower case, as in SRV names and environment variables.
 pub fn protocol(port: &ServicePort) -> String {
     port.protocol.as_deref().unwrap_or("TCP").to_lowercase()
 }
@@ -120,8 +120,8 @@ fn addresses<'a>(all: impl Iterator<Item = &'a String>) -> Vec<Ipv4Addr> {
     found
 }
 
-/// Addresses that the load balancer gave the service, and whether each is left to the host that has it. That is so with those
-/// of nodes: only their own hosts know which of their ports are free.
+/// The Service's load balancer IPs, and whether each has `ipMode: Proxy` and so is handled only by its own host. Node
+/// addresses have that mode, because only a node knows which of its ports are free.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-ip-mode>
 fn balanced(service: &Service) -> Vec<(&String, bool)> {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
@@ -129,7 +129,7 @@ fn balanced(service: &Service) -> Vec<(&String, bool)> {
     given.filter_map(|given| Some((given.ip.as_ref()?, given.ip_mode.as_deref() == Some("Proxy")))).collect()
 }
 
-/// What load balancers outside are told on the ports that services have for it.
+/// The health check response for each `healthCheckNodePort`.
 pub fn local_health<'a>(
     services: impl IntoIterator<Item = &'a Service>,
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
@@ -151,7 +151,7 @@ pub fn local_health<'a>(
     found
 }
 
-/// Ports at the node's own addresses: its node port and, where it balances the service, the service's port.
+/// Ports on the node's own addresses: the node port and, if the node is the Service's load balancer, the Service port.
 fn node_ports(spec: &ServiceSpec, port: &ServicePort, balanced: bool) -> Vec<u16> {
     let own = balanced.then_some(port.port);
     let outside = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"));
@@ -164,7 +164,7 @@ fn affinity(spec: &ServiceSpec) -> Option<u32> {
     wanted.then(|| configured().and_then(|seconds| u32::try_from(seconds).ok()).unwrap_or(AFFINITY_DEFAULT_S))
 }
 
-/// Pods behind a port that answer, only the node's own where `is_local`.
+/// The usable endpoints of a port; only those on this node if `is_local`.
 fn backends(
     slices: &[&EndpointSlice],
     port: &ServicePort,
@@ -251,7 +251,7 @@ mod tests {
         let elsewhere = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.9"}]}});
         let found = one(spec.clone(), elsewhere, endpoints());
         assert_eq!((&found[0].node_ports[..], found[0].external_addresses.len()), (&[30_080][..], 1));
-        // What nodes have they answer to themselves, and others leave it alone.
+        // A node's address is handled only by that node.
         let of_nodes = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1", "ipMode": "Proxy"},
             {"ip": "192.0.2.2", "ipMode": "Proxy"}]}});
         let found = one(spec, of_nodes, endpoints());

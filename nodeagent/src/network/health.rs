@@ -1,5 +1,5 @@
-//! Tells load balancers outside whether this node has pods of a service that keeps its traffic on the node, by HTTP on the
-//! service's `healthCheckNodePort`.
+//! Serves `healthCheckNodePort`, where external load balancers check whether this node has endpoints of a Service with
+//! `externalTrafficPolicy: Local`.
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/create-external-load-balancer/#preserving-the-client-source-ip>
 
 use http::{Request, Response, StatusCode};
@@ -16,25 +16,25 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// How long a client may take to ask.
+/// Timeout for reading the request headers.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Clients of one port that are answered at the same time; more wait.
+/// Concurrent connections per port; further ones wait.
 const CLIENTS_LIMIT: usize = 64;
-/// Pause before a port is tried again that somebody else has.
+/// Delay before retrying a port that is in use.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// What is said about one service.
+/// The health of one Service on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Pods of this node that answer for it.
+    /// Its ready endpoints on this node.
     pub local_endpoints: usize,
 }
 
-/// The ports that are answered on, each with what is said there. They close when this is dropped.
+/// The open health check listeners. They close when this is dropped.
 #[derive(Default)]
 pub struct HealthPorts {
     open: BTreeMap<u16, (watch::Sender<Health>, AbortHandle)>,
@@ -42,7 +42,7 @@ pub struct HealthPorts {
 }
 
 impl HealthPorts {
-    /// Answers on these ports and no others.
+    /// Listens on exactly these ports.
     pub fn serve(&mut self, wanted: BTreeMap<u16, Health>) {
         self.open.retain(|port, (_, task)| {
             let stays = wanted.contains_key(port);
@@ -59,7 +59,7 @@ impl HealthPorts {
             let (known, news) = watch::channel(health);
             self.open.insert(port, (known, self.tasks.spawn(listen(port, news))));
         }
-        // Those that were ended above.
+        // Reap the tasks that were aborted above.
         while self.tasks.try_join_next().is_some() {}
     }
 }
@@ -68,8 +68,8 @@ async fn listen(port: u16, health: watch::Receiver<Health>) {
     let listener = loop {
         match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
             Ok(listener) => break listener,
-            // Another agent of this host may answer there.
-            Err(error) => tracing::debug!(%error, port, "cannot tell how a service is"),
+            // Another agent on this host may have the port.
+            Err(error) => tracing::debug!(%error, port, "cannot listen on a healthCheckNodePort"),
         }
         tokio::time::sleep(RETRY).await;
     };
@@ -78,7 +78,7 @@ async fn listen(port: u16, health: watch::Receiver<Health>) {
         tokio::select! {
             accepted = listener.accept(), if clients.len() < CLIENTS_LIMIT => {
                 let Ok((stream, _)) = accepted else {
-                    // Out of files, say: that passes.
+                    // Temporary, such as running out of file descriptors.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 };

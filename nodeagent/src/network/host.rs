@@ -1,4 +1,4 @@
-//! What the host must allow for services to work, made when an agent starts and undone when its node is removed.
+//! Host setup that Services need. The agent applies it at startup; it is undone when the node is removed.
 
 use super::firewall::{self, Openings};
 use super::kernel::{self, KernelError};
@@ -11,8 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Settings of the kernel: packets between pods of one bridge pass through the tables too, packets are passed on, and
-/// services answer on loopback.
+/// Sysctls: filter bridged traffic, forward packets, and allow Services on loopback addresses.
 const SETTINGS: [(&str, &str); 3] = [
     (BRIDGE_NETFILTER, "1"),
     ("/proc/sys/net/ipv4/ip_forward", "1"),
@@ -23,22 +22,22 @@ const SETTINGS: [(&str, &str); 3] = [
 const IPV6_SETTINGS: [(&str, &str); 2] =
     [("/proc/sys/net/bridge/bridge-nf-call-ip6tables", "1"), ("/proc/sys/net/ipv6/conf/all/forwarding", "1")];
 
-/// The bridge that Docker puts containers on that are on no network of their own.
+/// Docker's default bridge.
 pub const DOCKER_BRIDGE: &str = "docker0";
 /// How often the host is checked: a firewall reload removes rules without notice.
 pub const CHECK: Duration = Duration::from_secs(5);
 
-/// This host cannot serve services.
+/// The host cannot be set up for Services.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// A setting of the kernel is not right and cannot be changed.
+    /// A sysctl has the wrong value and cannot be set.
     #[error("{path} must be {value} and cannot be set ({error}); set it with sysctl")]
     Setting {
-        /// Where it is.
+        /// Its file.
         path: &'static str,
-        /// What it must be.
+        /// The required value.
         value: &'static str,
-        /// Why it is not.
+        /// Why the write failed.
         error: std::io::Error,
     },
     /// Bridged packets would bypass the packet filter.
@@ -46,7 +45,7 @@ pub enum HostError {
     Module(KernelError),
 }
 
-/// The table of a node.
+/// The name of a node's nftables table.
 pub fn table(cluster: &str, node: &str) -> String {
     format!("kubus-{cluster}-{node}")
 }
@@ -61,7 +60,7 @@ fn set(settings: &[(&'static str, &'static str)]) -> Result<(), HostError> {
     Ok(())
 }
 
-/// Makes the host ready for packets of IPv6.
+/// Sets the IPv6 sysctls.
 pub fn allow_ipv6() -> Result<(), HostError> {
     set(&IPV6_SETTINGS)
 }
@@ -89,8 +88,7 @@ pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option
     }
 }
 
-/// Lets every pod on a bridge reach itself through a service: a bridge sends nothing back where it came from, unless a port
-/// says so.
+/// Enables hairpin mode on every port of a bridge, so that a pod can reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
     let ports = kernel::output("ip", &["-o", "link", "show", "master", bridge]).await?;
     let script: String = ports
@@ -98,7 +96,7 @@ pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
         .filter_map(port)
         .map(|port| format!("link set dev {port} type bridge_slave hairpin on\n"))
         .collect();
-    // A port that is gone by now needs nothing, and the others do.
+    // `-force` continues past ports that have disappeared.
     kernel::run("ip", &["-force", "-batch", "-"], &script).await
 }
 
@@ -108,8 +106,8 @@ fn port(line: &str) -> Option<&str> {
     name.split('@').next()
 }
 
-/// Whether the host has a network device of this name. Other than `/sys`, this is about the host's network and not about who
-/// mounted what.
+/// Whether a network interface exists. Uses `ip`, because `/sys` shows the network namespace of the process that
+/// mounted it.
 pub async fn has_device(name: &str) -> bool {
     kernel::output("ip", &["link", "show", "dev", name]).await.is_ok()
 }
@@ -120,7 +118,7 @@ pub async fn has_table(family: &str, name: &str) -> bool {
     chain.is_ok_and(|rules| rules.contains("ct state"))
 }
 
-/// Undoes what [`prepare`] and the agent did to the host's tables, for one node or, without its name, the whole cluster.
+/// Removes the nftables tables, firewall rules and routes of one node or, if `node` is `None`, of the whole cluster.
 pub async fn remove(cluster: &str, node: Option<&str>) {
     let wanted = table(cluster, node.unwrap_or_default());
     let listed = kernel::output("nft", &["list", "tables", "ip"]).await.unwrap_or_default();
@@ -133,13 +131,12 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
         let removed =
             [firewall::apply(table, None).await, subnet::remove_routes(table).await, kernel::nft(&script).await];
         for error in removed.into_iter().filter_map(Result::err) {
-            tracing::debug!(%error, table, "not everything of a node's network is removed");
+            tracing::debug!(%error, table, "cannot remove part of the node's network setup");
         }
     }
 }
 
-/// Where the kernel lists sockets, and the state of those that take what comes from anybody. For datagrams nobody listens: their
-/// sockets are those that are not connected.
+/// The kernel's socket tables, and the state of a listening socket in each. For UDP that is an unconnected socket.
 const SOCKETS: [(Protocol, &str, &str); 4] = [
     (Protocol::Tcp, "/proc/net/tcp", "0A"),
     (Protocol::Tcp, "/proc/net/tcp6", "0A"),
@@ -147,7 +144,8 @@ const SOCKETS: [(Protocol, &str, &str); 4] = [
     (Protocol::Udp, "/proc/net/udp6", "07"),
 ];
 
-/// Ports that processes of the host listen on: no service takes them over, nor that of the tunnel, which may be opened later.
+/// Ports that Services must not take over: those that host processes listen on, and the tunnel's, which may be opened
+/// later.
 pub fn listening() -> BTreeSet<(Protocol, u16)> {
     let mut found: BTreeSet<_> = [(Protocol::Udp, tunnel::PORT)].into();
     for (protocol, path, state) in SOCKETS {
@@ -157,7 +155,7 @@ pub fn listening() -> BTreeSet<(Protocol, u16)> {
     found
 }
 
-/// The port in a line of such a list, where the socket is in that state.
+/// The local port in a line of such a table, if the socket is in the `wanted` state.
 fn listener(line: &str, wanted: &str) -> Option<u16> {
     let mut words = line.split_whitespace().skip(1);
     let (address, _remote, state) = (words.next()?, words.next()?, words.next()?);

@@ -1,26 +1,26 @@
-//! Hands scripts to `nft`, each in one transaction.
+//! Runs `nft`, `ip` and other network tools.
 
 use std::process::Stdio;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-/// A program that speaks to the kernel did not do what was asked.
+/// A network tool failed.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
     /// It cannot be run.
     #[error("cannot run {0}: {1}")]
     Missing(&'static str, std::io::Error),
-    /// It says no.
-    #[error("{0} refuses: {1}")]
+    /// It exited with an error.
+    #[error("{0} failed: {1}")]
     Refused(&'static str, String),
 }
 
-/// Runs a script of nftables.
+/// Runs an nftables script in one transaction.
 pub async fn nft(script: &str) -> Result<(), KernelError> {
     run("nft", &["-f", "-"], script).await
 }
 
-/// Runs a program to its end and gives what it says.
+/// Runs a command and returns its standard output.
 pub async fn output(program: &'static str, arguments: &[&str]) -> Result<String, KernelError> {
     let output = command(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await;
     let output = output.map_err(|error| KernelError::Missing(program, error))?;
@@ -38,7 +38,7 @@ fn refused(program: &'static str, errors: &[u8]) -> KernelError {
     KernelError::Refused(program, String::from_utf8_lossy(errors).trim().to_owned())
 }
 
-/// Runs a program to its end.
+/// Runs a command with `input` as its standard input.
 pub async fn run(program: &'static str, arguments: &[&str], input: &str) -> Result<(), KernelError> {
     let missing = |error| KernelError::Missing(program, error);
     let mut child = command(program)
@@ -50,7 +50,7 @@ pub async fn run(program: &'static str, arguments: &[&str], input: &str) -> Resu
         .spawn()
         .map_err(missing)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // One that does not read to the end says why on its standard error.
+        // If it exits early, its standard error says why.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
     let output = child.wait_with_output().await.map_err(missing)?;

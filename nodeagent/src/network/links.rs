@@ -1,17 +1,17 @@
-//! The networks that this host is on: who of the other hosts is beside it, and who beyond a router. Pure.
+//! The host's subnets and MTU, which decide whether another host is on-link or behind a router. Pure.
 
 use ipnet::Ipv4Net;
 use serde::Deserialize;
 use std::net::Ipv4Addr;
 
-/// Words that let `ip` list them.
+/// Arguments for `ip` that list the host's addresses.
 pub const LIST: [&str; 4] = ["-json", "-4", "address", "show"];
-/// Longest packet where nobody knows better.
+/// Default MTU.
 const MTU: u32 = 1_500;
-/// What a packet around another takes, of the longest that a cable carries.
+/// Encapsulation overhead of the tunnel.
 pub const TUNNEL_BYTES: u32 = 50;
 
-/// The networks, and the longest packet on the one that the node's address is on.
+/// The host's subnets, and the MTU of the interface with the node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Links {
     networks: Vec<Ipv4Net>,
@@ -39,7 +39,7 @@ struct Address {
 }
 
 impl Links {
-    /// What `ip` lists, on the host of the node with the address `own`.
+    /// Parses the output of `ip`. `own` is the node's address.
     pub fn read(json: &str, own: Option<Ipv4Addr>) -> Result<Self, serde_json::Error> {
         let devices: Vec<Device> = serde_json::from_str(json)?;
         let mut links = Self::default();
@@ -53,7 +53,7 @@ impl Links {
         Ok(links)
     }
 
-    /// Whether a host is reached without a router. Where nothing is known of networks, all are beside each other.
+    /// Whether a host is on-link. If no subnets are known, every host counts as on-link.
     pub fn reach(&self, host: Ipv4Addr) -> bool {
         !self.is_tunnelled && (self.networks.is_empty() || self.networks.iter().any(|network| network.contains(&host)))
     }
@@ -63,8 +63,8 @@ impl Links {
         Self { is_tunnelled: true, ..self }
     }
 
-    /// Longest packet of pods: it fits where it travels within another. The same on all hosts, since a host beyond a router may
-    /// join at any time and pods keep the length that they began with.
+    /// The pods' MTU. It always leaves room for encapsulation, because a host behind a router may join at any time and
+    /// running pods keep their MTU.
     pub fn pod_mtu(&self) -> u32 {
         self.mtu.saturating_sub(TUNNEL_BYTES)
     }

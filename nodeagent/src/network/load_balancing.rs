@@ -1,39 +1,38 @@
-//! To which backend a connection is led: any, or the one that its client was led to before. Backends of all services stand in a
-//! few maps, so that loading them takes seconds and a change of one costs the same whether there are ten services or
-//! thousands. Pure.
+//! Rules that pick a connection's backend, at random or by session affinity. The backends of all Services share a few
+//! maps, so loading them takes seconds and a change costs the same with ten Services or thousands. Pure.
 
 use super::content::Content;
 use super::frontend::Frontend;
 use std::net::SocketAddrV4;
 
-/// Marks packets that must come back through this node, because they came from outside.
+/// Marks external traffic for masquerading, so that replies return through this node.
 pub const MASQUERADE_MARK: u32 = 0x4000;
-/// Marks that stand for the backend with number 0, 1, … begin here, far from what people mark their packets with. Maps can be
-/// asked by mark; asked by a random number itself, `nft` refuses the second rule that does so.
+/// Backend `i` is selected by the mark `BACKEND_MARK + i`, far from commonly used marks. The maps are keyed by mark
+/// because `nft` rejects a second rule that looks up a random number directly.
 const BACKEND_MARK: u32 = 0x4b00_0000;
 
-/// A way for connections to come in.
+/// A class of traffic with its own maps and chains.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryPoint {
-    /// Begins the names of its chains.
+    /// Prefix of its chain names.
     name: &'static str,
-    /// Map that tells what becomes of a connection to a place.
+    /// Verdict map by destination.
     verdicts: &'static str,
-    /// Map of the backends of each place, which are numbered.
+    /// Map from destination and backend number to the backend.
     backends: &'static str,
-    /// What a packet's place begins with, and the type of that.
+    /// The address part of a map key, and its type; empty for node ports.
     address: (&'static str, &'static str),
 }
 
 const ADDRESS: (&str, &str) = ("ip daddr . ", "ipv4_addr . ");
 
-/// To addresses of services, from pods and the node itself.
+/// Traffic to Service addresses from pods and the node itself.
 pub const INSIDE: EntryPoint =
     EntryPoint { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS };
-/// To addresses of services, from anywhere else.
+/// Traffic to Service addresses from anywhere else.
 pub const OUTSIDE: EntryPoint =
     EntryPoint { name: "outside", verdicts: "external", backends: "external_backends", address: ADDRESS };
-/// To ports of the node.
+/// Traffic to node ports.
 pub const NODE: EntryPoint =
     EntryPoint { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", "") };
 
@@ -44,7 +43,7 @@ impl EntryPoint {
         format!("map {backends} {{ type {kind}inet_proto . inet_service . mark : ipv4_addr . inet_service; }}")
     }
 
-    /// Adds to `content` what leads connections to `places` (without their ports' backends: nowhere) to `backends`.
+    /// Adds the rules that forward the destinations `keys` to `backends`. Adds nothing if there are no backends.
     pub fn add_backends(
         &self,
         content: &mut Content,
@@ -55,7 +54,7 @@ impl EntryPoint {
         if backends.is_empty() || keys.is_empty() {
             return;
         }
-        // Pods know the way back to clients in the cluster; others are answered by the node that they spoke to.
+        // Pods have routes back to clients in the cluster. Replies to other clients must pass through this node.
         let is_outside = self.name != INSIDE.name;
         let hides_source = is_outside && !frontend.keeps_source;
         let (chain, rules) = match frontend.affinity_s {
@@ -80,7 +79,7 @@ impl EntryPoint {
         content.put(self.verdicts, keys.into_iter().map(|key| format!("{key} : goto {chain}")));
     }
 
-    /// The same for all places with so many backends, whose marks begin with `first`.
+    /// The chain shared by all destinations with `count` backends whose marks start at `first`.
     fn any(&self, Frontend { protocol, .. }: &Frontend, first: u32, count: usize) -> Vec<String> {
         let Self { backends: map, address: (address, _), .. } = self;
         let one_of = |count: usize| {
@@ -88,12 +87,12 @@ impl EntryPoint {
             let key = format!("{address}meta l4proto . {protocol} dport . meta mark");
             format!("meta l4proto {protocol} {mark} dnat ip to {key} map @{map}")
         };
-        // A backend may go between the look at the place and the look at the map: the first one is always there.
+        // A backend may be removed between the two lookups. The first one always exists.
         vec![one_of(count), one_of(1)]
     }
 }
 
-/// Rules that lead each client to the backend that it had before.
+/// Rules that send each client to its previous backend.
 fn affinity_rules(
     content: &mut Content,
     frontend: &Frontend,
@@ -103,7 +102,7 @@ fn affinity_rules(
     let (mut known, mut any) = (Vec::new(), Vec::new());
     for (i, backend) in backends.iter().enumerate() {
         let name = format!("{}/{}-{}", frontend.name, backend.ip(), backend.port());
-        // The kernel keeps the time that a set was made with, so another time is another set.
+        // A set's timeout cannot be changed, so it is part of the set's name.
         let (chain, clients) = (format!("backend-{name}"), format!("clients-{affinity_s}-{name}"));
         known.push(format!("ip saddr @{clients} goto {chain}"));
         any.push(format!("{i} : goto {chain}"));

@@ -1,6 +1,5 @@
-//! The node's part of the cluster's network: what its pods reach under the addresses and names of services, and what reaches
-//! them from outside. Each agent has a table of its own in the kernel, for its own pods, so that agents and clusters that
-//! share a host do not meet.
+//! Pod networking on one node: Services, cluster DNS, NetworkPolicy and routes to other hosts. Each agent has its own
+//! nftables table, so agents and clusters can share a host.
 //! <https://kubernetes.io/docs/reference/networking/virtual-ips/>
 
 mod affinity;
@@ -58,17 +57,17 @@ use unenforced::Unenforced;
 pub use host::remove;
 pub(crate) use options::Options;
 
-/// What names of the cluster end in.
+/// The cluster's DNS domain.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
-/// Pods that are waiting to be let in at the same time.
+/// Capacity of the queue of pod notifications.
 const QUEUE_LIMIT: usize = 256;
-/// How long a sandbox waits for the node's range of addresses before its pod hears of it.
+/// How long a sandbox waits for the node's pod CIDR before it fails.
 const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a pod that services led to goes on after this node's rules have changed: other nodes change theirs at the same time,
-/// and what has begun is to be finished.
+/// How long a drained pod keeps running after this node's rules have changed. Other nodes update theirs at about the
+/// same time, and requests in flight can finish.
 const DRAIN_DELAY: Duration = Duration::from_millis(500);
 
-/// What the network is told about its node.
+/// The node's network configuration.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkConfig {
     /// Cluster, for the name of the table.
@@ -77,9 +76,9 @@ pub struct NetworkConfig {
     pub node: String,
     /// Node's address.
     pub node_ip: String,
-    /// Where gateways listen: what the Service `kubernetes` leads to.
+    /// Gateway addresses, which are the backends of the Service `kubernetes`.
     pub gateways: Vec<SocketAddrV4>,
-    /// The node's pods have a range of addresses of their own, its podCIDR.
+    /// Pods get their addresses from the node's podCIDR.
     pub has_own_range: bool,
 }
 
@@ -97,20 +96,20 @@ struct Shared {
 #[error("network is not ready: the node has no podCIDR yet")]
 pub struct NotReady;
 
-/// What a pod's start or end means to the network.
+/// A pod notification for the controller.
 #[derive(Debug)]
 enum Notice {
-    /// A pod has an address; answered once its packets are led where they should be.
+    /// A pod got an address. The sender is notified once its rules are loaded.
     Joined(Ipv4Addr, Joined, oneshot::Sender<()>),
-    /// Pods that an agent before this one began.
+    /// The pods that a previous agent started.
     Found(Vec<(Ipv4Addr, Joined)>),
-    /// A pod has no address any more.
+    /// A pod released its address.
     Left(String),
-    /// A pod is about to end.
+    /// A pod is about to terminate.
     Terminating(Drain),
 }
 
-/// The network of a node. Clones share it; one that was never started does nothing.
+/// The network of a node. Clones share it; the default one does nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
     notices: Option<mpsc::Sender<Notice>>,
@@ -176,7 +175,7 @@ impl Network {
         }
     }
 
-    /// Puts a pod on the node's network and lets its containers ask for names of the cluster, where somebody answers.
+    /// Sets the sandbox's Docker network and, if the node serves cluster DNS, its resolver configuration.
     pub async fn configure_sandbox(&self, pod: &Pod, sandbox: &mut SandboxSpec) -> Result<(), NotReady> {
         self.name_servers(pod, sandbox);
         let Some(mut layout) = self.layout.clone().filter(|_| !sandbox.host_network) else { return Ok(()) };
@@ -193,29 +192,30 @@ impl Network {
         }
     }
 
-    /// The services of a namespace; none where they are not known here.
+    /// The Services of a namespace; `None` if they are not cached here.
     pub fn services(&self, namespace: &str) -> Option<Vec<Service>> {
         self.services.of(namespace)
     }
 
-    /// The same network for addresses of IPv6.
+    /// The IPv6 controller.
     pub fn ipv6(&self) -> &Ipv6 {
         &self.ipv6
     }
 
-    /// Lets a pod that begins use services, and guards it as policies say. Returns when that is so.
+    /// Applies Services and NetworkPolicy to a new pod, and waits for the rules.
     pub async fn join(&self, pod: &Pod, address: &str) {
         let (Some(notices), Ok(address)) = (&self.notices, address.parse()) else { return };
         let member = Member { address: Some(address), ..Member::of(pod) };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let (done, joined) = oneshot::channel();
         if notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, done)).await.is_ok() {
-            // The keeper answers, or the agent is ending.
+            // This fails only if the agent is stopping.
             let _ = joined.await;
         }
     }
 
-    /// The uids and addresses of all pods that an agent before this one began. Their rules stay as they are until this is told.
+    /// Registers the uids and addresses of the pods that a previous agent started. The old table stays until this is
+    /// called.
     pub async fn rejoin(&self, pods: Vec<(String, String)>) {
         let known = |(uid, address): (String, String)| Some((address.parse().ok()?, Joined { uid, pod: None }));
         self.notify(Notice::Found(pods.into_iter().filter_map(known).collect())).await;
@@ -227,7 +227,7 @@ impl Network {
         self.ipv6.leave(uid).await;
     }
 
-    /// Returns when services do not lead to a pod any more that is about to end, or after `limit`.
+    /// Waits until Services no longer route to a terminating pod, for at most `limit`.
     pub async fn drain(&self, pod: &Pod, limit: Duration) {
         let Some(address) = pod.status.as_ref().and_then(|status| status.pod_ip.clone()) else { return };
         let namespace = pod.metadata.namespace.clone().unwrap_or_default();
@@ -239,13 +239,13 @@ impl Network {
             }
         };
         if tokio::time::timeout(limit, drain).await.is_err() {
-            tracing::debug!(pod = pod.metadata.name, "a pod ends before services are known to lead elsewhere");
+            tracing::debug!(pod = pod.metadata.name, "timed out waiting for a terminating pod to leave its Services");
         }
     }
 
     async fn notify(&self, notice: Notice) {
         if let Some(notices) = &self.notices {
-            // Without a keeper the agent is ending.
+            // This fails only if the agent is stopping.
             let _ = notices.send(notice).await;
         }
     }

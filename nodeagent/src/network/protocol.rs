@@ -1,9 +1,8 @@
-//! The protocols that have ports. What people write where one is named reaches the kernel's tables as one of these or not at
-//! all. Pure.
+//! The protocols that have ports. User input reaches nftables only as one of these values. Pure.
 
 use std::fmt;
 
-/// One of them; written as the tables have it.
+/// A protocol, displayed as its nftables keyword.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// `tcp`
@@ -16,7 +15,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// What a port of the API says; one that says nothing means TCP.
+    /// Parses the `protocol` of an API port; the default is TCP.
     pub fn of(text: Option<&str>) -> Option<Self> {
         match text {
             None | Some("TCP") => Some(Self::Tcp),

@@ -1,4 +1,4 @@
-//! Where the containers of a pod ask for names. Pure.
+//! A pod's resolver configuration, by its `dnsPolicy`. Pure.
 //! <https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/#pod-s-dns-policy>
 
 use super::CLUSTER_DOMAIN;
@@ -9,7 +9,7 @@ use kubus_proto::network::DNS_ADDRESS;
 /// Names with fewer dots are tried in the search domains first.
 const DOTS: &str = "ndots:5";
 
-/// Puts the cluster's name server and domains before what the pod asks for itself, where its policy wants them.
+/// Prepends cluster DNS and its search domains to the pod's own settings, if its `dnsPolicy` asks for that.
 pub fn ask_cluster(pod: &Pod, host_domains: &[String], sandbox: &mut SandboxSpec) {
     use_cluster_dns(DNS_ADDRESS, pod, host_domains, sandbox);
 }

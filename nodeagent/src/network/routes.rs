@@ -1,4 +1,4 @@
-//! The nodes as the network sees them: whose pods have which addresses, and how they are reached from here. Pure.
+//! Computes the routes to the pod CIDRs of other nodes. Pure.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/networking/>
 
 use super::links::Links;
@@ -11,39 +11,38 @@ use std::net::{IpAddr, Ipv4Addr};
 #[doc(hidden)]
 pub use crate::compat::routes::*;
 
-/// Tells our routes from those of others, see `rtnetlink(7)`: a number that nobody is known to use.
+/// The routing protocol number that marks Kubus routes, see `rtnetlink(7)`. No other use of it is known.
 const PROTOCOL: u8 = 75;
-/// Number of the network within the tunnel.
+/// The VXLAN network identifier.
 const TUNNEL_ID: u32 = 75;
 
-/// How packets get to the pods of a host.
+/// The next hop to the pods of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NextHop {
-    /// By the host itself, which is on a network of this one.
+    /// Via the host itself, which is on-link.
     Link(Ipv4Addr),
-    /// Within packets to the host: routers between would not know whose the pods' addresses are.
+    /// Encapsulated, because the routers in between do not know the pod CIDRs.
     Tunnel(Ipv4Addr),
 }
 
-/// Ranges of pods' addresses, and what leads to them.
+/// Next hops by pod CIDR.
 pub type Routes = BTreeMap<IpNet, NextHop>;
 
-/// The cluster around one node.
+/// The cluster's routes as seen from one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterRoutes {
-    /// Ranges of the node's own pods, one a family; none until a controller gave them.
+    /// The node's own pod CIDRs, one per IP family; empty until they are allocated.
     pub own: Vec<IpNet>,
-    /// Ways to the pods of other hosts.
+    /// Routes to the pods of other hosts.
     pub routes: Routes,
-    /// Everything that pods speak with under their own addresses: all pods, and the hosts that are beside this one, which know
-    /// the ways back.
+    /// Destinations that pods reach without masquerading: all pods, and on-link hosts, which have routes back.
     pub inside: BTreeSet<IpNet>,
     /// Addresses of all hosts.
     pub hosts: BTreeSet<Ipv4Addr>,
 }
 
 impl ClusterRoutes {
-    /// What `nodes` are to the one named `own`, whose address is `own_ip`, on a host with these links.
+    /// The routes of the node named `own`, which has the address `own_ip` and these `links`.
     pub fn new<'a>(nodes: impl IntoIterator<Item = &'a Node>, own: &str, own_ip: &str, links: &Links) -> Self {
         let own_ip: Option<Ipv4Addr> = own_ip.parse().ok();
         let mut found = Self::default();
@@ -61,7 +60,7 @@ impl ClusterRoutes {
             if is_own {
                 found.own = ranges;
             } else if let Some(host) = address.filter(|address| Some(*address) != own_ip) {
-                // Nodes on this host have bridges on it, to which the kernel knows the way.
+                // Nodes on this host need no route: their bridges are local.
                 found.routes.extend(ranges.into_iter().map(|range| (range, next_hop(range, host, is_beside(&host)))));
             }
         }
@@ -69,12 +68,12 @@ impl ClusterRoutes {
     }
 }
 
-/// Hosts know each other by IPv4 addresses, which are no next hops for packets of IPv6.
+/// IPv6 is always tunnelled, because hosts know only each other's IPv4 addresses.
 fn next_hop(range: IpNet, host: Ipv4Addr, is_beside: bool) -> NextHop {
     if is_beside && matches!(range, IpNet::V4(_)) { NextHop::Link(host) } else { NextHop::Tunnel(host) }
 }
 
-/// The ranges of a node's pods.
+/// A node's pod CIDRs.
 fn ranges(spec: &NodeSpec) -> Vec<IpNet> {
     let all = spec.pod_cidrs.iter().flatten();
     let all: Vec<IpNet> = all.filter_map(|range| range.parse().ok()).collect();
@@ -82,7 +81,7 @@ fn ranges(spec: &NodeSpec) -> Vec<IpNet> {
     if all.is_empty() { one() } else { all }
 }
 
-/// Kinds of a host's addresses, and the addresses.
+/// A node's IPv4 addresses with their types.
 pub fn addresses(node: &Node) -> impl Iterator<Item = (&str, Ipv4Addr)> {
     let all = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     all.filter_map(|address| Some((address.type_.as_str(), address.address.parse().ok()?)))
@@ -92,16 +91,16 @@ fn internal_address(node: &Node) -> Option<Ipv4Addr> {
     addresses(node).find(|(kind, _)| *kind == "InternalIP").map(|(_, address)| address)
 }
 
-/// The metric that an agent's routes have, so that each finds its own again.
+/// The metric of an agent's routes, by which it recognizes its own.
 pub fn metric(table: &str) -> u32 {
     // FNV-1a: short, and the same in every release.
     table.bytes().fold(0x811c_9dc5, |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Words that list the routes of all agents on a host, of either family.
+/// Arguments for `ip` that list the routes of all agents on a host, one set per IP family.
 pub const LISTS: [[&str; 5]; 2] = [["-4", "route", "show", "proto", "75"], ["-6", "route", "show", "proto", "75"]];
 
-/// The routes with `metric` in what `ip` lists.
+/// Parses the routes with `metric` from the output of `ip`.
 pub fn listed(text: &str, metric: u32) -> Routes {
     let read = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -117,7 +116,7 @@ pub fn listed(text: &str, metric: u32) -> Routes {
     text.lines().filter_map(read).collect()
 }
 
-/// Commands for `ip -batch` that lead from the routes `before` to `after`.
+/// Commands for `ip -batch` that turn the routes `before` into `after`.
 pub fn script(before: &Routes, after: &Routes, metric: u32) -> String {
     let gone = before.iter().filter(|(range, _)| !after.contains_key(range));
     let gone = gone.map(|(range, _)| format!("route del {range} proto {PROTOCOL} metric {metric}\n"));

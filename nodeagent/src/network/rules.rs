@@ -1,5 +1,5 @@
-//! What the kernel is to do with packets: the frame that every table has, and its parts for services, for pods and for their
-//! guards. A packet costs one lookup, however many services there are. Pure.
+//! The IPv4 nftables rules: the base table, and its contents for Services, pods and NetworkPolicy. A packet costs one
+//! lookup, however many Services there are. Pure.
 //! <https://wiki.nftables.org/wiki-nftables/index.php/Verdict_Maps_(vmaps)>
 
 use super::content::Content;
@@ -20,26 +20,26 @@ pub use crate::compat::rules::*;
 /// Every address there is.
 const EVERYTHING: &str = "0.0.0.0/0";
 
-/// What belongs to hosts and stays theirs, whatever a service asks for.
+/// Host addresses and ports that no Service may take over.
 #[derive(Clone, Debug, Default)]
 pub struct HostPorts {
     /// Addresses of the node.
     pub own: BTreeSet<Ipv4Addr>,
-    /// Addresses of other hosts, which answer to them: this one would cut itself off from what they have there, the bus say.
+    /// Addresses of other hosts. Intercepting them could cut this node off from what runs there, such as NATS.
     pub others: BTreeSet<Ipv4Addr>,
     /// Ports that processes of the host listen on.
     pub taken: BTreeSet<(Protocol, u16)>,
 }
 
 impl HostPorts {
-    /// Whether a port of an address does not belong to a host.
+    /// Whether a Service may use this address and port.
     pub fn leaves(&self, address: Ipv4Addr, protocol: Protocol, port: u16) -> bool {
         let is_free = !self.own.contains(&address) || !self.taken.contains(&(protocol, port));
         is_free && !self.others.contains(&address)
     }
 }
 
-/// What serves the ports of a service.
+/// The rules for the ports of a Service.
 pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
     let mut content = Content::default();
     for frontend in frontends {
@@ -55,7 +55,7 @@ pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
         }
         OUTSIDE.add_backends(&mut content, frontend, &frontend.external_backends, external().map(place).collect());
         if frontend.external_backends.is_empty() {
-            // Where others answer, a client may come to one of them when it tries again.
+            // Drop instead of reject if other nodes have endpoints, since a retransmission may reach one of them.
             let set = if frontend.backends.is_empty() { "refused" } else { "dropped" };
             content.put(set, external().map(place));
         }
@@ -67,7 +67,7 @@ pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
     content
 }
 
-/// What leads questions for names to the node's name server, who has the address `dns` in the cluster.
+/// Redirects queries for the cluster DNS address `dns` to the node's DNS server.
 pub fn dns(dns: Ipv4Addr, dns_port: u16) -> Content {
     let mut content = Content::default();
     for protocol in ["udp", "tcp"].into_iter().filter(|_| dns_port > 0) {
@@ -78,8 +78,8 @@ pub fn dns(dns: Ipv4Addr, dns_port: u16) -> Content {
     content
 }
 
-/// The node's own pods. They are known by their own addresses in `inside`, and by the node's everywhere else; it is empty
-/// where the engine sees to that.
+/// The sets of the node's pods. Their traffic is masqueraded unless it goes to `inside`, which is empty if Docker does
+/// the masquerading.
 pub fn pods(pods: &BTreeSet<Ipv4Addr>, inside: &BTreeSet<IpNet>) -> Content {
     let mut content = Content::default();
     content.put("pods", pods.iter().map(ToString::to_string));
@@ -91,7 +91,7 @@ pub fn pods(pods: &BTreeSet<Ipv4Addr>, inside: &BTreeSet<IpNet>) -> Content {
     content
 }
 
-/// What keeps the node's pods apart from those whom policies do not let through.
+/// The NetworkPolicy chains, and the maps that send each pod's traffic to them.
 pub fn policies(guards: &PolicyChains) -> Content {
     let mut content = Content { chains: guards.chains.clone(), ..Content::default() };
     for (map, pods) in [("arriving", &guards.ingress), ("leaving", &guards.egress)] {
@@ -100,14 +100,13 @@ pub fn policies(guards: &PolicyChains) -> Content {
     content
 }
 
-/// Makes the table anew with nothing in it: where packets are looked at, and what is looked up.
+/// The script that recreates the table with its base chains and empty sets.
 ///
-/// The host chooses the address that it speaks from before a service leads it on, and behind the tunnel nobody knows the way
-/// back to that one: it gets another. For services to answer on loopback the kernel lets everybody through to it, so that others
-/// have to be kept from what else is there.
+/// The host picks a source address before DNAT, and the far side of the tunnel has no route back to it, so such traffic
+/// is masqueraded. Services on loopback need `route_localnet`, so other traffic to loopback must be dropped.
 ///
-/// Packets to addresses outside that nobody here answers at end here: the network leads them to the host, which has no such
-/// address and would send them back, again and again.
+/// Packets to external IPs without a backend here are rejected or dropped. Otherwise they would loop between the router
+/// and this host, which does not own the address.
 pub fn base_table(table: &str, dns_port: u16) -> String {
     let names = match dns_port {
         0 => String::new(),
@@ -312,7 +311,7 @@ mod tests {
             external_backends: Vec::new(),
             ..service(backends)
         };
-        // Pods elsewhere answer, to which clients outside are not led: the traffic policy is `Local`.
+        // Only other nodes have endpoints, and `externalTrafficPolicy: Local` excludes them.
         let local = whole(&[outside(&["10.0.0.1:8080"])]);
         assert!(local.contains("add element ip t dropped { 198.51.100.1 . tcp . 80 }"), "{local}");
         assert!(!local.contains(" t silent ") && !local.contains(" t external "), "{local}");

@@ -1,4 +1,4 @@
-//! What the node serves of the cluster's services: rules, names, health. Looks only at services that something happened to.
+//! Turns changed Services into nftables rules, DNS records and health check listeners.
 
 use super::NetworkConfig;
 use super::cache::{Cache, Key, Served};
@@ -14,22 +14,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-/// Everything that is served.
+/// The per-Service state, updated incrementally.
 pub struct ServiceSync {
     names: Arc<DnsState>,
     health: BTreeMap<Key, BTreeMap<u16, Health>>,
     health_ports: HealthPorts,
-    /// Where datagrams go.
+    /// The backends of UDP Services.
     pub datagrams: UdpBackends,
-    /// Ports at addresses outside that services want, and what of that hosts have.
+    /// The externally reachable ports of each Service, which may conflict with those of `host`.
     outward: BTreeMap<Key, BTreeSet<(Protocol, u16)>>,
     host: HostPorts,
-    /// Services to look at.
+    /// Services to recompute.
     stale: BTreeSet<Key>,
 }
 
 impl ServiceSync {
-    /// Nothing yet; `names` is told of names.
+    /// Starts without Services, and writes DNS records to `names`.
     pub fn new(names: Arc<DnsState>) -> Self {
         Self {
             names,
@@ -42,12 +42,12 @@ impl ServiceSync {
         }
     }
 
-    /// Something happened to these services.
+    /// Marks these Services for recomputation.
     pub fn invalidate(&mut self, services: impl IntoIterator<Item = Key>) {
         self.stale.extend(services);
     }
 
-    /// Looks again which ports the host's processes have; whether that matters to a service. They begin and end without a word.
+    /// Polls the ports of host processes, for which there are no notifications. Returns whether a Service is affected.
     pub fn poll_host_ports(&mut self) -> bool {
         let touched = if self.outward.is_empty() { Vec::new() } else { self.refresh_host_ports() };
         let matters = !touched.is_empty();
@@ -55,7 +55,7 @@ impl ServiceSync {
         matters
     }
 
-    /// Takes in the addresses of hosts. Control planes may be on hosts without a node: gateways are known too.
+    /// Updates the host addresses. Gateways count too, because the control plane may run on hosts without a node.
     fn update_hosts(&mut self, hosts: &BTreeSet<Ipv4Addr>, own: &BTreeSet<Ipv4Addr>, config: &NetworkConfig) {
         let all = hosts.iter().copied().chain(config.gateways.iter().map(|gateway| *gateway.ip()));
         let others: BTreeSet<Ipv4Addr> = all.filter(|host| !own.contains(host)).collect();
@@ -65,7 +65,7 @@ impl ServiceSync {
         (self.host.own, self.host.others) = (own.clone(), others);
     }
 
-    /// Looks at them, and brings the table up to date in a cluster with these `hosts`.
+    /// Recomputes the stale Services and updates `table`, for a cluster with these `hosts`.
     pub fn update(&mut self, cache: &Cache, config: &NetworkConfig, hosts: &BTreeSet<Ipv4Addr>, table: &mut Table) {
         self.update_hosts(hosts, &cache.addresses, config);
         let look = |key: Key| {
@@ -104,7 +104,7 @@ impl ServiceSync {
         }
     }
 
-    /// Looks which ports the host's processes have; gives the services that it matters to.
+    /// Reads the ports of host processes and returns the Services that a change affects.
     fn refresh_host_ports(&mut self) -> Vec<Key> {
         let before = std::mem::replace(&mut self.host.taken, listening());
         let has_changed = |port: &(Protocol, u16)| before.contains(port) != self.host.taken.contains(port);
@@ -113,7 +113,7 @@ impl ServiceSync {
     }
 }
 
-/// Ports at addresses outside that a service wants.
+/// The externally reachable ports of a Service.
 fn outward(frontends: &[Frontend]) -> BTreeSet<(Protocol, u16)> {
     let ports = frontends.iter().flat_map(|frontend| {
         let outside = (!frontend.external_addresses.is_empty()).then_some(frontend.port);

@@ -1,4 +1,4 @@
-//! The services of the cluster as the node knows them, for whoever asks.
+//! A shared cache of the cluster's Services.
 
 use super::cache::{Key, follow};
 use crate::api::Change;
@@ -13,7 +13,7 @@ pub struct Services {
 }
 
 impl Services {
-    /// Takes in a change; which services it is about.
+    /// Applies a change and returns the affected Services.
     pub fn change(&self, change: Change<Service>) -> Vec<Key> {
         follow(&mut self.known.write().unwrap_or_else(PoisonError::into_inner), change)
     }
@@ -23,7 +23,8 @@ impl Services {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Those of a namespace; none before the first is heard of, which every cluster has.
+    /// The Services of a namespace. `None` while the cache is empty, which means not yet listed: every cluster has a
+    /// Service.
     pub fn of(&self, namespace: &str) -> Option<Vec<Service>> {
         let known = self.read();
         let own = known.range((namespace.to_owned(), String::new())..).take_while(|((of, _), _)| of == namespace);

@@ -1,4 +1,5 @@
-//! What is behind services, by service, without what nobody here asks for: there may be tens of thousands of endpoints.
+//! A cache of EndpointSlices by Service. Unused fields are dropped, because there may be tens of thousands of
+//! endpoints.
 
 use super::cache::{Key, follow};
 use crate::api::Change;
@@ -7,14 +8,14 @@ use kube::ResourceExt;
 use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a pod is to services.
+/// A pod's state as an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndpointState {
-    /// No service leads to it.
+    /// No Service routes to it.
     Unserved,
-    /// New connections go there.
+    /// It gets new connections.
     Served,
-    /// It is known to end: new connections go there only where there is nobody else.
+    /// It is terminating, and gets new connections only if there is no other endpoint.
     Terminating,
 }
 
@@ -26,14 +27,14 @@ pub struct Slices {
 }
 
 impl Slices {
-    /// Takes in a change; which services it is about.
+    /// Applies a change and returns the affected Services.
     pub fn change(&mut self, change: Change<EndpointSlice>) -> BTreeSet<Key> {
         let change = match change {
             Change::All(all) => Change::All(all.into_iter().map(slim).collect()),
             Change::Applied(slice) => Change::Applied(slim(slice)),
             Change::Deleted(slice) => Change::Deleted(slice),
         };
-        // A slice may be given to another service, which is then about both.
+        // A slice may move to another Service, which affects both.
         let named = match &change {
             Change::Applied(slice) | Change::Deleted(slice) => {
                 vec![(slice.namespace().unwrap_or_default(), slice.name_any())]
@@ -68,7 +69,7 @@ impl Slices {
         names.filter_map(|name| self.known.get(&(service.0.clone(), name.clone()))).collect()
     }
 
-    /// What the pod of a namespace with this address is to services.
+    /// The state of the pod with this address in `namespace`.
     pub fn endpoint_state(&self, namespace: &str, address: &str) -> EndpointState {
         let own = self.known.range((namespace.to_owned(), String::new())..).take_while(|((of, _), _)| of == namespace);
         let endpoints = own.flat_map(|(_, slice)| slice.endpoints.iter().flatten());
@@ -85,7 +86,7 @@ impl Slices {
     }
 }
 
-/// The service that a slice is of.
+/// The Service that a slice belongs to.
 fn service(slice: &EndpointSlice) -> Option<Key> {
     Some((slice.namespace().unwrap_or_default(), slice.labels().get(SERVICE_LABEL)?.clone()))
 }
@@ -134,7 +135,7 @@ mod tests {
             (json!({}), EndpointState::Served),
             (json!({"ready": true, "serving": true, "terminating": false}), EndpointState::Served),
             (json!({"ready": false, "serving": true, "terminating": true}), EndpointState::Terminating),
-            // Whoever wants pods that are not ready gets those that end too.
+            // `publishNotReadyAddresses` also includes terminating pods.
             (json!({"ready": true, "serving": true, "terminating": true}), EndpointState::Terminating),
             (json!({"ready": false, "serving": false, "terminating": false}), EndpointState::Unserved),
         ] {

@@ -1,4 +1,4 @@
-//! Whom a load balancer's addresses let in: clients in the ranges that the service names, or everybody. Pure.
+//! Enforces `loadBalancerSourceRanges`. Pure.
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/create-external-load-balancer/>
 
 use super::content::Content;
@@ -8,19 +8,19 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::ServiceSpec;
 use std::net::Ipv4Addr;
 
-/// Who may come in, and where that is looked at.
+/// The allowed clients, and the addresses at which they are checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sources {
-    /// Ranges of clients, none of which contains another. Empty where all that were named are of IPv6.
+    /// Aggregated client CIDRs. Empty if the Service lists only IPv6 ones.
     pub allowed: Vec<Ipv4Net>,
-    /// Addresses of the load balancer that every node takes for the service.
+    /// Load balancer IPs that every node intercepts.
     pub addresses: Vec<Ipv4Addr>,
-    /// Whether the service's port at the node's own addresses is one of its ways in.
+    /// The node is the load balancer, so the Service port on its own addresses is checked too.
     pub is_node: bool,
 }
 
 impl Sources {
-    /// What a service says of its load balancer's `addresses`; none where everybody may come in.
+    /// The restriction for the load balancer's `addresses`; `None` if all clients are allowed.
     pub fn of(spec: &ServiceSpec, addresses: Vec<Ipv4Addr>, is_node: bool) -> Option<Self> {
         let ranges = spec.load_balancer_source_ranges.as_deref().filter(|ranges| !ranges.is_empty())?;
         let ranges = ranges.iter().filter_map(|range| range.trim().parse::<Ipv4Net>().ok());
@@ -30,8 +30,7 @@ impl Sources {
     }
 }
 
-/// Drops the first packet of every other client, except to what is the host's own. Ports that the service has at nodes stay
-/// open, as in Kubernetes.
+/// Drops new connections from other clients, except to the host's own ports. As in Kubernetes, node ports stay open.
 pub fn guard(content: &mut Content, frontend: &Frontend, host: &HostPorts) {
     let Some(sources) = &frontend.sources else { return };
     let (name, protocol, port) = (&frontend.name, frontend.protocol, frontend.port);

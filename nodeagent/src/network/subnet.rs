@@ -1,5 +1,4 @@
-//! Puts the node's pods on a network of their own, with addresses that every host of the cluster has a way to. Follows the
-//! nodes: ways come and go with them.
+//! Creates the node's pod network from its podCIDR, and keeps the routes to other nodes' pods up to date.
 
 use super::firewall::Openings;
 use super::links::{self, Links};
@@ -20,21 +19,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often the kernel's routes are compared with what they should be: they go when a cable is pulled.
+/// How often the kernel's routes are checked; they disappear when a link goes down.
 const CHECK: Duration = Duration::from_secs(20);
 
 /// How the node's pods are connected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
-    /// Their own network; none where they are on the one that the engine gives everybody.
+    /// Their Docker network; `None` for the default bridge.
     pub network: Option<PodNetwork>,
-    /// What they speak with under their own addresses. Empty where the engine sees to that.
+    /// Destinations that they reach without masquerading. Empty if Docker does the masquerading.
     pub inside: BTreeSet<IpNet>,
     /// Addresses of the nodes' hosts; empty where all nodes are on this one.
     pub hosts: BTreeSet<Ipv4Addr>,
 }
 
-/// Runs as long as somebody wants to know the layout. It is none until the node has a range of addresses.
+/// Publishes the layout until it has no receivers. It is `None` until the node has a pod CIDR.
 pub(super) async fn run(
     Shared { config, options, api, status }: Shared,
     runtime: Arc<dyn Runtime>,
@@ -78,7 +77,7 @@ pub(super) async fn run(
         }
         cluster = now;
         due = Instant::now() + CHECK;
-        // A node that is registered anew keeps what it has until it gets another range.
+        // A node that registers again keeps its network until it gets a new CIDR.
         if cluster.own.is_empty() {
             continue;
         }
@@ -114,26 +113,26 @@ async fn links(config: &NetworkConfig, backend: Backend) -> Links {
         Err(error) => Err(error.to_string()),
     };
     let links = listed.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot tell which hosts are beyond a router, and take none for it");
+        tracing::warn!(%error, "cannot list the host's subnets; treating all hosts as on-link");
         Links::default()
     });
     if backend == Backend::Vxlan { links.tunnelled() } else { links }
 }
 
-/// The pods' own network; none where the engine has none for them, or has it on another host than the agent's.
+/// The pod network; `None` if the runtime has none or is on another host.
 async fn network(
     runtime: &dyn Runtime,
     spec: &NetworkSpec,
 ) -> Result<Option<PodNetwork>, crate::runtime::RuntimeError> {
     let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
     if !host::has_device(&network.bridge).await {
-        tracing::warn!("the engine is on another host: pods of other hosts are not reached");
+        tracing::warn!("the Docker daemon is on another host; pods on other hosts are unreachable");
         return Ok(None);
     }
     Ok(Some(network))
 }
 
-/// Leads to every pod of the cluster, past routers where there are any between.
+/// Installs the routes to other nodes' pods, and creates or removes the tunnel as needed.
 async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Result<(), kernel::KernelError> {
     let own = cluster.own.iter().find_map(|range| match range {
         IpNet::V4(range) => Some(range.network()),
@@ -141,7 +140,7 @@ async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Res
     });
     match own.filter(|_| cluster.routes.values().any(|next_hop| matches!(next_hop, NextHop::Tunnel(_)))) {
         Some(own) => {
-            // Hosts beside this one are reached without it.
+            // Routes to on-link hosts are installed even if this fails.
             let opened = tunnel::open(own, links.pod_mtu()).await;
             apply_routes(&cluster.routes, metric).await?;
             opened
@@ -153,11 +152,11 @@ async fn sync_routes(cluster: &ClusterRoutes, links: &Links, metric: u32) -> Res
     }
 }
 
-/// Makes the kernel's routes of this agent these.
+/// Replaces this agent's routes with `wanted`.
 async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::KernelError> {
     let mut have = Routes::new();
     for list in routes::LISTS {
-        // A host may be without IPv6.
+        // The host may have no IPv6.
         have.extend(routes::listed(&kernel::output("ip", &list).await.unwrap_or_default(), metric));
     }
     match routes::script(&have, wanted, metric) {
@@ -166,7 +165,7 @@ async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::Kernel
     }
 }
 
-/// Takes back the routes of the agent with that table.
+/// Removes the routes of the agent with this table.
 pub(super) async fn remove_routes(table: &str) -> Result<(), kernel::KernelError> {
     apply_routes(&Routes::new(), routes::metric(table)).await?;
     tunnel::close_unused().await

@@ -1,25 +1,25 @@
-//! The node's table as many parts want it, each service one of them. What a change costs is what changed, however many parts
-//! there are. Pure.
+//! Composes the node's nftables table from independent parts, one per Service. The cost of an update depends only on
+//! what changed. Pure.
 
 use super::cache::Key;
 use super::content::Content;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// A part of the table that changes by itself.
+/// A part of the table that is updated independently.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
-    /// The cluster's name server.
+    /// The cluster DNS redirect.
     Dns,
-    /// Which pods are the node's own.
+    /// The sets of the node's pods.
     Pods,
-    /// What keeps them from others.
+    /// NetworkPolicy chains.
     Policies,
     /// A service.
     Service(Key),
 }
 
-/// Something in the table that has a name.
+/// A chain, set or element.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Item {
     Chain(String),
@@ -27,29 +27,29 @@ enum Item {
     Element(&'static str, String),
 }
 
-/// What a part, by its number, wants an item to be.
+/// The value that a part, by its number, wants for an item.
 #[derive(Clone, Debug)]
 struct Claim {
     part: u32,
     value: Box<str>,
 }
 
-/// Between an element of a map and what it leads to.
+/// Separates a map element's key from its value.
 const ARROW: &str = " : ";
 
-/// The table, and what the kernel was told of it.
+/// The desired table, and how the kernel's differs from it.
 #[derive(Debug, Default)]
 pub struct Table {
     parts: HashMap<Part, (u32, Vec<Arc<Item>>)>,
     next: u32,
-    /// Who wants each item. Two services may claim one outside address: who came first has it.
+    /// The claims on each item. If two Services claim one external IP, the first wins.
     claims: HashMap<Arc<Item>, Vec<Claim>>,
-    /// What the kernel has of those items that are not any more what it was told.
+    /// The kernel's value of each item that changed since the last load.
     applied: BTreeMap<Arc<Item>, Option<Box<str>>>,
 }
 
 impl Table {
-    /// Makes a part this, which may be nothing.
+    /// Replaces a part; empty content removes it.
     pub fn set(&mut self, part: Part, content: &Content) {
         let mut wanted = items(content);
         let (number, before) = self.parts.remove(&part).unwrap_or_else(|| {
@@ -101,7 +101,7 @@ impl Table {
         self.claims.get(item)?.first().map(|claim| &*claim.value)
     }
 
-    /// The script that tells the kernel what changed. Empty where nothing did.
+    /// The script that applies the pending changes. Empty if there are none.
     pub fn changes(&self, name: &str) -> String {
         let before = content(self.applied.iter().filter_map(|(item, value)| Some((&**item, value.as_deref()?))));
         let now = content(self.applied.keys().filter_map(|item| Some((&**item, self.value(item)?))));
@@ -114,7 +114,7 @@ impl Table {
         content(all).after(&Content::default(), name)
     }
 
-    /// The sets of clients that are remembered.
+    /// The names of the session affinity sets.
     pub fn clients(&self) -> BTreeSet<&str> {
         let names = self.claims.keys().filter_map(|item| match &**item {
             Item::Clients(name) => Some(name.as_str()),
@@ -123,13 +123,13 @@ impl Table {
         names.collect()
     }
 
-    /// The kernel has everything.
+    /// Records that the kernel has every change.
     pub fn mark_applied(&mut self) {
         self.applied.clear();
     }
 }
 
-/// The items of a part, and what each is to be.
+/// Flattens a part into items and their values.
 fn items(content: &Content) -> BTreeMap<Item, Box<str>> {
     let chains = content.chains.iter().map(|(name, rules)| (Item::Chain(name.clone()), rules.join("\n").into()));
     let clients = content.clients.iter().map(|(name, s)| (Item::Clients(name.clone()), s.to_string().into()));

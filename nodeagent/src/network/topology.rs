@@ -1,25 +1,24 @@
-//! Which endpoints a node's connections go to where a service wants its traffic to stay near: those that its slices have hints
-//! for. Pure.
+//! Topology-aware routing: selects endpoints by the node and zone hints of their EndpointSlices. Pure.
 //! <https://kubernetes.io/docs/reference/networking/virtual-ips/#traffic-distribution>
 
 use super::frontend::NodeLocation;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use kubus_proto::endpoints::is_ready;
 
-/// How far connections go.
+/// Which endpoints a node uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// To endpoints for this node.
+    /// Those hinted for this node.
     Node,
-    /// To endpoints for its zone.
+    /// Those hinted for its zone.
     Zone,
-    /// To every endpoint.
+    /// All of them.
     Anywhere,
 }
 
 impl Scope {
-    /// What the hints of `endpoints` mean at `place`. They count only where every ready endpoint has one and there is somebody
-    /// for this place: nobody is left without an answer because hints are late.
+    /// The narrowest scope for which every ready endpoint has a hint and at least one matches `place`. Late hints thus
+    /// never leave a node without endpoints.
     pub fn of<'a>(endpoints: impl Iterator<Item = &'a Endpoint> + Clone, place: &NodeLocation<'_>) -> Self {
         let ready = || endpoints.clone().filter(|endpoint| is_ready(endpoint));
         let holds = |reach: &Self| {

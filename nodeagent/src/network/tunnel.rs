@@ -1,5 +1,5 @@
-//! The device that takes packets of pods past routers: VXLAN. Which host a packet goes to stands in its route, so the device
-//! knows nobody and has nothing to keep up to date. Agents that share a host share it.
+//! The VXLAN interface for pod traffic that crosses routers. Each route names its remote host, so the interface has no
+//! peers to maintain. Agents on one host share it.
 //! <https://www.kernel.org/doc/html/latest/networking/vxlan.html>
 
 use super::host::has_device;
@@ -8,11 +8,11 @@ use std::net::Ipv4Addr;
 
 /// Its name.
 pub const DEVICE: &str = "kubus-vxlan";
-/// Port of hosts that packets travel to, by UDP: the one of VXLAN whose packets have no Ethernet header within.
+/// The UDP port of VXLAN-GPE, which has no inner Ethernet header.
 pub const PORT: u16 = 4790;
 
-/// Makes the device where it is not there. What the host itself says to pods through it comes from `address`, to which they
-/// know the way back.
+/// Creates the interface if it is missing. The host's own traffic through it uses `address`, to which remote pods have
+/// a route.
 pub async fn open(address: Ipv4Addr, mtu: u32) -> Result<(), KernelError> {
     if !has_device(DEVICE).await {
         let script = format!("link add {DEVICE} type vxlan external gpe dstport {PORT}\n");
@@ -26,7 +26,7 @@ pub async fn open(address: Ipv4Addr, mtu: u32) -> Result<(), KernelError> {
     kernel::run("ip", &["-batch", "-"], &script).await
 }
 
-/// Removes the device once no agent leads anything through it.
+/// Removes the interface once no agent has a route through it.
 pub async fn close_unused() -> Result<(), KernelError> {
     if !has_device(DEVICE).await {
         return Ok(());

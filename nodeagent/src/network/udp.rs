@@ -1,4 +1,4 @@
-//! Where datagrams to services go, and whose clients have to find their way anew after a change. Pure.
+//! Tracks the backends of UDP Services, to find the conntrack entries that a change makes stale. Pure.
 
 use super::cache::Key;
 use super::conntrack::Backends;
@@ -7,7 +7,7 @@ use super::protocol::Protocol;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// The backends of every service that takes datagrams.
+/// The backends of every UDP Service.
 #[derive(Debug, Default)]
 pub struct UdpBackends {
     known: BTreeMap<Key, Backends>,
@@ -15,12 +15,12 @@ pub struct UdpBackends {
 }
 
 impl UdpBackends {
-    /// Takes in what a service's ports are now.
+    /// Updates a Service from its frontends.
     pub fn set(&mut self, service: &Key, frontends: &[Frontend]) {
         self.set_backends(service, backends(frontends));
     }
 
-    /// Takes in where datagrams to a service are led now.
+    /// Replaces a Service's backends.
     pub fn set_backends(&mut self, service: &Key, now: Backends) {
         let before = self.known.remove(service).unwrap_or_default();
         for gone in before.keys().filter(|place| !now.contains_key(place)) {
@@ -33,13 +33,13 @@ impl UdpBackends {
         }
     }
 
-    /// What changed since this was asked last.
+    /// Returns the destinations that changed since the last call.
     pub fn take_changed(&mut self) -> Backends {
         std::mem::take(&mut self.changed)
     }
 }
 
-/// Where datagrams to each address go; those to a port of the node have none.
+/// The backends of each UDP destination. Node ports have the unspecified address.
 fn backends(frontends: &[Frontend]) -> Backends {
     let mut found = Backends::new();
     for frontend in frontends.iter().filter(|frontend| frontend.protocol == Protocol::Udp) {

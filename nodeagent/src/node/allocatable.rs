@@ -1,4 +1,4 @@
-//! What pods may have of a node: what there is, without what the node keeps for itself.
+//! Node allocatable: capacity less reservations.
 //! <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/>
 
 use crate::eviction::signal::{Amount, Signal};
@@ -7,14 +7,14 @@ use crate::runtime::HostFacts;
 use kubus_proto::quantity::Quantity;
 use std::ops::Add;
 
-/// Some of what a node has.
+/// Amounts of a node's resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts {
     /// CPUs in thousandths.
     pub cpu_milli: i64,
     /// Memory in bytes.
     pub memory_bytes: i64,
-    /// Room on the disk of pods' files, in bytes.
+    /// Ephemeral storage in bytes.
     pub storage_bytes: i64,
 }
 
@@ -38,7 +38,7 @@ impl Amounts {
             let (name, amount) =
                 item.split_once('=').ok_or_else(|| format!("{item:?} is not resource=amount, as in memory=500Mi"))?;
             let amount = Quantity::parse(amount.trim()).ok().filter(|amount| !amount.is_negative());
-            let amount = amount.ok_or_else(|| format!("{item:?}: the amount must be one such as 500Mi"))?;
+            let amount = amount.ok_or_else(|| format!("{item:?}: expected a non-negative quantity, such as 500Mi"))?;
             match name.trim() {
                 "cpu" => reserved.cpu_milli = amount.milli_value(),
                 "memory" => reserved.memory_bytes = amount.value(),
@@ -49,7 +49,7 @@ impl Amounts {
         Ok(reserved)
     }
 
-    /// What must always be left on a node, as pods that took it would be evicted at once.
+    /// The amounts that hard eviction thresholds reserve: pods that used them would be evicted at once.
     pub fn for_thresholds(thresholds: &[Threshold], host: &HostFacts) -> Self {
         let least = |signal: Signal, bytes: i64| {
             let all = Amount { capacity: u64::try_from(bytes).unwrap_or(0), available: 0 };
@@ -63,7 +63,7 @@ impl Amounts {
         }
     }
 
-    /// What a host has for its pods where they do not get this.
+    /// The host's capacity less these amounts.
     pub fn left_of(self, host: &HostFacts) -> Self {
         Self {
             cpu_milli: host.cpus.saturating_mul(1_000).saturating_sub(self.cpu_milli).max(0),
@@ -85,8 +85,8 @@ mod tests {
         assert_eq!(Amounts::parse(""), Ok(Amounts::default()));
         for (text, problem) in [
             ("cpu", "\"cpu\" is not resource=amount, as in memory=500Mi"),
-            ("memory=much", "\"memory=much\": the amount must be one such as 500Mi"),
-            ("memory=-1", "\"memory=-1\": the amount must be one such as 500Mi"),
+            ("memory=much", "\"memory=much\": expected a non-negative quantity, such as 500Mi"),
+            ("memory=-1", "\"memory=-1\": expected a non-negative quantity, such as 500Mi"),
             ("pods=3", "\"pods\" cannot be reserved, only cpu, memory and ephemeral-storage"),
         ] {
             assert_eq!(Amounts::parse(text), Err(problem.to_owned()));

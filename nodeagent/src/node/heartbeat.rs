@@ -1,4 +1,4 @@
-//! The node's signs of life, each second, and what they say: whether the engine answers.
+//! Sends the node's heartbeat every second, and checks the container runtime's health for it.
 
 use super::object::Health;
 use crate::api::NodeApi;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the engine is asked whether it is there.
+/// How often the runtime is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// How long it may take to answer.
+/// Timeout of a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the engine for ever and tells on `health` what it finds.
+/// Pings the runtime periodically and records the result in `health`.
 pub async fn check(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
     let mut interval = tokio::time::interval(PING_INTERVAL);
     loop {
@@ -21,7 +21,7 @@ pub async fn check(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
         let now = match tokio::time::timeout(PING_TIMEOUT, runtime.ping()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(format!("container runtime is down: {error}")),
-            Err(_) => Some("container runtime is down: it does not answer".to_owned()),
+            Err(_) => Some("container runtime is down: the ping timed out".to_owned()),
         };
         health.send_if_modified(|known| {
             let changed = known.trouble != now;
@@ -34,7 +34,7 @@ pub async fn check(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
     }
 }
 
-/// Publishes heartbeats of `node` until `leaving` is told; then one last that says so.
+/// Publishes heartbeats of `node` until `leaving` is set, then a final one that announces the exit.
 pub async fn beat(
     api: Arc<dyn NodeApi>,
     node: String,
@@ -42,14 +42,14 @@ pub async fn beat(
     mut leaving: watch::Receiver<bool>,
 ) {
     let mut interval = tokio::time::interval(Duration::from_millis(HEARTBEAT_INTERVAL_MS));
-    // After a pause of the whole process, what was missed is not made up for.
+    // Do not catch up on missed ticks after the process was suspended.
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let boot_id = uuid::Uuid::new_v4();
     let mut sequence = 0;
     loop {
         let last = tokio::select! {
             _ = interval.tick() => false,
-            // Whoever could tell is gone: that is leaving too.
+            // A dropped sender also means that the agent is leaving.
             _ = leaving.wait_for(|l| *l) => true,
         };
         let not_ready_reason = health.borrow().not_ready_reason().map(str::to_owned);

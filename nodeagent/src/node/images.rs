@@ -1,4 +1,4 @@
-//! The images of a node, which its object names: the scheduler likes nodes that need not pull.
+//! The image list in the Node's status, by which the scheduler prefers nodes that need no pull.
 //! <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>
 
 use super::object::Health;
@@ -12,20 +12,20 @@ use tokio::time::{Instant, MissedTickBehavior};
 #[doc(hidden)]
 pub use crate::compat::images::*;
 
-/// How often the engine is asked.
+/// How often the images are listed.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How long it may take to answer.
+/// Timeout of the list request.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Most images that a node names.
+/// The most images that a node reports.
 const IMAGES_LIMIT: usize = 50;
-/// Most names of one of them.
+/// The most names per image.
 const NAMES_LIMIT: usize = 5;
 
-/// Those of `all` that are told, the largest first: they take longest to pull. The same images are always told in the
-/// same way, so that nothing is written without a reason.
+/// The images to report, largest first because they take longest to pull. The order is deterministic, to avoid needless
+/// status writes.
 fn reported(mut all: Vec<NamedImage>) -> Vec<NamedImage> {
     for image in &mut all {
-        // Pods mostly ask for a tag.
+        // Tags first, since pods mostly use them.
         image.names.sort_by_cached_key(|name| (name.contains('@'), name.clone()));
         image.names.truncate(NAMES_LIMIT);
     }
@@ -34,7 +34,7 @@ fn reported(mut all: Vec<NamedImage>) -> Vec<NamedImage> {
     all
 }
 
-/// The images that are told now; none where the engine does not say.
+/// The images to report; `None` if the runtime cannot list them.
 pub async fn list(runtime: &dyn Runtime) -> Option<Vec<NamedImage>> {
     match tokio::time::timeout(TIMEOUT, runtime.images()).await {
         Ok(Ok(all)) => Some(reported(all)),
@@ -46,7 +46,7 @@ pub async fn list(runtime: &dyn Runtime) -> Option<Vec<NamedImage>> {
     }
 }
 
-/// Tells on `health` for ever which images there are.
+/// Keeps the image list in `health` up to date.
 pub async fn follow(runtime: Arc<dyn Runtime>, health: watch::Sender<Health>) {
     let mut interval = tokio::time::interval_at(Instant::now() + INTERVAL, INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,5 +1,4 @@
-//! Volumes on the node's own disks: when one is deleted and no claim has it any more, its folder goes, and then the finalizer
-//! that waited for it.
+//! Reclaims local PersistentVolumes: once a deleted one is unbound, removes its directory and then its finalizer.
 
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::runtime::Runtime;
@@ -12,15 +11,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause before a removal that failed is tried again.
+/// Delay before a failed removal is retried.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Where the folders are.
+/// The directory that holds the local volumes.
 pub fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join("local-volumes")
 }
 
-/// Removes the folders of deleted volumes for ever.
+/// Watches local volumes and removes the directories of deleted ones.
 pub async fn clean(api: Arc<dyn NodeApi>, directory: PathBuf) {
     clean_with(api, Arc::new(SimRuntime::new(SimConfig::default())), directory).await;
 }
@@ -42,13 +41,13 @@ pub(crate) async fn clean_with(api: Arc<dyn NodeApi>, runtime: Arc<dyn Runtime>,
             },
             () = tokio::time::sleep(RETRY), if !left.is_empty() => {}
         }
-        // Only what failed is looked at again.
+        // Only failed removals are kept for a retry.
         left.retain(is_removable);
         let mut failed = Vec::new();
         for volume in left {
             if let Err(error) = remove(api.as_ref(), runtime.as_ref(), &volume, &directory).await {
                 let name = volume.metadata.name.as_deref().unwrap_or_default();
-                tracing::warn!(volume = name, %error, "cannot remove a volume, will try again");
+                tracing::warn!(volume = name, %error, "cannot remove a volume; retrying");
                 failed.push(volume);
             }
         }
@@ -61,8 +60,7 @@ fn is_removable(volume: &PersistentVolume) -> bool {
     volume.metadata.deletion_timestamp.is_some() && has(LOCAL_FINALIZER) && !has(VOLUME_PROTECTION)
 }
 
-/// The folder that goes with a volume, where it is one of ours. What else stands in a volume is not ours to remove, and what is
-/// in one that is to be retained outlives it.
+/// The directory to remove with a volume: `None` unless Kubus provisioned it and its reclaim policy is `Delete`.
 fn volume_path(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
     let spec = volume.spec.as_ref()?;
     let path = PathBuf::from(&spec.host_path.as_ref()?.path);
@@ -83,7 +81,7 @@ async fn remove(
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,
         "finalizers": others.collect::<Vec<_>>()}});
     match api.patch_volume(volume.metadata.name.as_deref().unwrap_or_default(), patch).await {
-        // Gone, or changed in the meantime: the watch tells.
+        // It was deleted or modified meanwhile; the watch reports which.
         Ok(()) | Err(ApiFailure::Gone) => Ok(()),
         Err(error) => Err(error.to_string()),
     }

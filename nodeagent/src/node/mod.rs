@@ -1,4 +1,4 @@
-//! The node's own object: registered, kept true, and its signs of life.
+//! The agent's Node object: registration, status and heartbeats.
 
 pub mod allocatable;
 pub mod heartbeat;

@@ -1,4 +1,4 @@
-//! The Node object this agent stands for: <https://kubernetes.io/docs/reference/node/node-status/>.
+//! Builds the Node object and its status: <https://kubernetes.io/docs/reference/node/node-status/>.
 
 use super::allocatable::Amounts;
 use crate::eviction::signal::Pressure;
@@ -12,22 +12,22 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kubus_proto::quantity::Quantity;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a node is.
+/// The fixed properties of a node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
     /// Node's name.
     pub name: String,
     /// Node's address.
     pub ip: String,
-    /// Labels given by whoever started the agent.
+    /// Labels from `--labels`.
     pub labels: BTreeMap<String, String>,
     /// Annotations the node gives itself.
     pub annotations: BTreeMap<String, String>,
-    /// Pods it takes.
+    /// The most pods that it runs.
     pub max_pods: u32,
     /// The host.
     pub host: HostFacts,
-    /// What of it its pods do not get.
+    /// Resources that pods cannot use.
     pub reserved: Amounts,
     /// Identifies the host.
     pub machine_id: String,
@@ -35,12 +35,12 @@ pub struct NodeFacts {
     pub boot_id: String,
 }
 
-/// How the node does.
+/// The changing state of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Why the engine does not answer, if it does not.
+    /// Why the runtime is down, if it is.
     pub trouble: Option<String>,
-    /// What is short.
+    /// Its pressure conditions.
     pub pressures: BTreeSet<Pressure>,
     /// Images it has.
     pub images: Vec<NamedImage>,
@@ -49,7 +49,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Why the node takes no pods, if it does not.
+    /// Why the node is not ready, if it is not.
     pub fn not_ready_reason(&self) -> Option<&str> {
         if self.ends { Some("node is shutting down") } else { self.trouble.as_deref() }
     }
@@ -83,14 +83,15 @@ pub fn node(facts: &NodeFacts, health: &Health, now: Timestamp) -> Node {
     }
 }
 
-/// What the agent counts. Whatever else the API has was counted by others, and a patch that leaves it out does not remove it.
+/// The resources that the agent reports. Other components report the rest, and a patch that omits one does not remove
+/// it.
 const OWN: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pods"];
 
 /// Amounts of resources by their names.
 type Resources = BTreeMap<String, ApiQuantity>;
 
-/// What there is, and what pods may have of it. `before` has what others count on a node, such as its graphics cards: that
-/// is told as they say. <https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/>
+/// Capacity and allocatable. Extended resources, such as GPUs, are copied from `before`.
+/// <https://kubernetes.io/docs/tasks/administer-cluster/extended-resource-node/>
 fn resources(facts: &NodeFacts, before: &NodeStatus) -> (Resources, Resources) {
     let own = |reserved: Amounts| {
         let left = reserved.left_of(&facts.host);
@@ -104,7 +105,7 @@ fn resources(facts: &NodeFacts, before: &NodeStatus) -> (Resources, Resources) {
     let is_counted = |(name, _): &(&String, &ApiQuantity)| !OWN.contains(&name.as_str());
     let counted = before.capacity.iter().flatten().filter(is_counted);
     let counted: Resources = counted.map(|(name, amount)| (name.clone(), amount.clone())).collect();
-    // What is counted no more cannot be had any more.
+    // A resource that was removed from the capacity is no longer allocatable.
     let gone = before.allocatable.iter().flatten().filter(is_counted);
     let gone = gone.map(|(name, _)| (name.clone(), ApiQuantity("0".to_owned())));
     let allocatable = gone.chain(counted.clone()).chain(own(facts.reserved)).collect();
@@ -136,7 +137,7 @@ pub fn status(facts: &NodeFacts, health: &Health, before: &NodeStatus, now: Time
             system_uuid: facts.machine_id.clone(),
             swap: None,
         }),
-        // An empty list, too: the API would keep images that are gone.
+        // Send an empty list too, or the API server would keep removed images.
         images: Some(health.images.iter().map(image).collect()),
         ..NodeStatus::default()
     }
@@ -150,7 +151,7 @@ fn kibibytes(bytes: i64) -> String {
 /// A reason and a message.
 type Text = (&'static str, &'static str);
 
-/// What can be short, the condition that says so, and its texts: where there is enough, and where there is not.
+/// Each pressure with its condition type, and the texts for when it is false and true.
 const PRESSURES: [(Pressure, &str, [Text; 2]); 3] = [
     (
         Pressure::Memory,
@@ -204,7 +205,7 @@ fn conditions(health: &Health, before: &[NodeCondition], now: Timestamp) -> Vec<
         .collect()
 }
 
-/// Whether what the API has of the node is not what it should be. Times do not count.
+/// Whether the stored Node differs from the desired one, ignoring timestamps.
 pub fn outdated(node: &Node, facts: &NodeFacts, health: &Health, now: Timestamp) -> bool {
     let current = node.status.clone().unwrap_or_default();
     let wanted = status(facts, health, &current, now);

@@ -1,4 +1,4 @@
-//! Registers the node, registers it again if it is deleted, and keeps its status true: on change, and rarely without.
+//! Registers the node, again if it is deleted, and writes its status on every change and periodically.
 
 use super::object::{self, Health, NodeFacts};
 use crate::api::{ApiFailure, Change, NodeApi};
@@ -16,14 +16,14 @@ use tokio::time::Instant;
 #[doc(hidden)]
 pub use crate::compat::register::*;
 
-/// How often the status is written without a reason.
+/// How often an unchanged status is written.
 const REFRESH: Duration = Duration::from_secs(300);
-/// Least time between two writes, so that two writers of one condition do not race.
+/// Minimum interval between writes, so that two writers of one condition do not race.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Pause before a failed write is tried again.
+/// Delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Keeps the node's object true for ever.
+/// Keeps the Node object registered and up to date.
 pub async fn run(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
     run_with(api, facts, health, watch::channel(Counts::default()).1, recorder).await;
 }
@@ -38,7 +38,7 @@ pub(crate) async fn run_with(
 ) {
     let mut changes = api.watch_node();
     let mut known: Option<Node> = None;
-    // A registration does not wait for the watch: the sooner the node is there, the sooner pods come.
+    // Register without waiting for the watch, so that pods can be scheduled sooner.
     let mut due = Some(Instant::now());
     let mut refresh = Instant::now() + REFRESH;
     let mut announced = false;
@@ -80,7 +80,7 @@ pub(crate) async fn run_with(
                         }
                     }
                     Err(error) => {
-                        tracing::warn!(%error, "cannot write the node's status, will try again");
+                        tracing::warn!(%error, "cannot write the node's status; retrying");
                         due = Some(Instant::now() + RETRY);
                         refresh = Instant::now() + REFRESH;
                     }
@@ -109,7 +109,7 @@ async fn write(
     let now = Timestamp::now();
     if known.is_none() {
         match api.create_node(object::node(facts, health, now)).await {
-            // The API may drop the status of what is created, so it is written all the same.
+            // The API server may drop the status on create, so it is patched below in any case.
             Ok(()) | Err(ApiFailure::Exists) => {}
             Err(error) => return Err(error),
         }

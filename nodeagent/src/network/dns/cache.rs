@@ -1,16 +1,16 @@
-//! Answers from outside the cluster, kept as long as they say, and not for long. Pure.
+//! Caches upstream DNS responses for their TTL, up to a short limit. Pure.
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// Answers that are kept, at most.
+/// The most cached responses.
 const LIMIT: usize = 10_000;
-/// Longest time that an answer is kept: names change before their time is up.
+/// The longest time a response is cached: records change before their TTL expires.
 const MAX_TTL: Duration = Duration::from_secs(30);
 
-/// Answers by their questions, without the ids of both.
+/// Responses by query, without the message id.
 #[derive(Debug, Default)]
 pub struct Cache {
     answers: HashMap<Vec<u8>, Entry>,
@@ -19,14 +19,14 @@ pub struct Cache {
 #[derive(Debug)]
 struct Entry {
     message: Message,
-    /// How long it was; written anew it may be longer than its client takes.
+    /// Its original size. Re-encoded, it could exceed what the client accepts.
     length: usize,
     since: Instant,
     until: Instant,
 }
 
 impl Cache {
-    /// The answer to a question that was answered a while ago.
+    /// The cached response to a query, with its TTLs reduced by its age.
     pub fn find(&self, query: &[u8], now: Instant) -> Option<Vec<u8>> {
         let answer = self.answers.get(query.get(2..)?).filter(|answer| answer.until > now)?;
         let mut message = answer.message.clone();
@@ -38,7 +38,7 @@ impl Cache {
         message.to_vec().ok().filter(|bytes| bytes.len() <= answer.length)
     }
 
-    /// Keeps an answer, where it is one to be kept.
+    /// Caches a response if it is cacheable.
     pub fn keep(&mut self, query: &[u8], answer: &[u8], now: Instant) {
         let (Some(key), Ok(message)) = (query.get(2..), Message::from_vec(answer)) else { return };
         let Some(ttl) = ttl(&message) else { return };
@@ -52,7 +52,8 @@ impl Cache {
     }
 }
 
-/// How long an answer holds; none where it does not answer anything. That a name is not there holds as long as its zone says.
+/// How long a response may be cached; `None` for errors and truncated responses. Negative responses use their zone's
+/// SOA.
 /// <https://www.rfc-editor.org/rfc/rfc2308>
 fn ttl(message: &Message) -> Option<Duration> {
     let holds = matches!(message.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);

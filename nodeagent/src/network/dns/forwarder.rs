@@ -1,4 +1,4 @@
-//! Names outside the cluster: who is asked for them, and what was answered a while ago.
+//! Forwards queries for names outside the cluster to upstream servers, with a cache.
 
 use super::cache::Cache;
 use super::settings::Settings;
@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-/// Where the settings are.
+/// Namespace and name of the ConfigMap with the settings.
 const SETTINGS: (&str, &str) = ("kube-system", "kube-dns");
-/// How often they are looked at.
+/// How often it is read.
 const REFRESH: Duration = Duration::from_secs(60);
 
-/// Everything outside.
+/// Resolves names outside the cluster.
 #[derive(Debug, Default)]
 pub struct Forwarder {
     settings: RwLock<Settings>,
@@ -22,10 +22,10 @@ pub struct Forwarder {
 }
 
 impl Forwarder {
-    /// The answer to a question for `name`; none where nobody answers.
+    /// The response to a query for `name`; `None` if no upstream server responds.
     pub async fn forward(&self, name: &str, query: &[u8], stream: bool) -> Option<Vec<u8>> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        // What a stream carries may be too long for a datagram.
+        // TCP bypasses the cache, because its responses may be too large for UDP.
         if let Some(known) = cache().find(query, Instant::now()).filter(|_| !stream) {
             return Some(known);
         }
@@ -46,7 +46,7 @@ impl Forwarder {
         settings.servers(name).map_or_else(upstream::servers, <[SocketAddr]>::to_vec)
     }
 
-    /// Keeps the settings as the cluster has them. What was heard last holds while it cannot be asked.
+    /// Polls the ConfigMap. The last settings stay in effect while the API server is unreachable.
     pub async fn follow(&self, api: &dyn NodeApi) {
         let mut every = tokio::time::interval(REFRESH);
         loop {
@@ -56,7 +56,7 @@ impl Forwarder {
             let mut known = self.settings.write().unwrap_or_else(PoisonError::into_inner);
             if *known != settings {
                 for problem in problems {
-                    tracing::warn!(%problem, "part of the ConfigMap kube-dns is not used");
+                    tracing::warn!(%problem, "ignoring an invalid entry in the ConfigMap kube-dns");
                 }
                 *known = settings;
                 *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = Cache::default();

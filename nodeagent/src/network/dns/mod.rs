@@ -1,5 +1,5 @@
-//! Names of the cluster, answered on each node from what it knows, also while the control plane is away. All other names are
-//! asked where the host asks.
+//! Cluster DNS. Each node serves it from its own cache, so it works while the control plane is down. Other names are
+//! forwarded to the host's name servers.
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>
 
 mod cache;
@@ -18,24 +18,24 @@ use zone::Zone;
 #[doc(hidden)]
 pub use crate::compat::dns::*;
 
-/// Where the host says whom it asks.
+/// The host's resolver configuration.
 pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// What the node's name server knows.
+/// The state of the node's DNS server.
 #[derive(Debug, Default)]
 pub(super) struct DnsState {
     cluster: RwLock<Zone>,
-    /// Everything else.
+    /// Resolves all other names.
     pub(super) forwarder: Forwarder,
 }
 
 impl DnsState {
-    /// Makes the names of a service these; none where it is gone.
+    /// Replaces the records of a Service; `None` removes them.
     pub(super) fn set(&self, service: super::cache::Key, names: Option<Records>) {
         self.cluster.write().unwrap_or_else(PoisonError::into_inner).set(service, names);
     }
 
-    /// What the cluster says of a name.
+    /// Looks up a name in the cluster zone.
     fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         self.cluster.read().unwrap_or_else(PoisonError::into_inner).lookup(name, wanted)
     }

@@ -1,4 +1,4 @@
-//! What each name of the cluster stands for. Pure.
+//! The DNS records of Services and pods. Pure.
 
 use crate::network::CLUSTER_DOMAIN;
 use crate::network::frontend::protocol;
@@ -8,53 +8,53 @@ use kubus_proto::endpoints::is_ready;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What is asked for.
+/// The record type of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryType {
-    /// An IPv4 address.
+    /// A.
     Address,
-    /// An IPv6 address.
+    /// AAAA.
     Ipv6Address,
-    /// A port and the host it is on.
+    /// SRV.
     Port,
-    /// The name of an address.
+    /// PTR.
     Name,
-    /// Anything else.
+    /// Any other type.
     Other,
 }
 
-/// One thing that a name stands for.
+/// The data of one record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordData {
-    /// An address.
+    /// A or AAAA.
     Address(IpAddr),
-    /// Another name, which is asked for in its stead.
+    /// CNAME.
     Alias(String),
-    /// A port of a host.
+    /// SRV: port and host.
     Port(u16, String),
-    /// A name, of an address.
+    /// PTR.
     Name(String),
 }
 
-/// What is to be answered.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// The name exists; it may have nothing of what is asked for.
+    /// The name exists, possibly without records of the requested type.
     Known(Vec<RecordData>),
-    /// There is no such name in the cluster.
+    /// NXDOMAIN: the name is in the cluster domain and does not exist.
     Unknown,
-    /// The name is not of the cluster.
+    /// The name is outside the cluster domain.
     Foreign,
 }
 
-/// What stands before the cluster's domain in a name, without the dot between them; none where the name is of another domain,
-/// whose letters may end the same way.
+/// Strips the cluster domain and the dot before it. `None` for other domains, even ones that end in the same
+/// characters.
 pub fn inner(name: &str) -> Option<&str> {
     let inner = name.strip_suffix(CLUSTER_DOMAIN)?;
     if inner.is_empty() { Some(inner) } else { inner.strip_suffix('.') }
 }
 
-/// All names of the cluster.
+/// The records of a set of Services.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
     known: BTreeMap<String, Vec<RecordData>>,
@@ -62,7 +62,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// The names of `services`, with the endpoints of those that have no address of their own.
+    /// The records of `services`, including those of the endpoints of headless Services.
     pub fn new<'a>(
         services: impl IntoIterator<Item = &'a Service>,
         slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
@@ -78,7 +78,7 @@ impl Records {
         names
     }
 
-    /// Those of them that are the names of addresses.
+    /// The names that have PTR records.
     pub fn addresses(&self) -> impl Iterator<Item = &String> {
         self.known.keys().filter(|name| name.ends_with(".arpa"))
     }
@@ -107,7 +107,7 @@ impl Records {
             }
             for port in spec.ports.iter().flatten() {
                 let Ok(number) = u16::try_from(port.port) else { continue };
-                // All ports stand at the service's own name too, as CoreDNS has it: peers look there for each other.
+                // As in CoreDNS, the Service's own name has SRV records for all ports. Peer discovery relies on them.
                 self.insert(host, RecordData::Port(number, host.to_owned()));
                 if let Some(name) = &port.name {
                     self.insert(
@@ -116,7 +116,7 @@ impl Records {
                     );
                 }
             }
-            // Pods of a StatefulSet have names of their own under any service, as CoreDNS has it.
+            // As in CoreDNS, StatefulSet pods have their own names under any Service.
             for endpoint in slices().flat_map(|slice| slice.endpoints.iter().flatten()).filter(answers) {
                 let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
                 if let (Some(name), Some(address)) = (&endpoint.hostname, address) {
@@ -125,7 +125,7 @@ impl Records {
             }
             return;
         }
-        // Where nobody answers there is no name: the specification wants it so.
+        // The specification requires NXDOMAIN for a headless Service without ready endpoints.
         for slice in slices() {
             for endpoint in slice.endpoints.iter().flatten().filter(answers) {
                 let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else {
@@ -149,7 +149,7 @@ impl Records {
         }
     }
 
-    /// What is answered to a question for `name` (without a dot at its end, in any case).
+    /// Looks up `name`, ignoring case and a trailing dot.
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let name = name.trim_end_matches('.').to_lowercase();
         if let Some(known) = self.known.get(&name) {
@@ -165,7 +165,7 @@ impl Records {
         let Some(inner) = inner(&name) else { return Lookup::Foreign };
         let labels: Vec<&str> = inner.split('.').collect();
         match labels.as_slice() {
-            // Every address of a pod has a name, whether the pod is there or not.
+            // Every pod IP name resolves, whether or not the pod exists.
             [address, _, "pod"] => match (undashed(address), wanted) {
                 (Some(address @ IpAddr::V4(_)), QueryType::Address)
                 | (Some(address @ IpAddr::V6(_)), QueryType::Ipv6Address) => {
@@ -190,7 +190,7 @@ fn undashed(text: &str) -> Option<IpAddr> {
     v4.or_else(|_| text.replace('-', ":").parse::<Ipv6Addr>().map(IpAddr::from)).ok()
 }
 
-/// The name under which the name of an address is asked for.
+/// The reverse lookup name of an address.
 fn reverse(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => {

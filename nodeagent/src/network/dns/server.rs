@@ -1,4 +1,4 @@
-//! The node's name server, over UDP and TCP on one port.
+//! The node's DNS server, on one port for UDP and TCP.
 
 use super::DnsState;
 use super::records::{Lookup, QueryType, RecordData};
@@ -14,22 +14,22 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinSet};
 
-/// How long clients may keep an answer, in seconds: short, since services come and go.
+/// TTL of cluster records in seconds. It is short because Services change.
 const TTL_S: u32 = 5;
-/// Questions answered at the same time; more wait.
+/// Concurrent queries; further ones wait.
 const QUERIES_LIMIT: usize = 1_024;
-/// Connections by TCP at the same time; more wait.
+/// Concurrent TCP connections; further ones wait.
 const CONNECTIONS_LIMIT: usize = 512;
-/// Those of one client; more are closed, so that no pod takes them all.
+/// TCP connections per client. Further ones are closed, so that one pod cannot take them all.
 const CLIENT_CONNECTIONS_LIMIT: usize = 64;
-/// Largest message over UDP where a client does not say that it takes more.
+/// Largest UDP response unless the client advertises more with EDNS.
 const DATAGRAM_LIMIT: usize = 512;
-/// How long a TCP client may be silent, and how long it may take nothing of its answer.
+/// Read and write timeout of a TCP connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest chain of aliases that is followed.
+/// Longest CNAME chain that is followed.
 const ALIAS_LIMIT: usize = 8;
 
-/// Begins to answer; gives the port.
+/// Starts the server and returns its port.
 pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
     let tcp = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     let port = tcp.local_addr()?.port();
@@ -43,7 +43,7 @@ pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
 async fn serve_datagrams(socket: Arc<UdpSocket>, names: Arc<DnsState>, permits: Arc<Semaphore>) {
     let mut buffer = vec![0; 65_535];
     loop {
-        // An error is one client's: its port was closed before the answer came.
+        // An error concerns one client, which closed its port before the response arrived.
         let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
@@ -62,7 +62,7 @@ async fn serve_connections(listener: TcpListener, names: Arc<DnsState>, permits:
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_LIMIT => {
                 let Ok((stream, client)) = accepted else {
-                    // Out of files, say: that passes.
+                    // Temporary, such as running out of file descriptors.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 };
@@ -72,7 +72,7 @@ async fn serve_connections(listener: TcpListener, names: Arc<DnsState>, permits:
                 let (names, permits) = (names.clone(), permits.clone());
                 let connection = connections.spawn(async move {
                     if let Err(error) = serve_connection(stream, &names, &permits).await {
-                        tracing::debug!(%error, %client, "a question by TCP ended early");
+                        tracing::debug!(%error, %client, "a DNS connection over TCP failed");
                     }
                 });
                 clients.insert(connection.id(), client.ip());
@@ -88,7 +88,7 @@ async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Sem
     while let Ok(length) = tokio::time::timeout(IDLE_TIMEOUT, stream.read_u16()).await {
         let mut request = vec![0; usize::from(length?)];
         tokio::time::timeout(IDLE_TIMEOUT, stream.read_exact(&mut request)).await??;
-        // Whoever is silent between questions keeps nobody else from asking.
+        // Acquired per query, so that an idle connection holds no permit.
         let permit = permits.acquire().await;
         let Some(answer) = answer(&request, names, true).await else { return Ok(()) };
         drop(permit);
@@ -99,7 +99,7 @@ async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Sem
     Ok(())
 }
 
-/// The answer to a message; none to what is no question.
+/// The response to a message; `None` if it is not a query.
 async fn answer(bytes: &[u8], names: &DnsState, stream: bool) -> Option<Vec<u8>> {
     let message = Message::from_vec(bytes).ok()?;
     let query = message.queries.first()?;
@@ -112,7 +112,7 @@ async fn answer(bytes: &[u8], names: &DnsState, stream: bool) -> Option<Vec<u8>>
     }
     let (code, records) = match lookup {
         Lookup::Known(mut found) => {
-            // Most clients take the first of them: it is another one each time, as ids are.
+            // Most clients use the first record, so rotate them by the query id.
             let first = usize::from(message.metadata.id).checked_rem(found.len()).unwrap_or(0);
             found.rotate_left(first);
             (ResponseCode::NoError, records(query.name(), &found))
@@ -147,9 +147,9 @@ fn respond(request: &Message, code: ResponseCode, answers: Vec<Record>, stream: 
     if stream || whole.len() <= limit {
         return Some(whole);
     }
-    // The client asks again by TCP. Those that cannot (musl before 1.2.4, say) make do with what there is room for.
+    // The client retries over TCP. Those that cannot, such as musl before 1.2.4, use the records that fit.
     response.metadata.truncation = true;
-    // How many that are is looked for in halves: only the first names of a message are written short.
+    // Binary search for how many fit. Records differ in size, because only the first names are compressed.
     let all = std::mem::take(&mut response.answers);
     let (mut part, mut fitting, mut too_many) = (response.to_vec().ok()?, 0, all.len());
     while too_many - fitting > 1 {
@@ -179,7 +179,7 @@ fn records(name: &Name, found: &[RecordData]) -> Vec<Record> {
     found.iter().filter_map(data).map(|data| Record::from_rdata(name.clone(), TTL_S, data)).collect()
 }
 
-/// Adds what the name behind an alias stands for, in the cluster or outside.
+/// Appends the records of each CNAME's target, inside or outside the cluster.
 async fn follow_aliases(mut records: Vec<Record>, kind: RecordType, names: &DnsState) -> Vec<Record> {
     for _ in 0..ALIAS_LIMIT {
         let Some(RData::CNAME(CNAME(target))) = records.last().map(|record| record.data.clone()) else { break };
@@ -197,7 +197,7 @@ async fn follow_aliases(mut records: Vec<Record>, kind: RecordType, names: &DnsS
     records
 }
 
-/// The address of a client's questions in tests.
+/// The server's address in tests.
 #[cfg(test)]
 fn local(port: u16) -> std::net::SocketAddr {
     std::net::SocketAddr::from((Ipv4Addr::LOCALHOST, port))

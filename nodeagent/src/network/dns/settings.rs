@@ -1,21 +1,21 @@
-//! Whom else to ask, as the ConfigMap `kube-dns` in `kube-system` says. Pure.
+//! Stub domains and upstream servers from the ConfigMap `kube-dns` in `kube-system`. Pure.
 //! <https://kubernetes.io/docs/tasks/administer-cluster/dns-custom-nameservers/>
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-/// Where names are asked for that are not of the cluster.
+/// The upstream servers for names outside the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// Name servers of some domains (`stubDomains`).
     domains: BTreeMap<String, Vec<SocketAddr>>,
-    /// Those for everything else (`upstreamNameservers`); the host's where there are none.
+    /// Servers for all other names (`upstreamNameservers`); empty for the host's.
     others: Vec<SocketAddr>,
 }
 
 impl Settings {
-    /// What a ConfigMap says, and what of it cannot be read.
+    /// Parses the ConfigMap. Also returns a message for each invalid entry.
     pub fn read(map: &ConfigMap) -> (Self, Vec<String>) {
         let mut problems = Vec::new();
         let text = |key: &str| map.data.as_ref().and_then(|data| data.get(key)).filter(|text| !text.trim().is_empty());
@@ -30,8 +30,9 @@ impl Settings {
             })
             .unwrap_or_default();
         let mut servers = |all: Vec<String>| -> Vec<SocketAddr> {
-            let read =
-                |text: String| server(&text).or_else(|| (problems.push(format!("{text} is no address")), None).1);
+            let read = |text: String| {
+                server(&text).or_else(|| (problems.push(format!("{text} is not an IP address")), None).1)
+            };
             all.into_iter().filter_map(read).collect()
         };
         let lower = |domain: &str| domain.trim_matches('.').to_lowercase();
@@ -40,7 +41,7 @@ impl Settings {
         (Self { domains, others }, problems)
     }
 
-    /// Who knows about `name`; none where the host's name servers are to be asked.
+    /// The servers for `name`; `None` for the host's.
     pub fn servers(&self, name: &str) -> Option<&[SocketAddr]> {
         let name = name.trim_matches('.').to_lowercase();
         let mut rest = Some(name.as_str());

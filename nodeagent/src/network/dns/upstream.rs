@@ -1,4 +1,4 @@
-//! Names outside the cluster: questions are passed on as they came, to the name servers that the host uses.
+//! Sends queries unchanged to upstream name servers.
 
 use super::RESOLV_CONF;
 use hickory_proto::op::{Message, Query};
@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// How long one server may take.
+/// Timeout per server.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// After how long a datagram is sent once more: some get lost.
+/// Delay before a UDP query is sent again.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
 
-/// The host's name servers, read anew each time: a host that changes networks changes them.
+/// The host's name servers. They are read each time, because they change when the host changes networks.
 pub fn servers() -> Vec<SocketAddr> {
     parse(&std::fs::read_to_string(RESOLV_CONF).unwrap_or_default())
 }
@@ -23,7 +23,7 @@ fn parse(text: &str) -> Vec<SocketAddr> {
     text.lines().filter_map(address).map(|address| SocketAddr::new(address, 53)).collect()
 }
 
-/// Asks one server after the other; the first answer counts.
+/// Tries the servers in order and returns the first response.
 pub async fn forward(query: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
     for server in servers {
         let asked = async { if stream { over_tcp(query, *server).await } else { over_udp(query, *server).await } };
@@ -47,7 +47,7 @@ async fn over_udp(query: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> 
             continue;
         };
         let length = received?;
-        // The id tells an answer from a late one to somebody else who had this port before.
+        // The id rules out a late response to the port's previous user.
         if response.get(..2) == query.get(..2) {
             response.truncate(length);
             return Ok(response);
@@ -73,7 +73,7 @@ pub async fn look_up(name: &Name, kind: RecordType, servers: &[SocketAddr]) -> V
     let read = |response: Vec<u8>| Message::from_vec(&response).ok();
     let mut response = forward(&bytes, false, servers).await.and_then(read);
     if response.as_ref().is_some_and(|part| part.metadata.truncation) {
-        // There is more than a datagram holds.
+        // Truncated: retry over TCP.
         response = forward(&bytes, true, servers).await.and_then(read).or(response);
     }
     response.map(|response| response.answers).unwrap_or_default()

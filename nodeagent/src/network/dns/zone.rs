@@ -1,19 +1,19 @@
-//! The cluster's names service by service, so that a change costs only the names of the service that it is about. Pure.
+//! The cluster's DNS zone, stored by Service so that a change recomputes only that Service's records. Pure.
 
 use super::records::{Lookup, QueryType, Records, inner};
 use crate::network::cache::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// All names of the cluster.
+/// All DNS records of the cluster.
 #[derive(Debug, Default)]
 pub struct Zone {
     services: BTreeMap<Key, Records>,
-    /// Whose names addresses have: a pod may be of several services.
+    /// The Services that have a PTR record for each reverse name. A pod may back several.
     addresses: HashMap<String, BTreeSet<Key>>,
 }
 
 impl Zone {
-    /// Makes the names of a service these; none where it is gone.
+    /// Replaces the records of a Service; `None` removes them.
     pub fn set(&mut self, service: Key, names: Option<Records>) {
         if let Some(before) = self.services.remove(&service) {
             for address in before.addresses() {
@@ -33,7 +33,7 @@ impl Zone {
         }
     }
 
-    /// What is answered to a question for `name`, as [`Names::reply`].
+    /// Looks up `name`, like [`Records::lookup`].
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let name = name.trim_end_matches('.').to_lowercase();
         if let Some(services) = self.addresses.get(&name) {
@@ -51,7 +51,8 @@ impl Zone {
         }
     }
 
-    /// Who knows about a name: its service or, where there is none, any other of its namespace, which knows at least that.
+    /// The records of the name's Service or, if there is none, of any Service in its namespace, which prove that the
+    /// namespace exists.
     fn of(&self, name: &str) -> Option<&Records> {
         let mut labels = inner(name)?.strip_suffix(".svc")?.rsplit('.');
         let namespace = labels.next()?.to_owned();

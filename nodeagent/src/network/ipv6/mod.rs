@@ -1,5 +1,5 @@
-//! Keeps the node's table of IPv6: services, policies, and what leaves the cluster. It is small beside the one of IPv4, since
-//! few services have both families, and is made anew as a whole. Where the cluster has IPv4 alone nothing is done.
+//! Reconciles the node's IPv6 nftables table: Services, NetworkPolicy and masquerading. Few Services are dual-stack, so
+//! the table is small and is replaced as a whole. Does nothing in an IPv4-only cluster.
 //! <https://kubernetes.io/docs/concepts/services-networking/dual-stack/>
 
 pub mod rules;
@@ -28,13 +28,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Pods that are waiting to be let in at the same time.
+/// Capacity of the queue of pod notifications.
 const QUEUE_LIMIT: usize = 256;
-/// How long changes are gathered.
+/// How long changes are batched.
 const BATCH_DELAY: Duration = Duration::from_millis(15);
-/// Pause before a table that the kernel refused is tried again.
+/// Delay before retrying a table that failed to load.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long a pod waits until it is served and guarded: it starts without the API too.
+/// How long a pod waits for its rules. It must also start without the API server.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Notice {
@@ -42,7 +42,7 @@ enum Notice {
     Left(String),
 }
 
-/// Tells the table of the node's pods. One that was never started does nothing.
+/// A handle to the IPv6 controller. The default one does nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Ipv6(Option<mpsc::Sender<Notice>>);
 
@@ -56,20 +56,20 @@ impl std::fmt::Debug for Notice {
 }
 
 impl Ipv6 {
-    /// Begins to keep the table as soon as pods have addresses for it.
+    /// Starts the controller, which becomes active once the cluster has an IPv6 pod CIDR.
     pub(super) fn start(shared: Shared, layouts: watch::Receiver<Option<Layout>>) -> Self {
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         tokio::spawn(run(shared, received, layouts));
         Self(Some(notices))
     }
 
-    /// Lets a pod use services, and guards it as policies say. Returns when that is so, at once where it has no address.
+    /// Applies Services and NetworkPolicy to a pod and waits for the rules. Returns at once if it has no IPv6 address.
     pub async fn join(&self, address: &str, uid: &str, pod: Option<&Pod>) {
         let (Some(notices), Ok(address)) = (&self.0, address.parse()) else { return };
         let (done, joined) = oneshot::channel();
         let pod = Joined { uid: uid.to_owned(), pod: pod.map(Member::of) };
         if notices.send(Notice::Joined(address, pod, done)).await.is_ok() {
-            // The keeper answers, or cannot and goes on trying.
+            // After the timeout, the controller keeps trying.
             let _ = tokio::time::timeout(JOIN_TIMEOUT, joined).await;
         }
     }
@@ -77,13 +77,13 @@ impl Ipv6 {
     /// Forgets the address of a pod.
     pub async fn leave(&self, uid: &str) {
         if let Some(notices) = &self.0 {
-            // Without a keeper there is nothing to forget.
+            // If the controller has stopped, there is nothing to forget.
             let _ = notices.send(Notice::Left(uid.to_owned())).await;
         }
     }
 }
 
-/// What is known of the cluster as far as IPv6 is concerned.
+/// The cached objects that concern IPv6.
 #[derive(Default)]
 struct Cache {
     services: BTreeMap<Key, Service>,
@@ -114,7 +114,7 @@ impl Cache {
         let none = Vec::new();
         let ports = self.services.iter();
         let ports = ports.flat_map(|(key, service)| services::ports(service, behind.get(key).unwrap_or(&none), node));
-        // The newest of a pod's labels, or those that it began with.
+        // Prefer the pod's current labels to those that it started with.
         let member = |joined: &'_ Joined| self.pods.get(&joined.uid).or(joined.pod.as_ref()).cloned();
         let own: BTreeMap<Ipv6Addr, Member> =
             self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect();
@@ -128,7 +128,7 @@ impl Cache {
     }
 }
 
-/// A change among those objects that are `wanted`; one that no longer is has gone.
+/// Filters a change by `wanted`. An object that no longer matches counts as deleted.
 fn only<K>(change: Change<K>, wanted: impl Fn(&K) -> bool) -> Change<K> {
     match change {
         Change::All(all) => Change::All(all.into_iter().filter(wanted).collect()),
@@ -141,8 +141,8 @@ fn has_ipv6(layout: &Option<Layout>) -> bool {
     layout.iter().flat_map(|layout| &layout.inside).any(|range| range.addr().is_ipv6())
 }
 
-/// Waits for a range of IPv6, for ever where the cluster has none, and hears meanwhile who comes and goes, so that no pod waits
-/// with it. Whether there is one; otherwise the agent is ending.
+/// Waits for an IPv6 pod CIDR, possibly forever, and handles pod notifications meanwhile so that no pod blocks. Returns
+/// false if the agent is stopping.
 async fn wait_for_pod_cidr(
     own: &mut BTreeMap<Ipv6Addr, Joined>,
     notices: &mut mpsc::Receiver<Notice>,
@@ -160,7 +160,7 @@ async fn wait_for_pod_cidr(
     }
 }
 
-/// Runs until nobody can tell of pods any more.
+/// Runs until every handle is dropped.
 async fn run(
     Shared { config, api, status, .. }: Shared,
     mut notices: mpsc::Receiver<Notice>,
@@ -173,7 +173,7 @@ async fn run(
     let table = table(&config.cluster, &config.node);
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods) = (api.watch_network_policies(), api.watch_pods());
-    // Nothing is replaced before it is known by what: services, slices, policies and pods.
+    // The table is not replaced until Services, slices, policies and pods have all been listed.
     let mut synced = [false; 4];
     let (mut loaded, mut due) = (String::new(), None);
     let mut datagrams = UdpBackends::default();
@@ -227,7 +227,7 @@ async fn run(
                     match result {
                         Ok(()) => {
                             loaded = content;
-                            // All services together: they are few.
+                            // One key for all Services, since there are few.
                             datagrams.set_backends(&Key::default(), services::datagrams(&wanted.ports));
                             delete_stale_flows(datagrams.take_changed());
                         }
@@ -238,7 +238,7 @@ async fn run(
                     }
                 }
                 for done in waiting.drain(..) {
-                    // Whoever waited may have given up.
+                    // The pod may have stopped waiting.
                     let _ = done.send(());
                 }
                 continue;
@@ -266,7 +266,7 @@ mod tests {
             for _ in 0..=QUEUE_LIMIT {
                 ipv6.leave("first").await;
             }
-            // An answer to this one says that the others were heard.
+            // Once this one is acknowledged, the earlier ones have been handled.
             ipv6.join("fd00::2", "last", None).await;
         };
         tokio::time::timeout(JOIN_TIMEOUT, pods).await.expect("nobody waits for a range");

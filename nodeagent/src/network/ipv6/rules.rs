@@ -1,4 +1,4 @@
-//! What the kernel is to do with packets of IPv6: the whole table as a script. Pure.
+//! Renders the IPv6 nftables table. Pure.
 
 use super::services::Port;
 use crate::network::policy::PolicyChains;
@@ -7,22 +7,21 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::net::Ipv6Addr;
 
-/// Begins the hash that leads a faithful client to the same backend each time, on every node.
+/// Seed of the source hash for session affinity; it is the same on every node.
 const SEED: u32 = 0x4b75_6275;
-/// Lets pods of one bridge find each other: what they say for that passes the tables like any packet, and belongs to no
-/// connection.
+/// Accepts neighbor discovery between pods on one bridge. It passes through the table but belongs to no connection.
 const NEIGHBOR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
 
-/// What a node is to do with IPv6.
+/// The desired state of the IPv6 table.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Its own pods.
+    /// The node's pods.
     pub pods: BTreeSet<Ipv6Addr>,
-    /// Where these are known by their own addresses.
+    /// Destinations that pods reach without masquerading.
     pub inside: BTreeSet<IpNet>,
     /// Ports of services.
     pub ports: Vec<Port>,
-    /// Who may speak with the pods.
+    /// NetworkPolicy chains.
     pub guards: PolicyChains,
 }
 
@@ -105,7 +104,7 @@ pub fn content(wanted: &Wanted) -> String {
     text
 }
 
-/// The rule that leads a connection to one of a port's backends.
+/// The DNAT rule that picks one of a port's backends.
 fn choice(port: &Port) -> String {
     let protocol = &port.protocol;
     if let [only] = port.backends.as_slice() {

@@ -1,4 +1,4 @@
-//! What services of IPv6 have in front and behind, as a node serves them. Pure.
+//! The IPv6 ports and backends of Services. Pure.
 
 use crate::network::conntrack::Backends;
 use crate::network::protocol::Protocol;
@@ -16,13 +16,13 @@ pub struct Port {
     pub protocol: Protocol,
     /// Port at the address.
     pub number: u16,
-    /// Who answers.
+    /// Its usable endpoints.
     pub backends: Vec<SocketAddrV6>,
-    /// Clients stay with their backend.
+    /// It has `sessionAffinity: ClientIP`.
     pub is_faithful: bool,
 }
 
-/// The service's address of IPv6.
+/// The Service's IPv6 cluster IP.
 pub fn address(service: &Service) -> Option<Ipv6Addr> {
     service.spec.as_ref()?.cluster_ips.iter().flatten().find_map(|address| address.parse().ok())
 }
@@ -43,14 +43,14 @@ pub fn ports(service: &Service, behind: &[&EndpointSlice], node: &str) -> Vec<Po
     spec.ports.iter().flatten().filter_map(port).collect()
 }
 
-/// Pods behind a port that answer; only those on the node `near`, where it is given.
+/// The usable endpoints of a port; only those on the node `near`, if given.
 fn backends(slices: &[&EndpointSlice], port: &ServicePort, near: Option<&str>) -> Vec<SocketAddrV6> {
     let is_near = |endpoint: &Endpoint| near.is_none() || endpoint.node_name.as_deref() == near;
     let found = Endpoints::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_near);
     found.answering().into_iter().map(|(address, port)| SocketAddrV6::new(address, port, 0, 0)).collect()
 }
 
-/// Where datagrams to these ports are led.
+/// The backends of the UDP ports among these.
 pub fn datagrams(ports: &[Port]) -> Backends {
     let taking = ports.iter().filter(|port| port.protocol == Protocol::Udp);
     let led = |port: &Port| {

@@ -1,5 +1,5 @@
-//! NetworkPolicies as rules for the node's own pods: who may reach them, and whom they may reach. A pod that no policy
-//! selects may do anything; one that is selected may do what any of its policies allows. Pure.
+//! Compiles NetworkPolicies into nftables chains for the node's pods. A pod that no policy selects is not isolated; a
+//! selected one is allowed what any of its policies allows. Pure.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use super::content;
@@ -15,7 +15,7 @@ use std::net::IpAddr;
 #[doc(hidden)]
 pub use crate::compat::policy::*;
 
-/// Which way connections go, seen from the pod that is guarded.
+/// The direction of a connection, seen from the selected pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
     /// To it.
@@ -34,7 +34,7 @@ impl Direction {
         }
     }
 
-    /// What the address at the other end is called in a packet.
+    /// The nftables field that holds the peer's address.
     fn other_end(self) -> &'static str {
         match self {
             Self::Ingress => "saddr",
@@ -43,19 +43,19 @@ impl Direction {
     }
 }
 
-/// What guards the node's pods.
+/// The NetworkPolicy chains of the node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyChains {
-    /// Rules of each chain. One that lets a connection pass accepts it; what none accepts is dropped.
+    /// Rules of each chain. A connection that no rule accepts is dropped.
     pub chains: BTreeMap<String, Vec<String>>,
-    /// Chains of pods that not everybody may reach.
+    /// The chain of each pod that is isolated for ingress.
     pub ingress: BTreeMap<IpAddr, String>,
-    /// Chains of pods that may not reach everybody.
+    /// The chain of each pod that is isolated for egress.
     pub egress: BTreeMap<IpAddr, String>,
 }
 
 impl PolicyChains {
-    /// The guards of the node's `own` pods, by their addresses, which are all of one family.
+    /// The chains for the node's `own` pods, keyed by addresses of one IP family.
     pub fn new<A: Copy + Into<IpAddr>>(own: &BTreeMap<A, &Member>, policies: &[&NetworkPolicy]) -> Self {
         let own: BTreeMap<IpAddr, &Member> = own.iter().map(|(address, pod)| ((*address).into(), *pod)).collect();
         let mut guards = Self::default();
@@ -87,7 +87,7 @@ impl PolicyChains {
     }
 }
 
-/// Whether a policy speaks of connections that go that way.
+/// Whether a policy applies to this direction.
 fn is_about(policy: &NetworkPolicy, direction: Direction) -> bool {
     let Some(spec) = &policy.spec else { return false };
     match (&spec.policy_types, direction) {
@@ -104,14 +104,14 @@ pub(super) fn selects(policy: &NetworkPolicy, pod: &Member) -> bool {
         && selector.is_none_or(|selector| Selector::from_label_selector(selector).is_ok_and(|s| s.matches(&pod.labels)))
 }
 
-/// The rules that let pass what one policy allows.
+/// The accept rules of one policy.
 fn allowed(policy: &NetworkPolicy, direction: Direction, own: &BTreeMap<IpAddr, &Member>) -> Vec<String> {
     let Rules { ingress, egress } = Rules::of(policy);
     let rules: Vec<_> = match direction {
         Direction::Ingress => ingress.into_iter().map(|rule| (rule.from, rule.ports)).collect(),
         Direction::Egress => egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(),
     };
-    // Ports with names are those of the policy's pods; at other ends they are numbers already.
+    // Named ports here belong to the policy's own pods; those of peers are already resolved to numbers.
     let pods: Vec<_> = own.iter().filter(|(_, pod)| selects(policy, pod)).collect();
     let is_ipv6 = own.keys().any(IpAddr::is_ipv6);
     let mut all = Vec::new();
@@ -128,16 +128,16 @@ fn allowed(policy: &NetworkPolicy, direction: Direction, own: &BTreeMap<IpAddr, 
     all
 }
 
-/// How the kernel calls the headers of packets of a family.
+/// The nftables keyword of an IP family.
 fn header(is_ipv6: bool) -> &'static str {
     if is_ipv6 { "ip6" } else { "ip" }
 }
 
-/// What a packet of a family from or to these looks like, with a space behind it; `None` where none of them has that family.
+/// The match for these peers, with a trailing space; `None` if none of them is of this IP family.
 fn others(peers: &[NetworkPolicyPeer], direction: Direction, is_ipv6: bool) -> Option<String> {
     let blocks = peers.iter().filter_map(|peer| peer.ip_block.as_ref()?.cidr.parse::<IpNet>().ok());
     let blocks = blocks.filter(|range| range.addr().is_ipv6() == is_ipv6).collect();
-    // Of ranges that overlap the kernel takes none.
+    // The kernel rejects overlapping intervals.
     let ranges: Vec<String> = IpNet::aggregate(&blocks).iter().map(ToString::to_string).collect();
     match ranges.is_empty() {
         true => peers.is_empty().then(String::new),
@@ -145,8 +145,8 @@ fn others(peers: &[NetworkPolicyPeer], direction: Direction, is_ipv6: bool) -> O
     }
 }
 
-/// What a packet to a port of a policy looks like; `None` where no packet does. Whoever may change a policy may write its rules
-/// by hand, so nothing of their text is passed on as it is.
+/// The match for a policy port; `None` if no packet can match. Users can write these rules directly, so their text is
+/// never copied into the script.
 fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], is_ipv6: bool) -> Option<String> {
     let protocol = Protocol::of(port.protocol.as_deref())?;
     let number = |port: i32| u16::try_from(port).ok().filter(|port| *port > 0);
