@@ -1,4 +1,4 @@
-//! One node's agent: its node object, its signs of life, its pods.
+//! One node's agent: starts and stops the tasks for its Node object, heartbeats and pods.
 
 use crate::api::NodeApi;
 use crate::eviction::{self, Evictor};
@@ -26,14 +26,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-/// How long starts that are under way may take to be over.
+/// How long shutdown waits for container starts in flight.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Changes of pods that wait to be taken.
+/// Capacity of the queue of pod changes.
 const CHANGES_LIMIT: usize = 64;
 /// How long the last heartbeat may take.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What an agent is told about its node.
+/// The configuration of a node.
 #[derive(Clone, Debug, Default)]
 pub struct AgentConfig {
     /// Node's name.
@@ -42,7 +42,7 @@ pub struct AgentConfig {
     pub node_ip: String,
     /// Labels to give the node.
     pub labels: BTreeMap<String, String>,
-    /// Pods it takes.
+    /// The most pods that it runs.
     pub max_pods: u32,
     /// Where pods' files are, absolute.
     pub data_dir: PathBuf,
@@ -50,19 +50,19 @@ pub struct AgentConfig {
     pub cpus: Option<i64>,
     /// Memory to report instead of the host's, in bytes.
     pub memory_bytes: Option<i64>,
-    /// What leads its pods to services.
+    /// Its pod networking.
     pub network: Network,
-    /// Where pods are from that it runs by itself.
+    /// The sources of its static pods.
     pub sources: Sources,
-    /// What of the host its pods do not get.
+    /// Resources that pods cannot use.
     pub reserved: Amounts,
-    /// When images go.
+    /// Image garbage collection policy.
     pub images: Policy,
-    /// When pods go because the node is short of something.
+    /// Eviction thresholds.
     pub eviction: eviction::Settings,
 }
 
-/// A running agent. Dropping it ends it as if it was killed: containers run on.
+/// A running agent. Dropping it is like killing it: containers keep running.
 pub struct Agent {
     context: Arc<Context>,
     pods: Pods,
@@ -74,7 +74,7 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Starts the agent. Fails when the runtime does not tell what its host is.
+    /// Starts the agent. Fails if the runtime cannot describe its host.
     pub async fn start(
         config: AgentConfig,
         runtime: Arc<dyn Runtime>,
@@ -168,22 +168,21 @@ impl Agent {
         self.stats.clone()
     }
 
-    /// Ends every pod, because the host goes down, and then the agent.
+    /// Terminates every pod for a host shutdown, then stops the agent.
     pub async fn shut_down(self, periods: Periods) {
         self.health.send_modify(|health| health.ends = true);
         shutdown::end(&self.pods, periods).await;
         self.leave().await;
     }
 
-    /// Says goodbye and ends. Containers run on; the next agent of the node takes them over.
+    /// Sends a final heartbeat and stops. Containers keep running, and the node's next agent adopts them.
     pub async fn leave(mut self) {
-        // The heart listens as long as the agent lives.
+        // The heartbeat task lives as long as the agent.
         let _ = self.leaving.send(true);
         if tokio::time::timeout(LEAVE_TIMEOUT, &mut self.heartbeat).await.is_err() {
             tracing::warn!("the last heartbeat could not be sent");
         }
-        // Who holds every permit knows that the engine is not making a container that whoever cleans up after us would
-        // not see yet.
+        // Holding every permit means that no container is being created, which a cleanup after our exit would miss.
         let all = u32::try_from(STARTS_IN_FLIGHT).unwrap_or(u32::MAX);
         let _settled = tokio::time::timeout(SETTLE_TIMEOUT, self.context.starts.acquire_many(all)).await;
         self.pods.close();

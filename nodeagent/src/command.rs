@@ -1,4 +1,4 @@
-//! The program `kubus-nodeagent`.
+//! The entry point of `kubus-nodeagent`.
 
 use crate::agent::{Agent, AgentConfig};
 use crate::api::KubeApi;
@@ -32,14 +32,26 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Prefix of a node's identity.
 const NODE_IDENTITY: &str = "node:";
-/// CPUs and memory (bytes) of a simulated node that is not told otherwise.
+/// Default CPUs and memory (bytes) of a simulated node.
 const SIM_SIZE: (i64, i64) = (8, 32 << 30);
-/// Pause before an engine that does not answer is asked again.
+/// Delay before reconnecting to the Docker daemon.
 const DOCKER_RETRY: Duration = Duration::from_secs(1);
+const EXAMPLES: &str = "Examples:
+  # Run a node; `kubus up` and `kubus join` do this for you
+  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 --gateway 10.0.0.1:6443
 
-/// Runs the pods of a node
+  # Reserve memory for the host, and evict pods when little is left
+  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 --system-reserved memory=1Gi --eviction-hard 'memory.available<500Mi'
+
+  # Simulate 100 nodes in one process
+  kubus-nodeagent --runtime sim --sim-credentials-dir credentials --sim-nodes 100 --data-dir /tmp/sim
+
+  # Remove the containers of a stopped node
+  kubus-nodeagent purge --cluster kubus --node node-1";
+
+/// Run the pods of a node
 #[derive(Parser)]
-#[command(name = "kubus-nodeagent", args_override_self = true)]
+#[command(name = "kubus-nodeagent", args_override_self = true, after_help = EXAMPLES)]
 struct Invocation {
     #[command(flatten)]
     line: CommandLine,
@@ -67,16 +79,16 @@ async fn run() -> anyhow::Result<()> {
         tracing::info!(containers = count, "done");
         return Ok(());
     }
-    let arguments = line.agent.context("an agent needs its arguments")?;
+    let arguments = line.agent.context("missing arguments; see --help")?;
     std::fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
         .create(&arguments.data_dir)
-        .with_context(|| format!("cannot make the data directory {}", arguments.data_dir.display()))?;
+        .with_context(|| format!("cannot create the data directory {}", arguments.data_dir.display()))?;
     let data_dir = arguments.data_dir.canonicalize().context("cannot find the data directory")?;
     let all = credentials(&arguments)?;
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    // What init systems say when the power fails; whoever shuts the host down may say it too.
+    // Init systems send SIGPWR on a power failure; a shutdown script may send it too.
     let mut power = signal(SignalKind::from_raw(nix::sys::signal::Signal::SIGPWR as i32))?;
     let start = async {
         let mut agents = Vec::new();
@@ -95,18 +107,18 @@ async fn run() -> anyhow::Result<()> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
         _ = power.recv() => {
-            tracing::info!("the host goes down; ending all pods");
+            tracing::info!("the host is shutting down; terminating all pods");
             let periods = arguments.shutdown();
             futures::future::join_all(agents.into_iter().map(|agent| agent.shut_down(periods))).await;
             return Ok(());
         }
     }
-    tracing::info!("leaving; containers run on");
+    tracing::info!("exiting; containers keep running");
     futures::future::join_all(agents.into_iter().map(Agent::leave)).await;
     Ok(())
 }
 
-/// The credentials of every node this process stands for, and the files that they are in.
+/// The credentials of every node that this process runs, with their files.
 fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credentials)>> {
     let Some(directory) = &arguments.sim_credentials_dir else {
         let file = arguments.credentials.clone().context("--credentials is missing")?;
@@ -128,7 +140,7 @@ fn credentials(arguments: &Arguments) -> anyhow::Result<Vec<(PathBuf, Credential
         }
     }
     all.truncate(arguments.sim_nodes.unwrap_or(usize::MAX));
-    ensure!(!all.is_empty(), "{} holds no credentials of a node", directory.display());
+    ensure!(!all.is_empty(), "{} contains no node credentials", directory.display());
     Ok(all)
 }
 
@@ -196,7 +208,7 @@ async fn start(
     let config = AgentConfig {
         sources,
         images: arguments.image_policy()?,
-        eviction: arguments.eviction().context("cannot read the eviction thresholds")?,
+        eviction: arguments.eviction().context("invalid eviction thresholds")?,
         reserved: arguments.system_reserved + arguments.kube_reserved,
         node: node.clone(),
         node_ip,
@@ -246,17 +258,18 @@ async fn host_managers(
     })
 }
 
-/// Where the node's own pods are from. Simulated nodes have none unless they are told of some.
+/// The sources of static pods. Simulated nodes have no default directory.
 fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
     let own = (arguments.runtime == RuntimeKind::Docker).then(|| data_dir.join("manifests"));
     let folder = arguments.manifests_dir.clone().or(own);
     if let Some(folder) = &folder {
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
+        std::fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create the manifest directory {}", folder.display()))?;
     }
     Ok(Sources { folder, page: arguments.manifest_url.clone() })
 }
 
-/// The engine, ready to run sandboxes; waits for one that is not up yet.
+/// Connects to the Docker daemon and prepares it, retrying until it is up.
 async fn connect_docker(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
     let config = NodeConfig {
         cgroup_root: options.cgroup_root.clone(),
@@ -279,7 +292,7 @@ async fn connect_docker(arguments: &Arguments, options: &NodeOptions, node: &str
             }
             Err(error) => error,
         };
-        tracing::warn!(%error, "the Docker engine is not usable, will try again");
+        tracing::warn!(%error, "cannot use the Docker daemon; retrying");
         tokio::time::sleep(DOCKER_RETRY).await;
     }
 }

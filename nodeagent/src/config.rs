@@ -14,84 +14,84 @@ use std::path::PathBuf;
 /// Variable for --eviction-hard.
 const EVICTION_HARD: &str = "KUBUS_EVICTION_HARD";
 
-/// Runs the pods of a node.
+/// Run the pods of a node
 #[derive(Clone, Debug, Parser)]
-// What is said last counts: whoever runs a cluster adds to what `kubus up` says.
+// The last occurrence of a flag wins, so that users can override those of `kubus up`.
 #[command(name = "kubus-nodeagent", version, about, args_override_self = true)]
 pub struct Arguments {
-    /// Credentials of the node (`node:<name>`); not with --sim-credentials-dir
+    /// Credentials file of the node (identity `node:<name>`); not with --sim-credentials-dir
     #[arg(long, value_name = "FILE", required_unless_present = "sim_credentials_dir")]
     pub credentials: Option<PathBuf>,
-    /// Name of the node; the one its credentials are for if not given
+    /// Node name; defaults to the one in the credentials
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
-    /// What runs containers
+    /// Container runtime
     #[arg(long, value_enum, default_value = "docker")]
     pub runtime: RuntimeKind,
-    /// Where pods' files are
+    /// Directory for pod volumes and the agent's state
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Folder with manifests of pods that the node runs by itself (static pods); `manifests` in --data-dir if not given
+    /// Directory of static pod manifests; defaults to `manifests` in --data-dir
     #[arg(long, value_name = "DIR")]
     pub manifests_dir: Option<PathBuf>,
-    /// Page with manifests of such pods
+    /// URL of static pod manifests
     #[arg(long, value_name = "URL")]
     pub manifest_url: Option<String>,
-    /// Images that nobody uses go once so much of their disk is used; 100 lets them stay
+    /// Disk usage at which unused images are removed; 100 disables image garbage collection
     #[arg(long, value_name = "PERCENT", default_value_t = 85, value_parser = clap::value_parser!(u64).range(1..=100))]
     pub image_gc_high_threshold: u64,
-    /// They go until no more than this is used
+    /// Disk usage that image garbage collection aims for
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u64).range(0..=100))]
     pub image_gc_low_threshold: u64,
-    /// They stay for so long after their pull
+    /// Minimum age of an unused image before it is removed
     #[arg(long, value_name = "DURATION", default_value = "2m")]
     pub minimum_image_ttl_duration: SignedDuration,
-    /// What must be left on the node; pods go at once where it is not [env: KUBUS_EVICTION_HARD=]
+    /// Thresholds that evict pods immediately, such as memory.available<100Mi [env: KUBUS_EVICTION_HARD=]
     #[arg(long, value_name = "SIGNAL<VALUE,…")]
     pub eviction_hard: Option<String>,
-    /// What should be left; pods go where it is not for longer than --eviction-soft-grace-period
+    /// Thresholds that evict pods after --eviction-soft-grace-period
     #[arg(long, value_name = "SIGNAL<VALUE,…", default_value = "")]
     pub eviction_soft: String,
-    /// How long soft thresholds may be missed
+    /// How long each soft threshold must be met before pods are evicted
     #[arg(long, value_name = "SIGNAL=DURATION,…", default_value = "")]
     pub eviction_soft_grace_period: String,
-    /// Seconds that pods get at most when they go because of a soft threshold
+    /// Maximum termination grace period of pods evicted by a soft threshold
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub eviction_max_pod_grace_period: i64,
-    /// How long the node says that it is short of something after it is not any more
+    /// How long a pressure condition stays set after the pressure ends
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     pub eviction_pressure_transition_period: SignedDuration,
-    /// What pods do not get because the host's system needs it, such as cpu=100m,memory=500Mi
+    /// Resources reserved for the operating system, such as cpu=100m,memory=500Mi
     #[arg(long, value_name = "RESOURCE=AMOUNT,…", default_value = "", value_parser = Amounts::parse)]
     pub system_reserved: Amounts,
-    /// What they do not get because the cluster's own programs on the host need it
+    /// Resources reserved for Kubus components
     #[arg(long, value_name = "RESOURCE=AMOUNT,…", default_value = "", value_parser = Amounts::parse)]
     pub kube_reserved: Amounts,
-    /// How long pods may take to end when the host goes down (SIGPWR)
+    /// Time for pods to terminate when the host shuts down (SIGPWR)
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     pub shutdown_grace_period: SignedDuration,
-    /// How much of that is for pods that the cluster needs, which end last
+    /// The part of --shutdown-grace-period reserved for critical pods, which terminate last
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     pub shutdown_grace_period_critical_pods: SignedDuration,
-    /// Socket of the Docker engine; Docker's default if not given
+    /// Socket of the Docker daemon; defaults to Docker's own
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
-    /// Cluster the containers are labelled with
+    /// Cluster name for container labels
     #[arg(long, value_name = "NAME", default_value = "kubus")]
     pub cluster: String,
-    /// Address of the node; the host's if not given
+    /// IP address of the node; defaults to the host's
     #[arg(long, value_name = "ADDR")]
     pub node_ip: Option<String>,
-    /// Where a gateway listens; may be repeated. Pods reach them as the Service `kubernetes`
+    /// Gateway address, an endpoint of the Service `kubernetes`; may be repeated
     #[arg(long = "gateway", value_name = "ADDR:PORT")]
     pub gateways: Vec<SocketAddrV4>,
-    /// Give pods addresses of the node's podCIDR, which other hosts are led to; without it they are on the engine's network
+    /// Assign pod IPs from the node's podCIDR, routed between hosts, instead of from Docker's default bridge
     #[arg(long)]
     pub pod_cidr_network: bool,
-    /// Labels of the node
+    /// Labels to add to the node
     #[arg(long, value_name = "K=V,…", value_delimiter = ',', value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// Pods the node takes
+    /// Maximum number of pods on the node
     #[arg(long, value_name = "N", default_value_t = 110)]
     pub max_pods: u32,
     /// CPUs to report instead of the host's
@@ -100,26 +100,26 @@ pub struct Arguments {
     /// Memory to report instead of the host's, in bytes
     #[arg(long, value_name = "N")]
     pub memory_bytes: Option<i64>,
-    /// Many simulated nodes in this process: one for each credentials file of a node in this directory
+    /// Simulate one node for each node credentials file in this directory
     #[arg(long, value_name = "DIR", conflicts_with_all = ["credentials", "node"])]
     pub sim_credentials_dir: Option<PathBuf>,
-    /// At most so many of them, in the order of their names
+    /// Simulate only the first N nodes, by file name
     #[arg(long, value_name = "N", requires = "sim_credentials_dir", conflicts_with = "credentials")]
     pub sim_nodes: Option<usize>,
-    /// Time a simulated start takes
+    /// Latency of a simulated container start
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pub sim_start_delay_ms: u64,
-    /// Time a simulated stop takes
+    /// Latency of a simulated container stop
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pub sim_stop_delay_ms: u64,
 }
 
-/// What runs containers.
+/// The container runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RuntimeKind {
-    /// A Docker engine
+    /// Run containers with Docker
     Docker,
-    /// Nothing: containers are pretended
+    /// Simulate containers without running anything
     Sim,
 }
 
@@ -129,7 +129,7 @@ fn label(text: &str) -> Result<(String, String), String> {
 }
 
 impl Arguments {
-    /// When images go.
+    /// The image garbage collection policy.
     pub fn image_policy(&self) -> anyhow::Result<Policy> {
         let (high, low) = (self.image_gc_high_threshold, self.image_gc_low_threshold);
         anyhow::ensure!(
@@ -139,9 +139,10 @@ impl Arguments {
         Ok(Policy { high_percent: high, low_percent: low, min_age_s: self.minimum_image_ttl_duration.as_secs() })
     }
 
-    /// When pods go because the node is short of something.
+    /// The eviction settings.
     pub fn eviction(&self) -> Result<eviction::Settings, ThresholdError> {
-        // Read here, since clap would take the variable for a wish to run an agent where containers are to be removed.
+        // Not read by clap, which would treat the variable as an agent flag and reject the `purge` and `halt`
+        // subcommands.
         let hard = self.eviction_hard.clone().or_else(|| std::env::var(EVICTION_HARD).ok());
         let hard = hard.as_deref().unwrap_or(threshold::HARD);
         Ok(eviction::Settings {
@@ -151,7 +152,7 @@ impl Arguments {
         })
     }
 
-    /// How long pods may take when the host goes down.
+    /// The grace periods for a host shutdown.
     pub fn shutdown(&self) -> Periods {
         Periods { total: self.shutdown_grace_period, critical: self.shutdown_grace_period_critical_pods }
     }
@@ -162,10 +163,10 @@ impl Arguments {
     }
 }
 
-/// The host's address: the one it would reach others from. Nothing is sent.
+/// The source address of the host's default route. Sends no packets.
 pub fn host_address() -> String {
     let probe = UdpSocket::bind("0.0.0.0:0").and_then(|socket| {
-        // An address of documentation; connecting a datagram socket only chooses a route.
+        // A documentation address; connecting a UDP socket only selects a route.
         socket.connect("192.0.2.1:9")?;
         socket.local_addr()
     });

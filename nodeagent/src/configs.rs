@@ -1,5 +1,5 @@
-//! ConfigMaps and Secrets that the node's pods use: read when a pod starts, and for running pods read again by one reader
-//! for all of them, when word comes that something has changed.
+//! The ConfigMaps and Secrets of the node's pods. Each is read when a pod starts; for running pods, one shared task
+//! reads it again when notified of a change.
 
 use crate::api::{ApiFailure, NodeApi};
 use futures::StreamExt;
@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often an object is read again though nobody said that it has changed: word may be lost.
+/// How often an object is read again, in case a notification was lost.
 const REREAD: Duration = Duration::from_secs(300);
-/// How often one that is not there is looked for.
+/// Poll interval for a missing object.
 const MISSING: Duration = Duration::from_secs(10);
-/// Pause before an API that cannot be asked is asked again.
+/// Delay before a failed read is retried.
 const RETRY: Duration = Duration::from_secs(2);
 
 /// Which object.
@@ -59,8 +59,8 @@ impl Config {
     }
 }
 
-/// Whether `new` says more than `old`. Answers may overtake each other.
-fn is_news(old: &Known, new: Option<&Arc<Config>>) -> bool {
+/// Whether `new` is newer than `old`. Responses may arrive out of order.
+fn is_newer(old: &Known, new: Option<&Arc<Config>>) -> bool {
     match (old, new) {
         (Known::Unread, _) => true,
         (Known::Read(None), new) => new.is_some(),
@@ -85,7 +85,7 @@ impl Configs {
         self.followed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The object as it is now. Whoever follows it hears of it too.
+    /// Reads the current object and also notifies its followers.
     pub async fn read(&self, key: &Key) -> Result<Option<Arc<Config>>, ApiFailure> {
         let found = match key.secret {
             true => self.api.secret(&key.namespace, &key.name).await?.map(Config::Secret),
@@ -94,7 +94,7 @@ impl Configs {
         let found = found.map(Arc::new);
         if let Some(sender) = self.lock().get(key) {
             sender.send_if_modified(|known| {
-                let news = is_news(known, found.as_ref());
+                let news = is_newer(known, found.as_ref());
                 if news {
                     *known = Known::Read(found.clone());
                 }
@@ -104,7 +104,7 @@ impl Configs {
         Ok(found)
     }
 
-    /// The object from now on. It is read as long as somebody holds a receiver.
+    /// Follows the object for as long as a receiver exists.
     pub fn follow(self: &Arc<Self>, key: &Key) -> watch::Receiver<Known> {
         let mut followed = self.lock();
         if let Some(sender) = followed.get(key) {
@@ -116,7 +116,7 @@ impl Configs {
         receiver
     }
 
-    /// Ends following what nobody wants any more; false where somebody does again.
+    /// Stops following an object without receivers; false if it has one again.
     fn forget(&self, key: &Key, sender: &watch::Sender<Known>) -> bool {
         let mut followed = self.lock();
         let unwanted = sender.receiver_count() == 0;
@@ -129,26 +129,27 @@ impl Configs {
 
 async fn keep(configs: Arc<Configs>, key: Key, sender: watch::Sender<Known>) {
     let mut uid = None;
-    let mut words = futures::stream::pending().boxed();
+    let mut notifications = futures::stream::pending().boxed();
     loop {
         let pause = match configs.read(&key).await {
             Ok(found) => {
                 let now = found.as_ref().and_then(|config| config.metadata().uid.clone());
                 if now != uid {
-                    // The first word says that the others will be heard, and the object is read once more.
-                    words = now.as_ref().map_or(futures::stream::pending().boxed(), |uid| configs.api.touches(uid));
+                    // The first notification confirms the subscription and triggers one more read.
+                    notifications =
+                        now.as_ref().map_or(futures::stream::pending().boxed(), |uid| configs.api.touches(uid));
                     uid = now;
                 }
                 if uid.is_some() { REREAD } else { MISSING }
             }
             Err(error) => {
-                tracing::debug!(name = %key.name, %error, "cannot read what pods use, will try again");
+                tracing::debug!(name = %key.name, %error, "cannot read a ConfigMap or Secret; retrying");
                 RETRY
             }
         };
         tokio::select! {
             () = sender.closed() => if configs.forget(&key, &sender) { return },
-            Some(()) = words.next() => {}
+            Some(()) = notifications.next() => {}
             () = tokio::time::sleep(pause) => {}
         }
     }
@@ -174,7 +175,7 @@ mod tests {
             (known("10"), Some(at("9")), false),
             (known("9"), None, true),
         ] {
-            assert_eq!(is_news(&old, new.as_ref()), expected, "{old:?} {new:?}");
+            assert_eq!(is_newer(&old, new.as_ref()), expected, "{old:?} {new:?}");
         }
     }
 }

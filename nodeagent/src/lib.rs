@@ -1,4 +1,4 @@
-//! The node agent: runs the pods bound to its node and tells how they fare.
+//! The node agent: runs the pods bound to its node and reports their status, as the kubelet and kube-proxy do.
 
 pub mod agent;
 pub mod api;

@@ -1,4 +1,4 @@
-//! What is done to a node's containers while no agent runs: removed by `kubus down`, stopped as by a power cut by
+//! Subcommands that act on a node's containers while no agent runs: `purge` for `kubus down`, `halt` for
 //! `kubus node stop`.
 
 use crate::options::NodeOptions;
@@ -10,48 +10,48 @@ use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
-/// The whole command line: an agent, or action.
+/// The whole command line: agent flags or a maintenance subcommand.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "kubus-nodeagent", version, about = "Runs the pods of a node")]
+#[command(name = "kubus-nodeagent", version, about = "Run the pods of a node")]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct CommandLine {
-    /// What to do instead of running an agent.
+    /// The subcommand to run instead of an agent.
     #[command(subcommand)]
     pub upkeep: Option<Maintenance>,
-    /// How to run an agent.
+    /// The agent's flags.
     #[command(flatten)]
     pub agent: Option<crate::config::Arguments>,
 }
 
-/// What to do with containers.
+/// A maintenance subcommand.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Maintenance {
     /// Remove every container of a cluster or of one of its nodes
     Purge(Target),
-    /// Kill every container of a node and leave its remains, as a power cut does
+    /// Kill every container of a cluster or node without removing it, like a power failure
     Halt(Target),
 }
 
-/// Whose containers.
+/// Selects containers.
 #[derive(Args, Clone, Debug)]
 pub struct Target {
-    /// Cluster the containers are labelled with
+    /// Cluster name in the container labels
     #[arg(long, value_name = "NAME")]
     pub cluster: String,
-    /// Only those of this node
+    /// Only the containers of this node
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
-    /// Socket of the Docker engine; Docker's default if not given
+    /// Socket of the Docker daemon; defaults to Docker's own
     #[arg(long, value_name = "PATH")]
     pub docker_socket: Option<PathBuf>,
 }
 
-/// Does it and gives the number of containers.
+/// Runs the subcommand and returns the number of affected containers.
 pub async fn run(action: &Maintenance) -> anyhow::Result<usize> {
     let (Maintenance::Purge(target) | Maintenance::Halt(target)) = action;
     let (cluster, node) = (&target.cluster, target.node.as_deref());
     if matches!(action, Maintenance::Purge(_)) {
-        // First, since it needs no engine.
+        // First, since it works without the Docker daemon.
         network::remove(cluster, node).await;
     }
     let daemon = docker::connect(target.docker_socket.as_deref()).await?;

@@ -31,7 +31,7 @@ pub struct NodeOptions {
     /// Unsafe sysctls that pods may set, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Give the node an address and a host network of its own, for a machine that runs several nodes
+    /// Give the node its own IP address and host network, for a machine that runs several nodes
     #[arg(long, conflicts_with_all = ["node_ip", "pod_cidr_network"])]
     pub own_address: bool,
 }

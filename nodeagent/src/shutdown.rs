@@ -1,4 +1,4 @@
-//! The end of a node that is told of it: its pods end in order, those that the cluster needs last.
+//! Graceful node shutdown: terminates ordinary pods first and critical pods last.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>
 
 use crate::eviction::rank::is_critical;
@@ -11,13 +11,13 @@ use k8s_openapi::api::core::v1::Pod;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What the user of a pod is told.
+/// The status message of a terminated pod.
 const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
-/// What the user of one is told that came too late.
+/// That of a pod that arrives during the shutdown.
 const REFUSAL: &str = "Pod was rejected as the node is shutting down.";
 /// How often it is looked whether the pods have ended.
 const POLL: Duration = Duration::from_millis(100);
-/// How long the API may take to hear of it, and a killed process to end.
+/// Extra time for a killed process to exit, and for the status write.
 const MOMENT: Duration = Duration::from_secs(2);
 
 /// How long pods may take.
@@ -25,7 +25,7 @@ const MOMENT: Duration = Duration::from_secs(2);
 pub struct Periods {
     /// All of them together.
     pub total: SignedDuration,
-    /// Those that the cluster needs, out of that.
+    /// The part of that reserved for critical pods.
     pub critical: SignedDuration,
 }
 
@@ -35,7 +35,7 @@ impl Default for Periods {
     }
 }
 
-/// The groups in which pods end: whether they are those that the cluster needs, and how long they get, in seconds.
+/// The groups in termination order: whether they are critical, and their grace period in seconds.
 fn groups(periods: Periods) -> [(bool, i64); 2] {
     let critical = periods.critical.as_secs().clamp(0, periods.total.as_secs().max(0));
     [(false, periods.total.as_secs() - critical), (true, critical)]
@@ -49,7 +49,7 @@ fn runs(handle: &PodHandle) -> bool {
     handle.view.borrow().containers.iter().any(|container| container.running)
 }
 
-/// Whether the API has heard of the pod's end.
+/// Whether the pod's terminal phase is stored.
 fn is_told(handle: &PodHandle) -> bool {
     matches!(phase(&handle.pod.borrow()), "Succeeded" | "Failed")
 }

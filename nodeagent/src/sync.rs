@@ -1,4 +1,4 @@
-//! Brings together what the API wants on this node and what the runtime has: one task a pod, none for what is gone.
+//! Reconciles the node's pods with the runtime's containers: starts one task per pod and removes orphans.
 
 use crate::api::Change;
 use crate::managers::Managers;
@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Pause before an engine that does not answer is asked again.
+/// Delay before a failed container list is retried.
 const RETRY: Duration = Duration::from_secs(1);
 /// Containers looked at at the same time when the agent starts.
 const INSPECTS_IN_FLIGHT: usize = 8;
@@ -32,7 +32,7 @@ const INSPECTS_IN_FLIGHT: usize = 8;
 pub struct Pods {
     handles: Arc<Mutex<BTreeMap<String, PodHandle>>>,
     mirrors: Mirrors,
-    /// The node goes down and takes no others.
+    /// The node is shutting down and rejects new pods.
     refuses: Arc<AtomicBool>,
 }
 
@@ -68,7 +68,7 @@ impl Pods {
 
     /// Lets nothing be started of pods that come from now on, since the node goes down.
     pub fn refuse_others(&self) {
-        // Whoever was let in before is among the others once this is over.
+        // With the lock held, every pod that was admitted earlier is already in the map.
         let _handles = self.lock();
         self.refuses.store(true, Ordering::Relaxed);
     }
@@ -87,7 +87,7 @@ impl Pods {
     }
 }
 
-/// Runs the pods that `changes` tells of for ever; returns when that ends, which it does only with the agent.
+/// Runs the pods from `changes`. Returns when that stream ends, which happens only when the agent stops.
 pub async fn run(context: Arc<Context>, pods: Pods, changes: BoxStream<'static, Change<Pod>>) {
     run_with(context, Arc::default(), pods, changes).await;
 }
@@ -126,13 +126,13 @@ pub(crate) async fn run_with(
     }
 }
 
-/// Everything the runtime has, by pod; asks until it answers, since nothing may be started before this is known.
+/// Every container by pod. Retries until the runtime responds, since nothing may start before that.
 async fn find(context: &Context) -> BTreeMap<String, Vec<Observed>> {
     loop {
         match look(context, None).await {
             Ok(found) => return found,
             Err(error) => {
-                tracing::warn!(%error, "cannot list containers, will try again");
+                tracing::warn!(%error, "cannot list containers; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -163,8 +163,8 @@ struct Sync {
     done: mpsc::UnboundedSender<String>,
     /// What the runtime had when the agent started, until its pods are known.
     found: BTreeMap<String, Vec<Observed>>,
-    /// Pods whose tasks were told that they are gone, until these are over; with what each is if it came back meanwhile, as one
-    /// of the node's own files does under the same uid.
+    /// Deleted pods whose tasks still run, each with its new object if it came back meanwhile. A static pod can return
+    /// under the same uid.
     leaving: BTreeMap<String, Option<Arc<Pod>>>,
     /// Whether the API's pods are known.
     known: bool,
@@ -229,7 +229,7 @@ impl Sync {
         }
     }
 
-    /// Forgets a task that is over, unless its pod has another one by now, and starts the pod anew if it came back.
+    /// Forgets a finished task, unless its pod already has a new one, and restarts the pod if it came back.
     fn ended(&mut self, uid: String) {
         if !self.pods.get(&uid).is_some_and(|handle| handle.notices.is_closed()) {
             return;
@@ -243,7 +243,7 @@ impl Sync {
     async fn apply(&mut self, pod: Pod) {
         let (uid, pod) = (uid(&pod), Arc::new(pod));
         if let Some(back) = self.leaving.get_mut(&uid) {
-            // Its task has made up its mind to end.
+            // Its task is already terminating it.
             *back = Some(pod);
             return;
         }
@@ -303,18 +303,18 @@ impl Sync {
     /// Stops and removes what belongs to a pod the API does not have.
     fn orphan(&mut self, uid: &str, observed: Vec<Observed>) {
         let Some(first) = observed.first() else { return };
-        tracing::info!(pod = %first.owner.pod, namespace = %first.owner.namespace, %uid, "removing a pod the API does not have");
+        tracing::info!(pod = %first.owner.pod, namespace = %first.owner.namespace, %uid, "removing an orphaned pod");
         let pod = Arc::new(remembered(&observed));
         self.start(uid.to_owned(), pod, observed, Reception::Orphan);
     }
 
-    /// Removes what pods left on the disk of which there is nothing else any more: their agent was killed meanwhile.
+    /// Removes the directories of pods without containers, left by an agent that was killed during their removal.
     async fn sweep(&mut self) {
         let data_dir = self.context.node.data_dir.clone();
         let kept = blocking(move || Ok(volumes::kept(&data_dir))).await.unwrap_or_default();
         let left: Vec<String> = kept.into_iter().filter(|uid| self.pods.get(uid).is_none()).collect();
         for uid in left {
-            tracing::info!(%uid, "removing the files of a pod that is gone");
+            tracing::info!(%uid, "removing the files of an orphaned pod");
             let metadata = ObjectMeta { uid: Some(uid.clone()), ..ObjectMeta::default() };
             let pod = Arc::new(Pod { metadata, ..Pod::default() });
             self.start(uid, pod, Vec::new(), Reception::Orphan);
@@ -343,7 +343,7 @@ impl Sync {
         for uid in by_pod.into_keys() {
             match look(&self.context, Some(&uid)).await {
                 Ok(mut found) => self.orphan(&uid, found.remove(&uid).unwrap_or_default()),
-                Err(error) => tracing::warn!(%error, "cannot look at a stale pod"),
+                Err(error) => tracing::warn!(%error, "cannot inspect an orphaned pod"),
             }
         }
     }

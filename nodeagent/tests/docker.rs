@@ -1,4 +1,4 @@
-//! Pods as real containers of the Docker engine of this host, against an API in memory.
+//! Pods as real containers on this host's Docker daemon, against an in-memory API.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -398,7 +398,7 @@ async fn a_slow_reader_makes_the_writer_wait() {
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "exec sleep 1000")]}));
     let pod = host.cluster.running("p").await;
     let id = container_id(first(&pod));
-    // A process that writes without end and counts what it wrote; nobody reads for a while.
+    // A process writes endlessly and counts its output while the client does not read.
     let script = "x=xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx; x=$x$x$x$x; x=$x$x$x$x; x=$x$x$x$x; x=$x$x$x$x; n=0; \
                   while echo $x; do n=$((n+1)); echo $n > /tmp/count; done";
     let spec = ExecSpec { command: vec!["sh".into(), "-c".into(), script.into()], stdout: true, ..ExecSpec::default() };

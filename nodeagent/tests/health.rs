@@ -62,7 +62,7 @@ async fn hooks_run_in_their_container() {
     hooked["volumeMounts"] = mount.clone();
     let mut second = host.shell("b", "echo second >> /v/order; exec sleep 1000");
     second["volumeMounts"] = mount;
-    // A folder that is there when the pod is gone.
+    // A directory that outlives the pod.
     let folder = tempfile::tempdir().unwrap();
     let volumes = json!([{"name": "v", "hostPath": {"path": folder.path()}}]);
     host.cluster.create_pod(NODE, "p", json!({"containers": [hooked, second], "volumes": volumes}));

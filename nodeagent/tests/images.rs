@@ -1,4 +1,4 @@
-//! Images go when their disk fills up: those that the node pulled and nobody uses.
+//! Image garbage collection removes only unused images that the node pulled.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

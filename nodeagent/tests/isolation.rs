@@ -1,4 +1,4 @@
-//! What a pod's spec says of its surroundings, rights and resources, as its processes see it.
+//! A pod's namespaces, privileges and resources, as its processes see them.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

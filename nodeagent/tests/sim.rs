@@ -1,4 +1,4 @@
-//! Many nodes with pretended containers in one process, against an API in memory.
+//! Many nodes with simulated containers in one process, against an in-memory API.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -125,7 +125,7 @@ async fn another_image_is_run_at_once_and_by_the_next_agent_too() {
 async fn what_pods_leave_on_the_disk_is_removed() {
     let (cluster, dir, runtime) = (FakeCluster::new(), tempfile::tempdir().unwrap(), sim(1));
     let pods = dir.path().join("n/pods");
-    // An agent was killed while it wrote the files of a pod that nobody knows any more.
+    // An agent was killed while it wrote the files of a pod that has since been deleted.
     std::fs::create_dir_all(pods.join("gone/volumes/secret")).unwrap();
     let _agent = agent(&cluster, "n", &runtime, dir.path()).await;
     let mut spec = spec("sh exit 0 x", "Never");

@@ -40,7 +40,7 @@ async fn a_file_is_a_pod_and_the_api_shows_it() {
     std::fs::create_dir_all(dir.path().join("data")).unwrap();
     std::fs::create_dir(&folder).unwrap();
     std::fs::write(folder.join("web.yaml"), WEB).unwrap();
-    // Nobody can be asked: it runs all the same.
+    // It runs even though the API server is unreachable.
     cluster.offline.store(true, Ordering::SeqCst);
     let first = agent(&cluster, &runtime, dir.path()).await;
     until("the pod's container", || runtime.starts().len() == 2).await;

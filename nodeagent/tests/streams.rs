@@ -61,7 +61,7 @@ impl Bench {
         let client = bus(&nats, "admin").await;
         let uid = pod["metadata"]["uid"].as_str().unwrap().to_owned();
         let bench = Self { client, runtime, uid, _agent: agent, _nats: nats, _folder: folder };
-        // The agent listens once it answers.
+        // Retry until the agent has subscribed.
         while bench.open("first", exec(&["true"])).await.is_err() {}
         bench
     }
@@ -138,7 +138,7 @@ async fn input_output_and_exit_codes_go_through() {
 async fn a_client_that_reads_nothing_stops_its_process_alone_and_is_missed() {
     let bench = Bench::new().await;
     let (sender, mut receiver) = bench.open("yes", exec(&["yes"])).await.unwrap();
-    // A program that never ends, and nobody who reads: others are served all the while.
+    // An endless process whose client does not read must not block other streams.
     for _ in 0..50 {
         let (_sender, mut other) = bench.open("echo", exec(&["echo", "hello"])).await.unwrap();
         let said = Received::Data { channel: channel::STDOUT, data: Bytes::from_static(b"hello\n") };

@@ -1,4 +1,4 @@
-//! The cluster's API over the bus.
+//! [`NodeApi`] over NATS.
 
 use super::cluster_pin::ClusterPin;
 use super::large_objects::LargeObjects;
@@ -30,11 +30,11 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Name the agent's writes are under.
+/// The field manager of the agent's writes.
 const FIELD_MANAGER: &str = "kubelet";
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
-/// Pause before a subscription that failed is tried again.
+/// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 
 /// The API for one node.
@@ -48,7 +48,7 @@ pub struct KubeApi {
 }
 
 impl KubeApi {
-    /// For the node `node`, over `bus`; `witness` hears its heartbeats too.
+    /// A client for `node`. Heartbeats are also published to `witness`.
     pub fn new(bus: Bus, node: &str, witness: Witness) -> Self {
         Self { bus, node: node.to_owned(), witness, pin: None, large: Arc::default() }
     }
@@ -141,7 +141,7 @@ fn changes<K: Kind>(bus: &Bus, fields: &str) -> BoxStream<'static, Change<K>> {
                 Ok(watcher::Event::Apply(object)) => Some(Change::Applied(object)),
                 Ok(watcher::Event::Delete(object)) => Some(Change::Deleted(object)),
                 Err(error) => {
-                    tracing::warn!(%error, "watch failed, it is taken up again");
+                    tracing::warn!(%error, "watch failed; retrying");
                     None
                 }
             };
@@ -189,8 +189,8 @@ impl NodeApi for KubeApi {
         let listening = async move {
             loop {
                 match touch::subscribe(&bus, &uid).await {
-                    Ok(words) => return stream::once(std::future::ready(())).chain(words),
-                    Err(error) => tracing::warn!(%error, "cannot listen for changes of what pods use"),
+                    Ok(notifications) => return stream::once(std::future::ready(())).chain(notifications),
+                    Err(error) => tracing::warn!(%error, "cannot subscribe to ConfigMap and Secret changes; retrying"),
                 }
                 tokio::time::sleep(SUBSCRIBE_RETRY).await;
             }

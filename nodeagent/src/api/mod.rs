@@ -1,4 +1,4 @@
-//! What the agent asks of the API. The cluster's API over the bus is one implementation, tests have another.
+//! The agent's interface to the API server. [`KubeApi`] implements it over NATS; tests have a fake.
 
 use crate::pod::tokens::TokenNeed;
 use futures::future::BoxFuture;
@@ -29,10 +29,10 @@ pub enum ApiFailure {
     /// The object is there already.
     #[error("already exists")]
     Exists,
-    /// The API says no, and will say so again.
+    /// The API server rejected the request; a retry will not help.
     #[error("refused: {0}")]
     Refused(String),
-    /// The API could not be asked, or is not able to answer now.
+    /// The API server is unreachable or temporarily unable to respond.
     #[error("unavailable: {0}")]
     Unavailable(String),
 }
@@ -50,33 +50,33 @@ pub enum Change<K> {
 
 /// The API as a node sees it.
 pub trait NodeApi: Send + Sync + 'static {
-    /// Pods bound to the node, for ever; a failed connection is taken up again.
+    /// Watches the pods bound to the node. All watches reconnect after a failure.
     fn watch_pods(&self) -> BoxStream<'static, Change<Pod>>;
-    /// The node's own object, for ever.
+    /// Watches the node's own object.
     fn watch_node(&self) -> BoxStream<'static, Change<Node>>;
-    /// Every node's object, for ever.
+    /// Watches every Node.
     fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
         Box::pin(futures::stream::pending())
     }
-    /// Every service, for ever.
+    /// Watches every Service.
     fn watch_services(&self) -> BoxStream<'static, Change<Service>> {
         Box::pin(futures::stream::pending())
     }
-    /// What is behind every service, for ever.
+    /// Watches every EndpointSlice.
     fn watch_endpoint_slices(&self) -> BoxStream<'static, Change<EndpointSlice>> {
         Box::pin(futures::stream::pending())
     }
-    /// Who may speak with whom, for ever.
+    /// Watches every NetworkPolicy.
     fn watch_network_policies(&self) -> BoxStream<'static, Change<NetworkPolicy>> {
         Box::pin(futures::stream::pending())
     }
-    /// Volumes on the node's own disks, for ever.
+    /// Watches the node's local PersistentVolumes.
     fn watch_volumes(&self) -> BoxStream<'static, Change<PersistentVolume>>;
-    /// Word of each change of the ConfigMap or Secret with that uid, for ever; begins with one once it listens.
+    /// Notifies of each change of the ConfigMap or Secret with this uid, and once when the subscription starts.
     fn touches(&self, uid: &str) -> BoxStream<'static, ()>;
-    /// Creates a pod: the mirror of one that the node runs by itself.
+    /// Creates the mirror pod of a static pod.
     fn create_pod(&self, pod: Pod) -> BoxFuture<'_, Result<(), ApiFailure>>;
-    /// Patches a pod's status (strategic merge); the pod as it is then.
+    /// Patches a pod's status (strategic merge) and returns the updated pod.
     fn patch_pod_status<'a>(
         &'a self,
         namespace: &'a str,
@@ -139,8 +139,8 @@ pub trait NodeApi: Send + Sync + 'static {
     fn request(&self, _method: Method, path: String, _body: Value) -> BoxFuture<'_, Result<Value, ApiFailure>> {
         Box::pin(std::future::ready(Err(ApiFailure::Refused(format!("{path} is not served")))))
     }
-    /// Says that the node lives.
+    /// Publishes a heartbeat.
     fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<(), ApiFailure>>;
-    /// Says what the node and its pods use.
+    /// Publishes the resource usage of the node and its pods.
     fn usage(&self, usage: NodeUsage) -> BoxFuture<'_, Result<(), ApiFailure>>;
 }

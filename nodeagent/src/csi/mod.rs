@@ -70,7 +70,7 @@ impl Csi {
         }
     }
 
-    /// Follows the drivers' sockets and expands volumes, for ever.
+    /// Follows the drivers' sockets and expands volumes until it is dropped.
     pub async fn run(self: Arc<Self>, recorder: Recorder) {
         let register = async {
             let (mut sockets, mut published, mut due) =

@@ -132,7 +132,7 @@ impl Devices {
         UnixListener::bind(self.socket("kubelet.sock"))
     }
 
-    /// Accepts registrations and follows each plugin's devices, for ever.
+    /// Accepts registrations and follows each plugin's devices until it is dropped.
     pub async fn run(self: Arc<Self>) {
         if !self.listens {
             return;

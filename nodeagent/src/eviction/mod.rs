@@ -1,4 +1,4 @@
-//! Pods go when their node runs short of memory, disk or processes, or when they write more than they may.
+//! Evicts pods when the node is low on memory, disk or PIDs, or when they exceed their ephemeral storage limits.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>
 
 pub mod rank;
@@ -31,15 +31,15 @@ use tokio::sync::watch as channel;
 use tokio::time::Instant;
 use watch::Watch;
 
-/// Seconds that containers get where a hard threshold is met.
+/// Grace period in seconds for a hard eviction.
 const HARD_GRACE_S: i64 = 1;
-/// How long the next pod waits until nothing is left of the one before.
+/// How long the next eviction waits for the cleanup of the previous one.
 const CLEAN_UP: Duration = Duration::from_secs(30);
 
-/// When pods go.
+/// Eviction settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// What must be left.
+    /// Hard and soft thresholds.
     pub thresholds: Vec<Threshold>,
     /// How long a condition of the node stays after the last reason for it.
     pub transition: SignedDuration,
@@ -53,20 +53,20 @@ impl Default for Settings {
     }
 }
 
-/// Sees to it that a node has what it needs.
+/// The eviction manager of a node.
 pub struct Evictor {
     /// The node.
     pub context: Arc<Context>,
     /// Its pods.
     pub pods: Pods,
-    /// When they go.
+    /// Eviction settings.
     pub settings: Settings,
-    /// When images go.
+    /// Image garbage collection policy.
     pub images: Policy,
 }
 
 impl Evictor {
-    /// Looks at each measurement, as long as there are any, and tells on `health` what is short.
+    /// Evaluates each usage sample and records the pressure conditions in `health`.
     pub async fn run(self, mut samples: channel::Receiver<Option<Arc<Sample>>>, health: channel::Sender<Health>) {
         let mut watch = Watch::new(self.settings.thresholds.clone(), self.settings.transition);
         let mut last: Option<(String, Instant)> = None;
@@ -80,7 +80,7 @@ impl Evictor {
             });
             let running = self.running();
             self.limit(&running).await;
-            // One after the other: what one pod had may be enough, once the node has it back.
+            // One eviction at a time: it may free enough once its cleanup is done.
             let waits = |(uid, since): &(String, Instant)| since.elapsed() < CLEAN_UP && !self.is_removed(uid);
             if let Some(due) = findings.due.filter(|_| !last.as_ref().is_some_and(waits)) {
                 last = self.relieve(&sample, &running, due).await.map(|uid| (uid, Instant::now()));
@@ -88,7 +88,7 @@ impl Evictor {
         }
     }
 
-    /// Pods that have processes, but for those that the node's own files ask for.
+    /// Pods with running containers, except static pods.
     fn running(&self) -> BTreeMap<String, Arc<Pod>> {
         let all = self.pods.all().into_iter().filter(|(uid, _)| !self.context.mirrors.is_static(uid));
         let live = all.filter(|(_, handle)| handle.view.borrow().containers.iter().any(|container| container.running));
@@ -104,7 +104,7 @@ impl Evictor {
         self.pods.tell(uid, Notice::Event(Event::Condemned { verdict, grace_s })).await;
     }
 
-    /// Ends pods that write more than they may.
+    /// Evicts pods that exceed their ephemeral storage limits.
     async fn limit(&self, running: &BTreeMap<String, Arc<Pod>>) {
         let limited = running.iter().filter(|(_, pod)| storage::is_limited(pod));
         let limited: BTreeMap<_, _> = limited.map(|(uid, pod)| (uid.clone(), pod.clone())).collect();
@@ -122,7 +122,7 @@ impl Evictor {
     /// What pods have on the node's disks.
     async fn written(&self, pods: &BTreeMap<String, Arc<Pod>>) -> BTreeMap<String, Written> {
         let layers = self.context.runtime.written().await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot measure what containers have written");
+            tracing::debug!(%error, "cannot measure the disk usage of containers");
             Vec::new()
         });
         let mut all: BTreeMap<String, Written> = BTreeMap::new();
@@ -142,7 +142,7 @@ impl Evictor {
         all
     }
 
-    /// Frees what is short: images where that helps, else the pod that should go; its uid.
+    /// Reclaims a resource by removing images if that helps, else by evicting a pod. Returns that pod's uid.
     async fn relieve(
         &self,
         sample: &Sample,
@@ -169,7 +169,7 @@ impl Evictor {
         };
         let candidates: Vec<Candidate> = running.iter().map(candidate).collect();
         let Some(chosen) = rank::first(&candidates, threshold.signal) else {
-            tracing::warn!(resource, "the node is short of it and there is no pod that could go");
+            tracing::warn!(resource, "eviction threshold met, but no pod can be evicted");
             return None;
         };
         let uid = chosen.pod.metadata.uid.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Which pod goes first, and what it is told. Pure.
+//! Ranks pods for eviction and builds the eviction message. Pure.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction>
 
 use super::signal::{Amount, Signal};
@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Pods of this priority or a higher one stay: the cluster needs them.
+/// Pods of at least this priority are critical and never evicted.
 const CRITICAL: i32 = 2_000_000_000;
 
 /// A pod that runs.
@@ -25,7 +25,7 @@ pub struct Candidate {
     pub used_bytes: Option<u64>,
 }
 
-/// Whether a pod is one that the cluster needs.
+/// Whether a pod is critical.
 pub fn is_critical(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.priority).is_some_and(|priority| priority >= CRITICAL)
 }
@@ -41,13 +41,13 @@ fn requested(pod: &Pod, resource: &str) -> i64 {
     apps.map(|container| request(container, resource).value()).sum()
 }
 
-/// The pod that is to go: first those that use more than they ask for, then by priority, then by how much more they use.
+/// The pod to evict: first those that exceed their requests, then by priority, then by the excess.
 pub fn first(candidates: &[Candidate], signal: Signal) -> Option<&Candidate> {
     let key = |candidate: &&Candidate| {
         let request = requested(&candidate.pod, signal.resource());
         let over = candidate.used_bytes.map(|used| i64::try_from(used).unwrap_or(i64::MAX).saturating_sub(request));
         let priority = candidate.pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
-        // Of one that was not measured the worst is thought.
+        // Assume the worst of a pod that was not measured.
         (Reverse(over.is_none_or(|over| over > 0)), priority, Reverse(over.unwrap_or(i64::MAX)))
     };
     candidates.iter().filter(|candidate| !is_critical(&candidate.pod)).min_by_key(key)

@@ -1,4 +1,4 @@
-//! What a node can run short of, one row a signal.
+//! The table of eviction signals.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#eviction-signals>
 
 use crate::runtime::HostCounters;
@@ -14,29 +14,29 @@ pub enum Pressure {
     Pids,
 }
 
-/// What is measured. The order is that in which something is done about it.
+/// An eviction signal, in the order in which they are acted on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
     /// Memory of the host.
     Memory,
     /// Space on the disk of pods' files.
     Disk,
-    /// Files that this disk can still hold.
+    /// Its free inodes.
     DiskFiles,
     /// Space on the disk of images.
     ImageDisk,
-    /// Files that this disk can still hold.
+    /// Its free inodes.
     ImageDiskFiles,
     /// Processes.
     Pids,
 }
 
-/// What there is and what is left of it.
+/// Capacity and availability of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amount {
-    /// All of it; 0 where nobody knows.
+    /// The total; 0 if unknown.
     pub capacity: u64,
-    /// What can still be had.
+    /// The unused amount.
     pub available: u64,
 }
 
@@ -45,7 +45,7 @@ struct Row {
     signal: Signal,
     name: &'static str,
     pressure: Pressure,
-    /// What pods give back when they go.
+    /// The resource that an eviction reclaims.
     resource: &'static str,
     read: fn(&HostCounters) -> (u64, u64),
 }
@@ -121,7 +121,7 @@ impl Signal {
         self.row().pressure
     }
 
-    /// What pods give back when they go.
+    /// The resource that an eviction reclaims.
     pub fn resource(self) -> &'static str {
         self.row().resource
     }

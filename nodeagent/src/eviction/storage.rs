@@ -1,4 +1,4 @@
-//! Pods that write more to the node's disks than they may. Pure.
+//! Checks pods against their ephemeral storage limits. Pure.
 //! <https://kubernetes.io/docs/concepts/storage/ephemeral-storage/#resource-emphemeralstorage-consumption>
 
 use crate::pod::qos::amount;

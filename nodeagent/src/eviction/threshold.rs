@@ -9,23 +9,23 @@ use kubus_proto::quantity::Quantity;
 pub const HARD: &str =
     "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,imagefs.available<15%,imagefs.inodesFree<5%";
 
-/// How little is too little.
+/// The minimum that must stay available.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Least {
-    /// So much, in bytes or pieces.
+    /// An absolute quantity.
     Amount(Quantity),
-    /// So much of all there is.
+    /// A percentage of the capacity.
     Percent(f64),
 }
 
-/// A limit that a node should not come to.
+/// An eviction threshold.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Threshold {
     /// What is measured.
     pub signal: Signal,
     /// What must be left.
     pub least: Least,
-    /// How long it may be missed before pods go; none for a hard threshold.
+    /// How long it must be met before pods are evicted; `None` for a hard threshold.
     pub grace: Option<SignedDuration>,
 }
 
@@ -33,7 +33,7 @@ pub struct Threshold {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
     /// No such signal.
-    #[error("{0:?} is no eviction signal, those are {names}", names = Signal::names())]
+    #[error("{0:?} is not an eviction signal; use one of {names}", names = Signal::names())]
     Signal(String),
     /// Not `signal<value`.
     #[error("{0:?} is not signal<value, as in memory.available<100Mi")]
@@ -63,7 +63,7 @@ impl Threshold {
         }
     }
 
-    /// Whether there is too little. Of what nobody knows there is enough.
+    /// Whether too little is available. Never true for an unknown capacity.
     pub fn is_met(&self, amount: Amount) -> bool {
         amount.capacity > 0 && i128::from(amount.available) < i128::from(self.least(amount).value())
     }
@@ -143,7 +143,7 @@ mod tests {
             assert_eq!(parse(hard, soft, graces).expect_err(message).to_string(), message);
         }
         assert!(
-            parse("cpu<1", "", "").expect_err("no signal").to_string().starts_with("\"cpu\" is no eviction signal")
+            parse("cpu<1", "", "").expect_err("no signal").to_string().starts_with("\"cpu\" is not an eviction signal")
         );
     }
 

@@ -1,4 +1,4 @@
-//! What a node's measurements amount to: its conditions, and whether a pod has to go. Pure.
+//! Derives pressure conditions and due evictions from the host's counters. Pure.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#node-conditions>
 
 use super::signal::{Amount, Pressure};

@@ -1,4 +1,4 @@
-//! Which images go when their disk fills up: those that were not used for the longest time, until there is room. Pure.
+//! Selects images for garbage collection, least recently used first. Pure.
 //! <https://kubernetes.io/docs/concepts/architecture/garbage-collection/#containers-images>
 
 use super::pulled::Pulled;
@@ -6,14 +6,14 @@ use jiff::{SignedDuration, Timestamp};
 use kubus_proto::usage::DiskUsage;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// When images go.
+/// Image garbage collection policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Images go once so much of their disk is used, in percent.
+    /// Disk usage in percent at which collection starts.
     pub high_percent: u64,
-    /// They go until no more than this is used, in percent.
+    /// Disk usage in percent at which it stops.
     pub low_percent: u64,
-    /// Images that came later stay, in seconds.
+    /// Minimum age of a removable image, in seconds.
     pub min_age_s: i64,
 }
 
@@ -37,7 +37,7 @@ pub fn wanted_bytes(disk: DiskUsage, policy: Policy) -> Option<u64> {
     Some(u64::try_from(free).unwrap_or(u64::MAX).saturating_sub(disk.available_bytes))
 }
 
-/// ids of images that may go, the first one first. `in_use` are those of all containers on the engine.
+/// Ids of removable images, in removal order. `in_use` holds the images of all containers on the Docker daemon.
 pub fn candidates(
     images: &BTreeMap<String, Pulled>,
     in_use: &BTreeSet<String>,

@@ -1,4 +1,4 @@
-//! Removes images that this node pulled and nobody uses, when their disk fills up or pods would have to go.
+//! Removes unused images that this node pulled, when their disk fills up or before pods are evicted.
 
 use super::collection::{self, Policy, used_percent, wanted_bytes};
 use super::pulled::Pulled;
@@ -15,13 +15,13 @@ const INTERVAL: Duration = Duration::from_secs(300);
 /// Names of sizes, each 1024 times the one before.
 const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
-/// There is no room for images.
+/// Image garbage collection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CollectError {
-    /// The engine does not say what there is.
+    /// A runtime call failed.
     #[error(transparent)]
     Engine(#[from] RuntimeError),
-    /// Nobody knows how large the disk is.
+    /// The disk's capacity is unknown.
     #[error("invalid capacity 0 on image filesystem")]
     Capacity,
     /// Some images could not be removed.
@@ -61,7 +61,7 @@ impl CollectError {
     }
 }
 
-/// Keeps room on the disk of images for ever.
+/// Runs image garbage collection periodically.
 pub async fn run(context: Arc<Context>, policy: Policy) {
     let mut interval = interval_at(Instant::now() + INTERVAL, INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -70,7 +70,7 @@ pub async fn run(context: Arc<Context>, policy: Policy) {
         interval.tick().await;
         let result = collect(&context, policy).await;
         if let Err(error) = &result {
-            tracing::warn!(%error, "cannot keep room for images");
+            tracing::warn!(%error, "image garbage collection failed");
             let reasons = [error.reason(), failed.then_some("ImageGCFailed")];
             for reason in reasons.into_iter().flatten() {
                 context.recorder.record_node(&context.node.name, true, reason, error.to_string());
@@ -131,7 +131,7 @@ async fn free(context: &Context, policy: Policy, in_use: &BTreeSet<String>, want
     }
 }
 
-/// Removes an image if it still is what was pulled: false where it is gone, or somebody else has named it.
+/// Removes an image if it is still the one that was pulled. Returns false if it is gone or was retagged.
 async fn remove(context: &Context, id: &str, image: &Pulled) -> Result<bool, RuntimeError> {
     let named = context.runtime.image(&image.reference).await?.is_some_and(|found| found.id == id);
     let name = if named { image.reference.as_str() } else { id };
@@ -140,7 +140,7 @@ async fn remove(context: &Context, id: &str, image: &Pulled) -> Result<bool, Run
     if !named && !nameless {
         return Ok(false);
     }
-    tracing::info!(image = %image.reference, %id, "removing an image that nobody uses");
+    tracing::info!(image = %image.reference, %id, "removing an unused image");
     context.runtime.remove_image(name).await?;
     Ok(true)
 }

@@ -1,4 +1,4 @@
-//! Logins of registries, as Secrets for `imagePullSecrets` have them.
+//! Registry credentials from `imagePullSecrets` and Docker's `config.json`.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/pull-image-private-registry/>
 
 use super::reference::Reference;
@@ -68,7 +68,7 @@ impl Logins {
         self.0.extend(entries.into_iter().map(|(place, entry)| (place, entry.login())));
     }
 
-    /// Those for an image, the one for the most exact place first.
+    /// The credentials for an image, the most specific match first.
     pub fn of(&self, image: &Reference) -> Vec<&Login> {
         let name = image.text.split('@').next().unwrap_or_default();
         let mut found: Vec<(usize, &Login)> =
@@ -78,7 +78,7 @@ impl Logins {
     }
 }
 
-/// How much of an image's name a place covers (`https://host:port/path`, `*.host`); none if it is another's.
+/// The length of a registry pattern (`https://host:port/path`, `*.host`) if it matches the image.
 fn fits(place: &str, registry: &str, name: &str) -> Option<usize> {
     let place = place.trim_start_matches("https://").trim_start_matches("http://").trim_end_matches('/');
     let (host, path) = place.split_once('/').unwrap_or((place, ""));

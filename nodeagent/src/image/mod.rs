@@ -1,4 +1,4 @@
-//! Images of containers: names, pull policies, bounded pulls, and their end.
+//! Container images: references, credentials, pulls and garbage collection.
 
 mod access;
 pub mod collection;

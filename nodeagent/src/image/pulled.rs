@@ -1,5 +1,5 @@
-//! Images that this node pulled, and when they were used last: the only ones it may remove. An engine may serve other nodes,
-//! and people.
+//! Records the images that this node pulled and their last use. Only these may be removed, because other nodes and
+//! users may share the Docker daemon.
 
 use crate::runtime::ImageInfo;
 use jiff::Timestamp;
@@ -34,7 +34,7 @@ impl PulledImages {
         let read = std::fs::read(&file).ok().map(|text| serde_json::from_slice(&text));
         let known = match read {
             Some(Err(error)) => {
-                tracing::warn!(file = %file.display(), %error, "images that were pulled before are not known, they stay");
+                tracing::warn!(file = %file.display(), %error, "cannot read the record of pulled images; they will not be garbage collected");
                 BTreeMap::new()
             }
             Some(Ok(known)) => known,
@@ -52,7 +52,8 @@ impl PulledImages {
         self.lock().clone()
     }
 
-    /// Takes note of a pull. `before` is what the host had under that name: what was somebody else's stays so.
+    /// Records a pull. `before` is the image that had this name; if this node did not pull that one, it does not claim
+    /// the new one.
     pub fn pulled(&self, image: &ImageInfo, reference: &str, before: Option<&ImageInfo>, now: Timestamp) {
         let mut known = self.lock();
         if known.contains_key(&image.id) || before.is_some_and(|before| !known.contains_key(&before.id)) {
@@ -86,7 +87,7 @@ impl PulledImages {
         }
     }
 
-    /// What cannot be written is known until the agent ends; then the images stay.
+    /// If the write fails, the next agent does not know these images and never removes them.
     fn save(&self, known: &BTreeMap<String, Pulled>) {
         let write = || {
             std::fs::create_dir_all(self.file.parent().unwrap_or(&self.file))?;
@@ -95,7 +96,7 @@ impl PulledImages {
             std::fs::rename(&next, &self.file)
         };
         if let Err(error) = write() {
-            tracing::warn!(file = %self.file.display(), %error, "cannot remember which images were pulled");
+            tracing::warn!(file = %self.file.display(), %error, "cannot write the record of pulled images");
         }
     }
 }

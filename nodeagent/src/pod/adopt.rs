@@ -1,4 +1,4 @@
-//! Takes over what the runtime already has of a pod, so that an agent that starts again starts nothing twice.
+//! Adopts a pod's existing containers, so that a restarted agent starts nothing twice.
 
 use super::backoff::Backoff;
 use super::machine::Out;
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp, out: &mut Out) {
     state.adopted = true;
     let is_bare = found.iter().all(|f| f.observed.name == SANDBOX);
-    // What was made and never started is made again under the same name; the runtime clears it away.
+    // A container that was created but never started is recreated under the same name.
     found.retain(|f| f.observed.state != RunState::Created);
     found.sort_by_key(|f| std::cmp::Reverse(f.observed.attempt));
     adopt_sandbox(state, &found, out);
@@ -41,8 +41,8 @@ pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp,
     }
     let is_new = is_bare && state.containers.iter().all(|c| matches!(c.run, Run::Idle));
     if is_new && state.intent == Intent::Run && matches!(state.sandbox, Sandbox::Ready(_)) {
-        // The agent before this one may have died before the sandbox had its name servers and its place in the network. The
-        // same attempt finds the sandbox again and completes it.
+        // The previous agent may have crashed before it set up the sandbox's DNS and network rules. Repeating the
+        // attempt finds the sandbox and completes it.
         state.sandbox = Sandbox::Starting;
         out.push(Command::StartSandbox { attempt: state.sandbox_attempt });
     }

@@ -1,5 +1,5 @@
-//! How long a failing container waits before it is started again: at once after its first end, then 10 s doubling to
-//! five minutes; ten minutes of running make it new.
+//! Restart backoff: no delay after the first exit, then 10 s doubling up to five minutes. Ten minutes of running reset
+//! it.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-policy>
 
 use jiff::{SignedDuration, Timestamp};

@@ -1,4 +1,4 @@
-//! A container of a pod as the runtime is told to make it.
+//! Builds the runtime's sandbox and container specs from a pod.
 
 use super::definition;
 use super::env::DownwardValues;
@@ -15,7 +15,7 @@ use kubus_proto::unsupported::{self, Effect};
 /// Longest host name Linux takes.
 const HOSTNAME_LIMIT: usize = 63;
 
-/// Whom the containers of `pod` belong to.
+/// The owner of the containers of `pod`.
 pub fn owner(pod: &Pod) -> Owner {
     let meta = &pod.metadata;
     Owner {
@@ -47,7 +47,7 @@ pub fn hostname(pod: &Pod) -> String {
     name.trim_end_matches(['-', '.']).to_owned()
 }
 
-/// The domain that a pod with a subdomain is in, as the cluster's name servers answer for it.
+/// The DNS domain of a pod with a subdomain.
 pub(super) fn domain(pod: &Pod) -> String {
     let subdomain = spec(pod).subdomain.as_deref().filter(|s| !s.is_empty() && hostname_override(pod).is_none());
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
@@ -120,15 +120,15 @@ pub struct Start<'a> {
     pub mounts: Vec<BindMount>,
     /// Its mounts of volumes in memory.
     pub memory: Vec<MemoryMount>,
-    /// What the node is.
+    /// Node and pod values for the downward API.
     pub around: &'a DownwardValues,
-    /// Which system calls it may make, if not those that the engine allows.
+    /// Its seccomp profile; `None` for Docker's default.
     pub seccomp: Option<String>,
-    /// Container whose processes it is to see.
+    /// The container whose PID namespace it joins.
     pub processes_of: Option<String>,
 }
 
-/// The container to make.
+/// Builds the container's spec.
 pub fn build(start: Start<'_>) -> ContainerSpec {
     let Start { pod, container, env, .. } = start;
     let expanded = |list: &Option<Vec<String>>| -> Vec<String> {

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Containers and sandboxes being started at the same time on one node: an engine gets slower, not faster, with more.
+/// Concurrent container and sandbox starts per node. More make the Docker daemon slower.
 pub const STARTS_IN_FLIGHT: usize = 8;
 
 /// The node as its pods see it.
@@ -37,9 +37,9 @@ pub struct NodeContext {
 pub struct Context {
     /// Runs containers.
     pub runtime: Arc<dyn Runtime>,
-    /// Knows pods.
+    /// The API client.
     pub api: Arc<dyn NodeApi>,
-    /// Tells users.
+    /// Records events.
     pub recorder: Recorder,
     /// Finds images.
     pub images: ImageFetcher,
@@ -49,9 +49,9 @@ pub struct Context {
     pub node: NodeContext,
     /// Bounds starts.
     pub starts: Semaphore,
-    /// Leads pods to services.
+    /// Pod networking.
     pub network: Network,
-    /// How the API knows the pods that the node runs by itself.
+    /// The mirror pods of static pods.
     pub mirrors: Mirrors,
 }
 
@@ -88,7 +88,7 @@ impl Context {
         });
     }
 
-    /// What a pod's variables tell of the node.
+    /// The node and pod values for the downward API.
     pub fn downward_values(&self, sandbox: &SandboxInfo) -> DownwardValues {
         let pod_ip = if sandbox.ip.is_empty() { &self.node.host_ip } else { &sandbox.ip };
         let all = [pod_ip, &sandbox.ipv6].into_iter().filter(|ip| !ip.is_empty());

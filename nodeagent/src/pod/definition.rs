@@ -1,5 +1,5 @@
-//! What a container is made of: its name and its image. One that runs is started anew when another image is named, whatever
-//! the pod's policy. <https://kubernetes.io/docs/concepts/workloads/pods/#pod-update-and-replacement>
+//! A container's definition: its name and image. A change of the image restarts it, whatever the restart policy.
+//! <https://kubernetes.io/docs/concepts/workloads/pods/#pod-update-and-replacement>
 
 use super::backoff::Backoff;
 use super::machine::Out;
@@ -9,7 +9,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use std::sync::Arc;
 
-/// Hash of that. Whatever else a pod's spec may change does not concern a container that runs, or is applied to it.
+/// Hash of the definition. Other changes of a pod's spec either do not affect a running container or are applied in
+/// place.
 pub fn hash(container: &Container) -> String {
     let made_of = [container.name.as_str(), container.image.as_deref().unwrap_or_default()].join(" ");
     format!("{:x}", kubus_proto::names::fnv32a(made_of.as_bytes()))
@@ -20,8 +21,7 @@ pub(super) fn image(pod: &Pod, index: usize) -> String {
     container(pod, index).and_then(|container| container.image.clone()).unwrap_or_default()
 }
 
-/// Takes a newer object of the pod. Where it names another image, nothing counts that was learnt of the one before: neither
-/// what was found nor how long to wait after it failed.
+/// Applies a newer pod object. A changed image resets the container's image state and backoffs.
 pub(super) fn take(state: &mut PodState, pod: Arc<Pod>) {
     let old = std::mem::replace(&mut state.pod, pod);
     for (index, container) in state.containers.iter_mut().enumerate() {
@@ -30,14 +30,14 @@ pub(super) fn take(state: &mut PodState, pod: Arc<Pod>) {
         }
         (container.backoff, container.image_backoff) = (Backoff::default(), Backoff::default());
         (container.waiting, container.retry_at) = (None, None);
-        // What is being looked for comes with the name that it was looked for by.
+        // The result of a fetch in flight carries its image name, and is discarded then.
         if container.image != Image::InFlight {
             container.image = Image::Unknown;
         }
     }
 }
 
-/// Stops containers that are not made of what their pod's spec says now.
+/// Restarts containers whose definition changed.
 pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     let pod = state.pod.clone();
     for (index, (container, role)) in containers(&pod).enumerate() {

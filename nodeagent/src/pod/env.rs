@@ -24,7 +24,7 @@ pub struct Sources {
     pub tokens: BTreeMap<TokenNeed, String>,
     /// Claims of volumes.
     pub claims: BTreeMap<String, Option<Claimed>>,
-    /// Services that containers are told of.
+    /// Services that get environment variables.
     pub services: Vec<Service>,
 }
 
@@ -41,7 +41,7 @@ pub struct Needs {
     pub claims: BTreeSet<String>,
 }
 
-/// What a pod's variables tell of its node.
+/// Values for the downward API that are not in the pod object.
 #[derive(Clone, Debug, Default)]
 pub struct DownwardValues {
     /// Node's address.

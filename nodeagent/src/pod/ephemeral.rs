@@ -1,4 +1,4 @@
-//! Containers that are added to a pod that runs, to look into it: started once, waited for by nobody.
+//! Ephemeral containers: added to a running pod for debugging, started once and never waited for.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/ephemeral-containers/>
 
 use super::state::{ContainerState, PodState, Role, Run, spec};
@@ -9,7 +9,7 @@ pub fn all(pod: &Pod) -> impl Iterator<Item = &EphemeralContainer> {
     spec(pod).ephemeral_containers.iter().flatten()
 }
 
-/// One of them in the words of all other containers.
+/// Converts one to an ordinary container.
 pub fn as_container(added: &EphemeralContainer) -> Container {
     let it = added.clone();
     Container {

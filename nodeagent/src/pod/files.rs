@@ -1,5 +1,5 @@
-//! Files of a running pod's volumes follow what they are made of: ConfigMaps, Secrets, the pod's own labels and
-//! annotations, and tokens, which end.
+//! Keeps a running pod's volume files up to date with ConfigMaps, Secrets, its labels and annotations, and expiring
+//! tokens.
 
 use super::context::Context;
 use super::env::Sources;
@@ -28,7 +28,7 @@ pub fn differ(old: &Pod, new: &Pod) -> bool {
 /// A ConfigMap or Secret that the pod's volumes are made of.
 type Followed = (Key, watch::Receiver<Known>);
 
-/// Keeps the files of a pod true for ever. `made` has the pod once its volumes are there, and again when it has changed.
+/// Updates a pod's files until dropped. `made` receives the pod once its volumes exist, and again when it changes.
 pub async fn keep(context: Arc<Context>, mut made: watch::Receiver<Option<Arc<Pod>>>) {
     let Ok(Some(mut pod)) = made.wait_for(Option::is_some).await.map(|pod| pod.clone()) else { return pending().await };
     if !spec(&pod).volumes.iter().flatten().any(has_files) {
@@ -92,7 +92,7 @@ async fn write(context: &Context, pod: &Pod, sources: Sources) {
     for volume in spec(pod).volumes.iter().flatten().filter(|volume| has_files(volume) && is_present(&volume.name)) {
         match volumes::plan(pod, |other| other.name == volume.name, &sources, &downward) {
             Ok(planned) => plan.extend(planned),
-            Err(error) => tracing::debug!(%error, "a volume stays as it is"),
+            Err(error) => tracing::debug!(%error, "cannot update a volume; keeping its files"),
         }
     }
     let written = blocking(move || volumes::apply(&directory, &plan, ownership).map_err(|e| e.to_string())).await;

@@ -1,4 +1,4 @@
-//! Hooks of containers: what runs right after their start and right before their end.
+//! The postStart and preStop hooks of containers.
 //! <https://kubernetes.io/docs/concepts/containers/container-lifecycle-hooks/>
 
 use super::machine::{Out, after, named};
@@ -14,12 +14,12 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 pub enum Hook {
     /// Once the container's process was started.
     PostStart,
-    /// Before the container's process is told to end.
+    /// Before the container gets its stop signal.
     PreStop,
 }
 
 impl Hook {
-    /// What the container has to be done then.
+    /// The container's handler for this hook.
     pub fn of(self, container: &Container) -> Option<&LifecycleHandler> {
         let lifecycle = container.lifecycle.as_ref()?;
         match self {
@@ -43,7 +43,7 @@ pub(super) fn start(state: &PodState, index: usize, id: &str, hook: Hook, out: &
     true
 }
 
-/// Takes in what became of a hook of the container `id`.
+/// Handles the result of a hook of the container `id`.
 pub(super) fn handle_result(
     state: &mut PodState,
     id: &str,
@@ -55,7 +55,7 @@ pub(super) fn handle_result(
     let is_it = |run: &Run| matches!(run, Run::Running(Running { id: known, .. }) if known == id);
     let Some(index) = state.containers.iter().position(|c| is_it(&c.run)) else { return };
     let who = named(state, index);
-    // What went wrong may have secrets in it: it goes to the agent's log alone.
+    // The error may contain secrets, so it goes only to the agent's log.
     if result.is_err() {
         let (reason, message) = match hook {
             Hook::PostStart => ("FailedPostStartHook", "PostStartHook failed"),

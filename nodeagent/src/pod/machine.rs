@@ -1,7 +1,7 @@
-//! Every transition of a pod: `step(state, event, now)` folds an event into what is known and says what is to be done.
+//! A pod's state machine: `step(state, event, now)` applies an event and returns the commands to run.
 //!
-//! Commands follow from the state alone: whatever is under way is marked in it, so an event that comes twice, late or
-//! never (found by the next look at the runtime instead) leads to the same place.
+//! Commands depend only on the state, which marks whatever is in flight. So duplicate, late and lost events (which the
+//! next relist finds) all converge to the same result.
 
 use super::adopt;
 use super::definition;
@@ -25,7 +25,7 @@ const IMAGE_ERROR_SHOWN_S: i64 = 3;
 /// How long something that failed (sandbox, volumes, configuration) waits to be tried again, in seconds.
 const RETRY_S: i64 = 5;
 
-/// Commands being collected, with the earliest wish to be woken.
+/// Collects commands and the earliest wake-up time.
 #[derive(Default)]
 pub(super) struct Out {
     pub(super) commands: Vec<Command>,
@@ -75,7 +75,7 @@ pub(super) fn after(now: Timestamp, seconds: i64) -> Timestamp {
     now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-/// Folds `event` into `state` and says what is to be done.
+/// Applies `event` to `state` and returns the commands to run.
 pub fn step(mut state: PodState, event: Event, now: Timestamp) -> (PodState, Vec<Command>) {
     let mut out = Out::default();
     let finish = fold(&mut state, event, now, &mut out);
@@ -98,7 +98,7 @@ pub fn step(mut state: PodState, event: Event, now: Timestamp) -> (PodState, Vec
     (state, out.commands)
 }
 
-/// Takes in what happened; true when the pod's task is over.
+/// Applies an event; true when the pod's task is finished.
 fn fold(state: &mut PodState, event: Event, now: Timestamp, out: &mut Out) -> bool {
     match event {
         Event::Updated(pod) => {
@@ -147,7 +147,7 @@ fn fold(state: &mut PodState, event: Event, now: Timestamp, out: &mut Out) -> bo
             }
         }
         Event::Image { index, name, .. } if name != definition::image(&state.pod, index) => {
-            // The pod names another one by now, which is to be looked for.
+            // The spec names another image by now, which must be fetched.
             state.containers[index].image = Image::Unknown;
         }
         Event::Image { index, result, .. } => image(state, index, result, now, out),
@@ -171,11 +171,12 @@ fn fold(state: &mut PodState, event: Event, now: Timestamp, out: &mut Out) -> bo
     false
 }
 
-/// Ends a pod that the node cannot keep. One that ends already may only be hurried.
+/// Terminates a pod that the node cannot keep. For one that is already terminating, it can only shorten the grace
+/// period.
 fn condemn(state: &mut PodState, verdict: Verdict, grace_s: i64, now: Timestamp, out: &mut Out) {
     let ends = state.intent != Intent::Run || restart::wants(state).finished;
     if !ends {
-        // Of those that end with the host nobody needs to be told one by one.
+        // A node shutdown records no event per pod.
         if verdict.reason != "Terminated" {
             out.record(true, verdict.reason, verdict.message.clone(), None);
         }
@@ -186,7 +187,7 @@ fn condemn(state: &mut PodState, verdict: Verdict, grace_s: i64, now: Timestamp,
     }
 }
 
-/// A new sandbox means a new start of everything that is not done for good.
+/// After a sandbox is removed, every container that has not finished for good starts again.
 fn sandbox_removed(state: &mut PodState, out: &mut Out) {
     state.sandbox = Sandbox::None;
     state.sandbox_attempt += 1;
@@ -371,7 +372,7 @@ fn prepare(state: &mut PodState, wants: &Wants, now: Timestamp, out: &mut Out) {
     }
 }
 
-/// Brings one container nearer to its start: back-off, image, start.
+/// Advances one container towards its start: backoff, image, start.
 fn start(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) {
     if let Some(at) = state.containers[index].retry_at {
         if at > now {
@@ -419,7 +420,7 @@ fn start(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) {
     out.push(Command::StartContainer { index, attempt: container.attempt, sandbox, image, processes_of });
 }
 
-/// Whether a container that ended has to wait; says so in its state and, once, in an event.
+/// Whether an exited container is in backoff. Records that in its state and, once, in an event.
 pub(super) fn in_backoff(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) -> bool {
     let Run::Ended(ended) = &state.containers[index].run else { return false };
     let Some(until) = state.containers[index].backoff.until(ended.exit.finished_at).filter(|until| *until > now) else {

@@ -1,4 +1,4 @@
-//! What a pod's machine hears and what it asks for.
+//! The events and commands of a pod's state machine.
 
 use super::hook::Hook;
 use super::probe::{Kind, Outcome};
@@ -13,25 +13,25 @@ use std::sync::Arc;
 pub enum Event {
     /// The API has a newer object.
     Updated(Arc<Pod>),
-    /// The API has it no more; what is left may take so many seconds to stop.
+    /// The pod was deleted from the API.
     Vanished {
-        /// Seconds, where the API's last word had them.
+        /// Its last known deletion grace period.
         grace_s: Option<i64>,
     },
-    /// Everything the runtime has of the pod, told once before anything else is done.
+    /// The pod's existing containers, delivered once before anything is started.
     Adopted(Vec<Found>),
-    /// Directories and files are there, or why not.
+    /// The result of the volume setup.
     Volumes(Result<(), String>),
-    /// The sandbox runs, or why not.
+    /// The result of starting the sandbox.
     SandboxStarted(Result<SandboxInfo, String>),
-    /// A sandbox ended by itself or is not there any more.
+    /// A sandbox exited or disappeared.
     SandboxEnded {
         /// Container id.
         id: String,
     },
     /// A sandbox was removed, or could not be.
     SandboxRemoved(Result<(), String>),
-    /// The image of a container is there, or why not.
+    /// The result of an image fetch.
     Image {
         /// Which container.
         index: usize,
@@ -40,7 +40,7 @@ pub enum Event {
         /// What became of it.
         result: Result<Fetched, ImageFailure>,
     },
-    /// A container was started, or why not.
+    /// The result of a container start.
     Started {
         /// Which container.
         index: usize,
@@ -56,7 +56,7 @@ pub enum Event {
         /// Its termination message.
         message: String,
     },
-    /// A container is not there any more.
+    /// A container disappeared.
     Lost {
         /// Container id.
         id: String,
@@ -79,16 +79,16 @@ pub enum Event {
         /// What became of it.
         result: Result<(), String>,
     },
-    /// Nothing of the pod is left in the runtime, or why something is.
+    /// The result of removing the pod from the runtime.
     Removed(Result<(), String>),
     /// The node cannot keep the pod.
     Condemned {
-        /// What its user is told.
+        /// The reason and message for its status.
         verdict: Verdict,
         /// Seconds its containers get at most.
         grace_s: i64,
     },
-    /// The time asked for has come.
+    /// The requested wake-up time has come.
     Tick,
 }
 
@@ -110,7 +110,7 @@ pub struct Fetched {
     pub message: String,
 }
 
-/// An image that could not be had.
+/// An image fetch failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageFailure {
     /// `ErrImagePull`, `ErrImageNeverPull`, `InvalidImageName`, `ImageInspectError`.
@@ -122,30 +122,30 @@ pub struct ImageFailure {
 /// A container that could not be started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartFailure {
-    /// Nothing was made: `CreateContainerConfigError`, `CreateContainerError`.
+    /// Nothing was created: `CreateContainerConfigError`, `CreateContainerError`.
     Create {
         /// Why it waits.
         reason: &'static str,
         /// For a human.
         message: String,
     },
-    /// The container is there and its process is not.
+    /// The container was created, but its process failed to start.
     Run {
         /// Container id.
         id: String,
-        /// Exit code the engine gave it.
+        /// Exit code that the runtime reports.
         exit_code: i32,
         /// For a human.
         message: String,
     },
 }
 
-/// What is to be done.
+/// An action that the state machine requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Make directories and files.
+    /// Set up the volumes.
     PrepareVolumes,
-    /// Make the sandbox.
+    /// Create and start the sandbox.
     StartSandbox {
         /// Counts up with each new sandbox.
         attempt: u32,
@@ -154,7 +154,7 @@ pub enum Command {
     RemoveSandbox {
         /// Container id.
         id: String,
-        /// No other one follows: what the pod has in its emptyDir volumes goes too.
+        /// No new sandbox follows, so the emptyDir volumes are removed too.
         is_last: bool,
     },
     /// Find or pull the image of a container.
@@ -162,7 +162,7 @@ pub enum Command {
         /// Which container.
         index: usize,
     },
-    /// Make and start a container.
+    /// Create and start a container.
     StartContainer {
         /// Which container.
         index: usize,
@@ -172,10 +172,10 @@ pub enum Command {
         sandbox: SandboxInfo,
         /// What it runs.
         image: ImageInfo,
-        /// Container whose processes it is to see.
+        /// The container whose PID namespace it joins.
         processes_of: Option<String>,
     },
-    /// Give a container that runs what its pod's spec says.
+    /// Apply the spec's resources to a running container.
     Resize {
         /// Which container.
         index: usize,
@@ -211,7 +211,7 @@ pub enum Command {
         /// `SIGTERM`, `SIGKILL`, …
         signal: String,
     },
-    /// Remove a dead container nobody needs.
+    /// Remove an exited container that is no longer needed.
     RemoveContainer {
         /// Container id.
         id: String,
@@ -222,13 +222,13 @@ pub enum Command {
     DeleteFromApi,
     /// Record an event on the pod.
     Record(Record),
-    /// Send [`Event::Tick`] at this moment, instead of any earlier wish.
+    /// Send [`Event::Tick`] at this time, replacing any earlier request.
     WakeAt(Timestamp),
     /// The pod is no more; its task ends.
     Finish,
 }
 
-/// An event of the pod, for its user.
+/// A Kubernetes Event to record for the pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Something is wrong.

@@ -1,4 +1,4 @@
-//! A pod on this node: what is known of it, what happens next, what is reported, and the task that acts.
+//! Pods on this node: their state, state machine and status, and the task that runs each one.
 
 pub(crate) mod admission;
 pub mod adopt;

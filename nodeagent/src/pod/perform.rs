@@ -1,4 +1,4 @@
-//! Carries out a pod's commands; each gives the events that came of it.
+//! Executes a pod's commands; each returns the resulting event.
 
 mod removal;
 
@@ -26,10 +26,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// How long services may take to lead to others before a pod ends all the same.
+/// The longest that a terminating pod waits to be removed from its Services.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a pod that the node runs by itself waits for its place in the network: without the API nobody knows the rules.
+/// How long a static pod waits for its network rules, which are unknown without the API server.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Looks up what `needs` names in the namespace of `pod`.
@@ -67,7 +67,7 @@ pub(super) async fn sources(context: &Context, pod: &Pod, needs: Needs) -> Resul
     Ok(sources)
 }
 
-/// Services that containers of `pod` are told of.
+/// The Services that get environment variables in the containers of `pod`.
 async fn services(context: &Context, pod: &Pod) -> Result<Vec<Service>, ApiFailure> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let is_told_more = namespace != service_links::API_NAMESPACE && spec(pod).enable_service_links != Some(false);
@@ -122,7 +122,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         Ok(()) => context.runtime.start_sandbox(&spec).await.map_err(|e| e.to_string()),
         Err(error) => Err(error),
     };
-    // What follows is not the engine's work, and must not hold up the starts of others.
+    // The rest does not involve the Docker daemon and must not delay other starts.
     drop(permit);
     if let Some(sandbox) = started.as_ref().ok().filter(|_| !spec.host_network) {
         let joining = async {
@@ -132,7 +132,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
             );
         };
         if context.mirrors.is_static(uid(pod)) {
-            // It runs without the API too, and has its place as soon as the rules are known.
+            // A static pod runs without the API server, and gets its rules once they are known.
             let _ = tokio::time::timeout(JOIN_TIMEOUT, joining).await;
         } else {
             joining.await;
@@ -161,8 +161,8 @@ async fn limit_pod(context: &Context, pod: &Pod) -> Result<(), String> {
     Ok(())
 }
 
-/// Signals a container. The first that ends of a pod that is deleted is told so once services lead to others, so that a program
-/// that stops listening at once fails nobody.
+/// Signals a container. In a deleted pod the first signal waits until Services no longer route to it, so that a server
+/// that stops listening at once drops no requests.
 pub async fn signal(context: &Context, pod: &Pod, id: &str, signal: &str, drained: &OnceCell<()>) -> Event {
     if signal != "SIGKILL" && pod.metadata.deletion_timestamp.is_some() {
         let grace_s = u64::try_from(pod.metadata.deletion_grace_period_seconds.unwrap_or_default()).unwrap_or_default();
@@ -202,7 +202,7 @@ fn field_path(pod: &Pod, index: usize, name: &str) -> String {
     format!("spec.{}{{{name}}}", role.list())
 }
 
-/// Who the pod's images are asked for as.
+/// The credentials from the pod's `imagePullSecrets`.
 pub(super) async fn logins(context: &Context, pod: &Pod) -> Logins {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let (mut logins, mut missing) = (Logins::default(), Vec::new());
@@ -269,7 +269,7 @@ async fn try_start(
     let seccomp = seccomp::profile(context, pod, container).await.map_err(config)?;
     let mut sources = sources(context, pod, env::needs(container)).await.map_err(|e| config(e.to_string()))?;
     sources.services = match services(context, pod).await {
-        // What the node runs by itself runs without the API too.
+        // Static pods also run without the API server.
         Err(ApiFailure::Unavailable(_)) if context.mirrors.is_static(uid(pod)) => Vec::new(),
         found => found.map_err(|e| config(e.to_string()))?,
     };
@@ -337,7 +337,7 @@ fn mounts(
             }
             std::fs::File::create(&log)?.set_permissions(std::fs::Permissions::from_mode(0o666))
         };
-        make().map_err(|e| format!("cannot make the termination log: {e}"))?;
+        make().map_err(|e| format!("cannot create the termination log: {e}"))?;
         mounts.push(BindMount {
             source: log.display().to_string(),
             part: String::new(),
@@ -355,7 +355,7 @@ pub async fn found(context: &Context, pod: &Pod, observed: Observed) -> Found {
     Found { observed, message }
 }
 
-/// Looks at a container the runtime has news of.
+/// Inspects a container after a runtime event.
 pub async fn look(context: &Context, pod: &Pod, id: &str, sandbox: bool) -> Event {
     let result = context.runtime.inspect(id).await;
     match result {
@@ -375,7 +375,7 @@ pub async fn look(context: &Context, pod: &Pod, id: &str, sandbox: bool) -> Even
     }
 }
 
-/// Containers (and whether each is the sandbox) that are taken to run and of which `listed` says otherwise.
+/// Containers that the state has as running but `listed` does not, and whether each is the sandbox.
 pub fn doubtful(state: &PodState, listed: &[Listed]) -> Vec<(String, bool)> {
     let runs = |id: &str| listed.iter().any(|l| l.id == id && l.running);
     let containers = state.containers.iter().filter_map(|c| match &c.run {
@@ -389,7 +389,7 @@ pub fn doubtful(state: &PodState, listed: &[Listed]) -> Vec<(String, bool)> {
     containers.chain(sandbox).collect()
 }
 
-/// Gives a container that runs the resources its pod's spec says.
+/// Applies the resources in the pod's spec to a running container.
 pub async fn resize(context: &Context, pod: &Pod, index: usize, id: &str) -> Event {
     // The result is recorded as an event.
     let _ = try_resize(context, pod, index, id).await;

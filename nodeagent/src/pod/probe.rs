@@ -1,4 +1,4 @@
-//! Probes of containers that run: when each is due, what its results add up to, and what follows from that.
+//! Schedules probes, counts their results against the thresholds, and acts on failures.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#container-probes>
 
 use super::machine::{Out, after, named};
@@ -9,15 +9,15 @@ use super::stop;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Probe};
 
-/// Seconds between two probes where the probe does not say.
+/// Default `periodSeconds`.
 const DEFAULT_PERIOD_S: i64 = 10;
-/// Failures in a row that count where the probe does not say.
+/// Default `failureThreshold`.
 const DEFAULT_FAILURES: u32 = 3;
 
 /// What a probe is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Whether the program has started; the others wait for it.
+    /// Whether the application has started; the other probes wait for it.
     Startup,
     /// Whether it still works; if not, the container is started again.
     Liveness,
@@ -45,16 +45,16 @@ impl Kind {
     }
 }
 
-/// What became of one try.
+/// The result of one probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The container is fine.
     Success,
-    /// It is, but its user should know of something.
+    /// It succeeded with a warning.
     Warning(String),
     /// It is not.
     Failure(String),
-    /// The probe itself could not be made, which says nothing of the container.
+    /// The probe could not be run, which counts as neither success nor failure.
     Error(String),
 }
 
@@ -70,9 +70,9 @@ pub struct Tracker {
     /// Not before this moment; none before the first try.
     next_at: Option<Timestamp>,
     in_flight: bool,
-    /// The last result and how often it came in a row.
+    /// The last result and its consecutive count.
     row: (bool, u32),
-    /// What the results add up to, once there are enough.
+    /// The probe's state, once a threshold was reached.
     verdict: Option<bool>,
 }
 
@@ -93,7 +93,7 @@ impl Tracker {
         }
     }
 
-    /// Takes in a result; true when the verdict is a new one.
+    /// Counts a result; true if the state changed.
     fn count(&mut self, success: bool) -> bool {
         self.row = if self.row.0 == success { (success, self.row.1 + 1) } else { (success, 1) };
         let needed = if success { self.success_threshold } else { self.failure_threshold };
@@ -120,7 +120,7 @@ impl Probes {
         self.0.iter().find(|t| t.kind == kind).is_none_or(|t| t.verdict == Some(true))
     }
 
-    /// Whether the program has started.
+    /// Whether the application has started.
     pub fn started(&self) -> bool {
         self.holds(Kind::Startup)
     }
@@ -130,7 +130,7 @@ impl Probes {
         self.started() && self.holds(Kind::Readiness)
     }
 
-    /// Takes over what an agent before this one had found out.
+    /// Restores the results that a previous agent reported.
     pub fn resume(&mut self, started: bool, ready: bool) {
         for tracker in &mut self.0 {
             let known = match tracker.kind {
@@ -143,7 +143,7 @@ impl Probes {
     }
 }
 
-/// Makes the probes that are due. A pod that is to end is only asked whether it still serves.
+/// Starts the probes that are due. A terminating pod gets only readiness probes.
 pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     let Sandbox::Ready(network) = state.sandbox.clone() else { return };
     let ends = state.intent != Intent::Run;
@@ -175,7 +175,7 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     }
 }
 
-/// Takes in what became of a probe of the container `id`.
+/// Handles the result of a probe of the container `id`.
 pub(super) fn handle_result(
     state: &mut PodState,
     id: &str,

@@ -7,7 +7,7 @@ use super::stop;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 
-/// Gives running containers what their pod's spec says now.
+/// Resizes running containers whose resources differ from the pod's spec.
 pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     let pod = state.pod.clone();
     for (index, (container, _)) in containers(&pod).enumerate() {
@@ -24,7 +24,7 @@ pub(super) fn run(state: &mut PodState, now: Timestamp, out: &mut Out) {
     }
 }
 
-/// Whether the container wants to be started anew for a change of what has changed.
+/// Whether the container's `resizePolicy` requires a restart for this change.
 fn needs_restart(container: &Container, before: Option<&ResourceRequirements>) -> bool {
     let amounts = |resources: Option<&ResourceRequirements>, name: &str| {
         let of = |list: Option<&std::collections::BTreeMap<_, _>>| list.and_then(|l| l.get(name)).cloned();

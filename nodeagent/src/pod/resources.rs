@@ -56,7 +56,7 @@ fn settings(cpu_request_milli: i64, limit: impl Fn(&'static str) -> Option<Quant
     }
 }
 
-/// How gladly the kernel kills a container, after
+/// A container's OOM score adjustment:
 /// <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#node-out-of-memory-behavior>.
 fn oom_score(pod: &Pod, container: &Container, node_memory_bytes: i64) -> i64 {
     match class(pod) {

@@ -78,7 +78,7 @@ fn init_failed(state: &PodState, index: usize) -> bool {
     *role == Role::Init && failed && ended_for_good(state, index)
 }
 
-/// Whether those after it must wait: its hook, which runs right after its start, may prepare something for them.
+/// Whether later containers must wait for this one's postStart hook, which may prepare something for them.
 fn holds_up(state: &PodState, index: usize) -> bool {
     let container = containers(&state.pod).nth(index).map(|(container, _)| container);
     let has_hook = container.is_some_and(|c| Hook::PostStart.of(c).is_some());

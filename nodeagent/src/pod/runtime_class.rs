@@ -1,4 +1,4 @@
-//! Which of the engine's runtimes a pod gets: the one that its RuntimeClass names.
+//! Resolves a pod's RuntimeClass to a Docker runtime.
 //! <https://kubernetes.io/docs/concepts/containers/runtime-class/>
 
 use super::state::spec;
@@ -11,8 +11,8 @@ pub fn named(pod: &Pod) -> Option<&str> {
     spec(pod).runtime_class_name.as_deref().filter(|name| !name.is_empty())
 }
 
-/// The runtime for a new sandbox of `pod`, empty for the engine's own choice. A pod whose class cannot be had gets none
-/// at all: it may be one that must not come near the host's kernel.
+/// The runtime for a new sandbox of `pod`; empty for Docker's default. An unreadable class is an error, because the pod
+/// may need isolation from the host's kernel.
 pub async fn handler(api: &dyn NodeApi, pod: &Pod) -> Result<String, String> {
     match named(pod) {
         Some(name) => handler_of(name, api.runtime_class(name).await),

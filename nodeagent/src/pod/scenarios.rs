@@ -1,4 +1,4 @@
-//! Stories of single pods, told to the machine event by event with a clock of their own.
+//! Scenarios of single pods, fed to the state machine event by event with a fake clock.
 
 use super::definition;
 use super::machine::step;
@@ -145,7 +145,7 @@ impl Story {
     }
 }
 
-/// The messages among `commands` that the pod's user is told.
+/// The messages of the events that `commands` record.
 fn told(commands: &[Command]) -> Vec<String> {
     let message = |command: &Command| match command {
         Command::Record(record) => Some(format!("{} {}", record.reason, record.message)),
@@ -558,7 +558,7 @@ fn nothing_is_started_twice_whatever_is_heard() {
             if random.random_bool(0.05) {
                 answers.push(Event::SandboxEnded { id: format!("{SANDBOX}-{}", story.state.sandbox_attempt) });
             }
-            // Ends may be heard of again, much later.
+            // An exit may be reported again much later.
             if let Some(old) = heard.choose(&mut random).filter(|_| random.random_bool(0.2)) {
                 answers.push(old.clone());
             }

@@ -1,16 +1,16 @@
-//! Which system calls a container may make: <https://kubernetes.io/docs/tutorials/security/seccomp/>.
+//! Seccomp profiles: <https://kubernetes.io/docs/tutorials/security/seccomp/>.
 //!
-//! A container that says nothing gets the engine's own profile, as with the kubelet's `--seccomp-default`.
+//! A container without one gets Docker's default profile, as with the kubelet's `--seccomp-default`.
 
 use super::context::Context;
 use super::state::spec;
 use super::volumes;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-/// Folder of the node's own profiles in the agent's data directory.
+/// The directory of `Localhost` profiles in the agent's data directory.
 const DIRECTORY: &str = "seccomp";
 
-/// The profile of a container in the engine's words; none for the engine's own.
+/// A container's profile as a Docker option; `None` for the default.
 pub(super) async fn profile(context: &Context, pod: &Pod, container: &Container) -> Result<Option<String>, String> {
     let own = container.security_context.as_ref().and_then(|s| s.seccomp_profile.as_ref());
     let shared = spec(pod).security_context.as_ref().and_then(|s| s.seccomp_profile.as_ref());

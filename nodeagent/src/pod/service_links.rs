@@ -1,10 +1,10 @@
-//! Variables that tell a container where services are, as they were when it started.
+//! Service environment variables, fixed when a container starts.
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#environment-variables>
 
 use crate::network::frontend::protocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 
-/// Where the API's own service is; every container is told of it.
+/// The namespace of the API's own Service, which every container gets variables for.
 pub const API_NAMESPACE: &str = "default";
 /// Its name.
 const API_SERVICE: &str = "kubernetes";

@@ -1,4 +1,4 @@
-//! What is known of a pod on this node.
+//! The state of a pod on this node.
 
 use super::backoff::Backoff;
 use super::ephemeral;
@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
-/// Seconds a pod gets to stop where its spec does not say.
+/// Default termination grace period in seconds.
 pub const DEFAULT_GRACE_S: i64 = 30;
 
 /// A pod on this node.
@@ -29,11 +29,11 @@ pub struct PodState {
     pub sandbox_attempt: u32,
     /// Init containers in order, then app containers in order, then ephemeral ones as they came.
     pub containers: Vec<ContainerState>,
-    /// Why the pod ended other than by its containers.
+    /// Why the pod failed, if not because of its containers.
     pub verdict: Option<Verdict>,
     /// Removal of everything the runtime has of it.
     pub removal: Removal,
-    /// Whether what the runtime has of it was looked at.
+    /// Whether its existing containers have been adopted.
     pub adopted: bool,
 }
 
@@ -54,13 +54,13 @@ pub enum Intent {
 /// Why a pod is to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// It has a deletion time; the API waits for us.
+    /// It has a deletion timestamp, and the API server waits for the node.
     Deleted,
     /// It is not in the API any more.
     Vanished,
     /// It failed as a whole, see [`PodState::verdict`].
     Failed,
-    /// The API says that it ended.
+    /// The API has it in a terminal phase.
     Settled,
 }
 
@@ -71,7 +71,7 @@ pub struct Verdict {
     pub reason: &'static str,
     /// For a human.
     pub message: String,
-    /// The node ended it for reasons of its own.
+    /// The node terminated it for its own reasons; sets `DisruptionTarget`.
     pub disrupted: bool,
 }
 
@@ -116,7 +116,7 @@ pub enum Sandbox {
     Starting,
     /// Runs.
     Ready(SandboxInfo),
-    /// Ended by itself; the pod's containers must go before a new one is made.
+    /// Exited; the pod's containers must stop before a new one is created.
     Dead {
         /// Container id.
         id: String,
@@ -175,7 +175,7 @@ pub struct ContainerState {
     pub image: Image,
     /// What it does.
     pub run: Run,
-    /// How often it was started before the present (or, if there is none yet, the next) run.
+    /// Restart count of the current run, or of the next one if there is none.
     pub attempt: u32,
     /// How the run before ended.
     pub last: Option<Ended>,
@@ -189,7 +189,7 @@ pub struct ContainerState {
     pub retry_at: Option<Timestamp>,
     /// Its probes, as each run begins with them.
     pub probes: Probes,
-    /// What its next run is given of the node.
+    /// The resources for its next run.
     pub resources: Option<ResourceRequirements>,
 }
 
@@ -246,15 +246,15 @@ pub struct Running {
     pub started_at: Timestamp,
     /// What it runs.
     pub image: ImageInfo,
-    /// Hash of its name and its image's; empty where an agent made it that did not say.
+    /// Hash of its definition; empty if an older agent created it.
     pub hash: String,
     /// Whether it is being stopped.
     pub stop: Option<Stop>,
-    /// Whether its hook for the time after its start is under way: it does not count as running before that ends.
+    /// Its postStart hook is running; until that ends it does not count as running.
     pub post_start: bool,
-    /// How it fares.
+    /// Its probe state.
     pub probes: Probes,
-    /// What it was given of the node.
+    /// The resources that it was given.
     pub resources: Option<ResourceRequirements>,
 }
 
@@ -280,15 +280,15 @@ impl Running {
 /// A container that is being stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stop {
-    /// When it was asked to be gone; a later wish counts only if it is shorter.
+    /// The requested deadline; a later request counts only if it is earlier.
     pub wanted_by: Timestamp,
     /// When it is killed.
     pub kill_at: Timestamp,
     /// When it was killed.
     pub killed_at: Option<Timestamp>,
-    /// Its hook for the time before its end is under way; it is told to end after that.
+    /// Its preStop hook is running; the stop signal follows.
     pub pre_stop: bool,
-    /// The node stops it to start it anew.
+    /// The node stops it in order to restart it.
     pub replaced: bool,
 }
 
@@ -303,9 +303,9 @@ pub struct Ended {
     pub exit: Exit,
     /// `Completed`, `Error`, `OOMKilled`, `ContainerCannotRun`, …
     pub reason: String,
-    /// What it left in its termination message, or what the engine said.
+    /// Its termination message, or the runtime's error.
     pub message: String,
-    /// The node stopped it to start it anew: its exit code does not count.
+    /// The node stopped it in order to restart it, so its exit code does not count.
     pub replaced: bool,
 }
 
@@ -325,7 +325,7 @@ impl Ended {
         Self { id, image, exit, reason: reason.to_owned(), message, replaced: false }
     }
 
-    /// Of a container that is not there any more, though it should be.
+    /// For a container that disappeared.
     pub fn lost(id: String, image: ImageInfo, now: Timestamp) -> Self {
         Self {
             id,
@@ -392,7 +392,7 @@ pub fn container(pod: &Pod, index: usize) -> Option<Cow<'_, Container>> {
     }
 }
 
-/// Every lasting container of a pod in the order of [`PodState::containers`].
+/// The init and app containers of a pod, in the order of [`PodState::containers`].
 pub fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, Role)> {
     let spec = spec(pod);
     let inits = spec.init_containers.iter().flatten().map(|c| {

@@ -1,4 +1,4 @@
-//! The status a pod's state amounts to: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
+//! Computes a pod's status from its state: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
 use super::definition;
 use super::restart;
@@ -68,8 +68,8 @@ fn is_end(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
-/// Whether the API must not hear yet that the pod has ended: others take its place and its volumes then, and must find no
-/// process of it there. What the API says already is not taken back.
+/// Whether the terminal phase must be withheld because containers still run: a replacement pod would take over its
+/// volumes. A phase that was already reported is not retracted.
 fn lingers(state: &PodState, before: &PodStatus) -> bool {
     let is_told = is_end(state.api_phase()) || before.phase.as_deref().is_some_and(is_end);
     !is_told && state.containers.iter().any(ContainerState::is_live)
@@ -104,7 +104,7 @@ pub fn phase(state: &PodState) -> &'static str {
         return if state.api_phase() == "Succeeded" { "Succeeded" } else { "Failed" };
     }
     match by_containers(state) {
-        // One that never got to its work ends too: a Job would wait for that for ever.
+        // A pod that was stopped before it ran must fail too, or its Job would wait forever.
         "Pending" | "Running" if stopped_for_good(state) => "Failed",
         phase => phase,
     }
@@ -217,7 +217,7 @@ fn wait(reason: &str, message: &str) -> ApiState {
 }
 
 fn terminated_state(ended: &Ended) -> ApiState {
-    // What could not be started has its end for a start, as kubelet told it of Docker's containers.
+    // As in the kubelet with Docker, a container that could not run starts at its exit time.
     let cannot_run = ended.reason == "ContainerCannotRun";
     let started_at = ended.exit.started_at.or(cannot_run.then_some(ended.exit.finished_at));
     ApiState {
@@ -252,7 +252,7 @@ fn conditions(state: &PodState, status: &PodStatus, before: &PodStatus, now: Tim
     };
     let ready: Verdict = match done {
         Some(reason) => (false, Some(reason), None),
-        // Its processes are told to end, whatever else the API must not hear yet: services lead nobody there any more.
+        // It is being terminated, so Services must stop routing to it even while the phase is withheld.
         None if state.verdict.is_some() => (false, Some("PodFailed"), None),
         None if unready.is_empty() => (true, None, None),
         None => (

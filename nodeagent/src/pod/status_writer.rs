@@ -1,4 +1,4 @@
-//! Which status has to be written to the API and as what patch.
+//! Decides when a pod's status must be written, and builds the patch.
 
 use super::status::{BY_NODE, DISRUPTED, TRANSIENT_CONDITIONS};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -16,8 +16,8 @@ fn revision(pod: &Pod) -> u64 {
 }
 
 impl StatusWriter {
-    /// Takes note of what the API has. A newer object somebody else wrote may lack what was written; an older one, on
-    /// its way while we wrote, tells nothing.
+    /// Observes the stored pod. A newer version by another writer may lack our status; an older one, in flight during
+    /// our write, is ignored.
     pub fn seen(&mut self, pod: &Pod) {
         let revision = revision(pod);
         if revision > self.revision {
@@ -30,15 +30,15 @@ impl StatusWriter {
         }
     }
 
-    /// Takes note that `status` was written, giving `pod`, which has no revision where it is gone.
+    /// Records that `status` was written. `pod` is the response, without a revision if the pod is gone.
     pub fn wrote(&mut self, status: PodStatus, pod: &Pod) {
         let revision = revision(pod);
-        // The answer may come after the news of what somebody else made of it. That was compared with what was written
-        // before, so it is written once more.
+        // The response may arrive after the watch event of a later write. That event was compared with the previous
+        // status, so write again.
         let is_overtaken = revision > 0 && revision < self.revision;
         if revision > 0 {
-            // Also where it is lower: what a restored backup has is of old revisions, and a write that changes nothing leaves
-            // them. Each of its answers would seem overtaken, and be followed by another write for ever.
+            // Accept a lower revision too: a restored backup has old ones, and a no-op write keeps them. Every response
+            // would otherwise look overtaken and cause another write.
             self.revision = revision;
         }
         self.written = Some(status).filter(|_| !is_overtaken);
@@ -49,8 +49,7 @@ impl StatusWriter {
         self.written.as_ref() != Some(status)
     }
 
-    /// Whether what `status` has and what was written has not is no news to anybody who waits: the address of a pod
-    /// that does not run yet, the state of its sandbox.
+    /// Whether the write can be delayed: the pod is not ready, and only its IP or its sandbox condition changed.
     pub fn can_wait(&self, status: &PodStatus) -> bool {
         let brief = |status: &PodStatus| {
             let mut status = status.clone();
@@ -63,8 +62,8 @@ impl StatusWriter {
         !ready && self.written.as_ref().is_some_and(|written| brief(written) == brief(status))
     }
 
-    /// The patch that makes `status` the API's; `api` is what the API has. Conditions merge by type, so those of others
-    /// stay; addresses merge by value, so old ones are named to go. The uid keeps it from a namesake.
+    /// The patch from `api`, the stored status, to `status`. Conditions merge by type, so those of other writers stay;
+    /// IPs merge by value, so old ones are deleted explicitly. The uid guards against a recreated pod.
     pub fn patch(&self, status: &PodStatus, api: &PodStatus, uid: &str) -> Value {
         let mut body = json!(status);
         for key in ["reason", "message", "podIP", "hostIP"] {
@@ -80,7 +79,7 @@ impl StatusWriter {
             });
             for condition in conditions.iter_mut() {
                 for key in ["reason", "message"] {
-                    // What holds now may have no reason where what held before had one.
+                    // Clear the previous state's reason and message.
                     if condition.get(key).is_none() {
                         condition[key] = Value::Null;
                     }

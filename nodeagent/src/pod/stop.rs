@@ -1,4 +1,4 @@
-//! The end of a pod: SIGTERM, its grace period, SIGKILL, removal from the runtime, removal from the API.
+//! Pod termination: SIGTERM, the grace period, SIGKILL, then removal from the runtime and the API.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>
 
 use super::hook::{self, Hook};
@@ -9,17 +9,17 @@ use super::state::{Cause, ContainerState, Intent, PodState, Removal, Role, Run, 
 use crate::runtime::SandboxInfo;
 use jiff::Timestamp;
 
-/// A killed container whose end was not heard of is killed again after so many seconds.
+/// Seconds before SIGKILL is repeated for a container whose exit was not observed.
 const KILL_AGAIN_S: i64 = 10;
 /// Seconds between SIGTERM and SIGKILL for a container whose hook took all of its grace period.
 const LEAST_GRACE_S: i64 = 2;
 
-/// Volumes that are being made hold up the removal of their pod for so many seconds beyond its grace period, and no longer: a
-/// disk may never answer. What is written after that the next agent removes.
+/// Seconds past the grace period that a volume setup in flight may delay the removal; a disk may hang forever. The next
+/// agent removes anything written later.
 const VOLUMES_S: i64 = 5;
 
-/// Makes up the mind to end the pod. A later wish may only shorten the grace period; a pod that vanished from the API
-/// stays vanished, and one that is deleted is not taken for one that merely ended.
+/// Marks the pod for termination. A later call can only shorten the grace period. `Vanished` takes precedence over
+/// `Deleted`, and that over the other causes.
 pub(super) fn intend(state: &mut PodState, cause: Cause, kill_at: Timestamp) {
     state.intent = match state.intent {
         Intent::Run => Intent::Stop { kill_at, cause },
@@ -37,7 +37,7 @@ pub(super) fn intend(state: &mut PodState, cause: Cause, kill_at: Timestamp) {
 
 /// Does what is left to do for a pod that is to end.
 pub(super) fn stop(state: &mut PodState, kill_at: Timestamp, cause: Cause, now: Timestamp, out: &mut Out) {
-    // Whatever is still being made, on the disk too, would outlive its removal.
+    // A sandbox or volume that is still being created would outlive the removal.
     if !containers(state, kill_at, now, out) || state.sandbox == Sandbox::Starting {
         return;
     }
@@ -66,8 +66,8 @@ fn remove(state: &mut PodState, out: &mut Out) {
     out.push(Command::RemovePod);
 }
 
-/// Whether the node ended the pod for want of something. It gets back all that the pod had, its logs too: nothing else
-/// would free a disk. An agent that started since then knows it from the API.
+/// Whether the pod was evicted. Everything is then removed, including its logs, or no disk space would be freed. A
+/// restarted agent learns this from the API.
 fn is_evicted(state: &PodState) -> bool {
     let told = state.pod.status.as_ref().and_then(|status| status.reason.as_deref());
     state.verdict.as_ref().map(|verdict| verdict.reason).or(told) == Some("Evicted")
@@ -131,7 +131,7 @@ pub(super) fn begin(
     state.containers[index].run = Run::Running(running);
 }
 
-/// Stops a container to start it anew, whatever the pod's policy.
+/// Stops a container in order to restart it, whatever the restart policy.
 pub(super) fn replace(state: &mut PodState, index: usize, message: String, now: Timestamp, out: &mut Out) {
     begin(state, index, after(now, state.grace_s()), message, now, out);
     if let Run::Running(Running { stop: Some(stop), .. }) = &mut state.containers[index].run {
@@ -139,7 +139,7 @@ pub(super) fn replace(state: &mut PodState, index: usize, message: String, now: 
     }
 }
 
-/// Tells a container to end once its hook is over, however long that took.
+/// Sends the stop signal after the preStop hook, however long that took.
 pub(super) fn signal(state: &mut PodState, index: usize, now: Timestamp, out: &mut Out) {
     let Run::Running(running) = &state.containers[index].run else { return };
     let signal = stop_signal(state, index, running);
@@ -157,7 +157,7 @@ fn stop_signal(state: &PodState, index: usize, running: &Running) -> String {
     given.or(Some(running.image.stop_signal.clone())).filter(|s| !s.is_empty()).unwrap_or_else(|| "SIGTERM".to_owned())
 }
 
-/// Kills what is being stopped and has had its time.
+/// Kills the stopping containers whose grace period has expired.
 pub(super) fn advance(state: &mut PodState, now: Timestamp, out: &mut Out) {
     for index in 0..state.containers.len() {
         let Run::Running(Running { stop: Some(stop), .. }) = &state.containers[index].run else { continue };

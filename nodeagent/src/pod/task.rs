@@ -1,4 +1,4 @@
-//! The task of one pod: hears events, asks the machine, has its commands carried out, writes its status.
+//! The task of one pod: feeds events to the state machine, executes its commands and writes the status.
 
 mod resizes;
 
@@ -34,24 +34,24 @@ const INBOX_LIMIT: usize = 256;
 /// First and last pause before a failed write is tried again.
 const RETRY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
-/// How long a change that can wait for the next one waits: each write is a commit of the cluster's.
+/// How long a non-urgent status change waits for the next one, since each write is a Raft commit.
 const HOLD: Duration = Duration::from_millis(250);
 
-/// What a pod's task hears from others.
+/// A message to a pod's task.
 #[derive(Clone, Debug)]
 pub enum Notice {
     /// Straight to the machine.
     Event(Event),
-    /// The runtime has news of a container.
+    /// The runtime reported an event for this container.
     Changed(String),
     /// Everything the runtime has of the pod.
     Listed(Vec<Listed>),
 }
 
-/// A pod's task, to others.
+/// A handle to a pod's task.
 #[derive(Clone)]
 pub struct PodHandle {
-    /// Where it hears.
+    /// Its inbox.
     pub notices: mpsc::Sender<Notice>,
     /// What it shows.
     pub view: watch::Receiver<View>,
@@ -66,7 +66,7 @@ pub enum Reception {
     Taken,
     /// The node does not take it, and nothing of it is started.
     Refused(Verdict),
-    /// The API does not have it: what is left of it is stopped and removed without a word.
+    /// The API does not have it: its containers are stopped and removed without status or events.
     Orphan,
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn spawn_with(
     };
     tokio::spawn(async move {
         task.run(pod, observed, reception).await;
-        // Nobody listens once the agent stops.
+        // There is no receiver once the agent stops.
         let _ = done.send(uid);
     });
     PodHandle { notices, view, pod: newest }
@@ -155,7 +155,7 @@ struct Task {
     inbox: mpsc::Receiver<Notice>,
     view: watch::Sender<View>,
     object: watch::Sender<Arc<Pod>>,
-    /// The pod, once its volumes are there: their files are kept true from then on.
+    /// The pod, once its volumes exist; their files are kept up to date from then on.
     made: watch::Sender<Option<Arc<Pod>>>,
     work: FuturesUnordered<BoxFuture<'static, Event>>,
     writer: StatusWriter,
@@ -170,9 +170,9 @@ struct Task {
     delete_wanted: bool,
     delete_sent: bool,
     wake: Option<Instant>,
-    /// The API is told nothing (any more).
+    /// Write no more status or events.
     silent: bool,
-    /// Set once services lead to others, because the pod is deleted.
+    /// Set once Services no longer route to the deleted pod.
     drained: Arc<OnceCell<()>>,
 }
 
@@ -184,7 +184,7 @@ impl Task {
             }
             other => other,
         };
-        // First what is wanted, then what is there: nothing is started before both are known.
+        // Desired state first, then actual state: nothing starts before both are known.
         let mut over = self.step(Event::Updated(pod));
         over |= match reception {
             Reception::Taken => false,
@@ -201,7 +201,7 @@ impl Task {
             false => files::keep(self.context.clone(), self.made.subscribe()).boxed(),
         };
         while !over {
-            // Nobody reads them any more, and what is being removed must not come back.
+            // Stop updating volume files: no container reads them, and a write could recreate removed ones.
             let finished =
                 matches!(self.state.api_phase(), "Succeeded" | "Failed") || self.state.removal != Removal::None;
             let wake = [self.wake, self.write_after, self.hold].into_iter().flatten().min();
@@ -265,7 +265,7 @@ impl Task {
             self.log_copies.follow(&host.logs, &self.context.runtime, &self.state);
         }
         if let Some((id, sandbox)) = begun {
-            // It may have ended since it was seen to run, and who told of that found nobody here who knew its id.
+            // It may have exited already, and that event was ignored because its id was not known yet.
             self.start_look(id, sandbox);
         }
         let view = View::of(&self.state);
@@ -388,13 +388,13 @@ impl Task {
     }
 
     fn write_if_needed(&mut self) {
-        // Where there is nobody to write to, a change that waited must not wake the task again and again.
+        // Taken first, so that an expired hold does not wake the task repeatedly while nothing can be written.
         let hold = self.hold.take();
         if self.silent || self.write.is_some() || self.write_after.is_some() {
             return;
         }
         let (context, pod) = (self.context.clone(), self.state.pod.clone());
-        // One that the node runs by itself is shown by another pod; until that is there, there is nobody to write to.
+        // A static pod's status goes to its mirror pod, which may not exist yet.
         let Some(uid) = context.mirrors.in_api(self.state.uid()) else { return };
         let dirty = self.writer.differs(&self.status) && !self.settled();
         if dirty && self.writer.can_wait(&self.status) && !self.delete_wanted {
@@ -404,7 +404,7 @@ impl Task {
                 return;
             }
         }
-        // The last word on a pod that is about to go is what became of its containers.
+        // Write the final container statuses before deleting the pod.
         if dirty && !(self.delete_wanted && self.writer.can_wait(&self.status)) {
             let status = self.status.clone();
             let api = pod.status.clone().unwrap_or_default();
@@ -448,7 +448,7 @@ impl Task {
                 None
             }
             Write::Delete(Err(ApiFailure::Gone)) => return self.step(Event::Vanished { grace_s: None }),
-            // The watch tells the rest; until it does there is nobody to write to.
+            // The watch will report the deletion; until then, stop writing.
             Write::Status(status, Err(ApiFailure::Gone)) => {
                 self.writer.wrote(*status, &Pod::default());
                 None
@@ -458,7 +458,7 @@ impl Task {
         match failed {
             None => self.pause = RETRY.0,
             Some(error) => {
-                tracing::warn!(pod = %self.state.display(), %error, "cannot write the pod, will try again");
+                tracing::warn!(pod = %self.state.display(), %error, "cannot write the pod; retrying");
                 self.write_after = Some(Instant::now() + self.pause);
                 self.pause = (self.pause * 2).min(RETRY.1);
             }
@@ -468,7 +468,7 @@ impl Task {
     }
 }
 
-/// The container that an event tells to run from now on, and whether it is the sandbox.
+/// The container that an event reports as started, and whether it is the sandbox.
 fn begun(event: &Event) -> Option<(String, bool)> {
     match event {
         Event::SandboxStarted(Ok(sandbox)) => Some((sandbox.id.clone(), true)),

@@ -1,4 +1,4 @@
-//! What a container that ended left for its user: its termination message, or the last lines of its log.
+//! A container's termination message: its termination log, or the tail of its output.
 //! <https://kubernetes.io/docs/tasks/debug/debug-application/determine-reason-pod-failure/>
 
 use super::context::Context;

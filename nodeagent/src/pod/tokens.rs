@@ -1,4 +1,4 @@
-//! Tokens of a pod's service account in its volumes: asked for when they are made, and renewed before they end.
+//! Requests projected service account tokens and renews them before they expire.
 //! <https://kubernetes.io/docs/concepts/storage/projected-volumes/#serviceaccounttoken>
 
 use super::context::Context;
@@ -64,7 +64,7 @@ fn files(pod: &Pod, pod_dir: &Path) -> Vec<(TokenNeed, PathBuf)> {
     for volume in spec(pod).volumes.iter().flatten() {
         let sources = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
         for token in sources.filter_map(|source| source.service_account_token.as_ref()) {
-            // A path that leads elsewhere was refused when the volume was made.
+            // A path outside the volume was rejected when the volume was created.
             if let Ok(path) = relative(&token.path) {
                 files.push((TokenNeed::of(token), volume_directory(pod_dir, &volume.name).join(path)));
             }
@@ -79,15 +79,15 @@ fn renewal(token: &str) -> Timestamp {
     let claims: serde_json::Value =
         claims.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or(serde_json::Value::Null);
     let (start, end) = (&claims["iat"], &claims["kubernetes.io"]["warnafter"]);
-    // Where programs that never read a token again are given more time, this is when they should have.
+    // `warnafter` is the requested expiry of a token whose lifetime was extended for clients that never reload it.
     let end = end.as_i64().or_else(|| claims["exp"].as_i64());
     let (Some(start), Some(end)) = (start.as_i64(), end) else { return Timestamp::UNIX_EPOCH };
     let used = (end.saturating_sub(start) / 100).saturating_mul(USED_PERCENT).min(USED_LIMIT_SECONDS);
     Timestamp::from_second(start.saturating_add(used)).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// Makes `known` hold a token for each of the pod's volumes that wants one, and gives when the next one must be renewed.
-/// A token that is in its file already, from before the agent started, is used as long as one from here.
+/// Ensures that `known` has a valid token for each projection, and returns the time until the next renewal. A token
+/// that a previous agent wrote is reused.
 pub async fn renew(context: &Context, pod: &Pod, known: &mut BTreeMap<TokenNeed, String>) -> Duration {
     let mut pause = Duration::MAX;
     for (need, path) in files(pod, &pod_directory(context, pod)) {
@@ -107,7 +107,7 @@ pub async fn renew(context: &Context, pod: &Pod, known: &mut BTreeMap<TokenNeed,
             }
             Err(error) => {
                 let name = pod.metadata.name.as_deref().unwrap_or_default();
-                tracing::warn!(pod = name, %error, "cannot renew a token, will try again");
+                tracing::warn!(pod = name, %error, "cannot renew a token; retrying");
                 pause = pause.min(RETRY);
             }
         }

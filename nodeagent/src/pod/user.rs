@@ -1,4 +1,4 @@
-//! As whom a container's process runs.
+//! The user and groups of a container's process.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>
 
 use super::state::spec;

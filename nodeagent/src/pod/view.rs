@@ -1,4 +1,4 @@
-//! What others (logs, exec) may know of a pod's containers, as of now.
+//! A snapshot of a pod's containers, for logs and exec.
 
 use super::state::{ContainerState, Ended, PodState, Removal, Role, Run, Sandbox, container};
 use crate::runtime::SandboxInfo;

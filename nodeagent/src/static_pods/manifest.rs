@@ -1,4 +1,4 @@
-//! Manifests of pods that the node runs by itself: read, completed as the API would do it, named after the node.
+//! Parses static pod manifests, applies the API's defaults and appends the node name.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,9 +15,9 @@ const DEFAULT_NAMESPACE: &str = "default";
 /// Where a manifest is from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A file in the node's folder.
+    /// A file in the manifest directory.
     File,
-    /// A page.
+    /// The manifest URL.
     Http,
 }
 
@@ -95,7 +95,7 @@ fn pod(mut given: Value, origin: Origin, node: &str, now: Timestamp) -> Result<P
     default_pod_spec(&mut spec);
     default_pod_only(&mut spec);
     spec["nodeName"] = json!(node);
-    // It stays whatever becomes of its node: nobody else could run it.
+    // It tolerates every NoExecute taint, since no other node can run it.
     let tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
     let all = json!({"operator": "Exists", "effect": "NoExecute"});
     spec["tolerations"] = tolerations.into_iter().filter(|known| *known != all).chain([all.clone()]).collect();

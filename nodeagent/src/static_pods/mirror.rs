@@ -1,4 +1,4 @@
-//! Mirrors: pods of the API that show what a node runs out of its own files. They have uids of their own.
+//! Mirror pods, which represent static pods in the API under uids of their own.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};

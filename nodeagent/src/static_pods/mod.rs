@@ -1,4 +1,4 @@
-//! Static pods: a node runs what its own files say, with the API or without it, and shows it there.
+//! Static pods: run from manifests, with or without the API server, and shown there as mirror pods.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/>
 
 pub mod manifest;
@@ -22,9 +22,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 #[doc(hidden)]
 pub use crate::compat::static_pods::*;
 
-/// How often it is looked whether pods have ended and mirrors are there.
+/// How often static pods and their mirrors are reconciled.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Pause before the API is asked again for what it refused.
+/// Delay before a rejected request is retried.
 const RETRY: Duration = Duration::from_secs(10);
 /// Pause before a mirror that could not be written is tried again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -32,17 +32,17 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Passes the API's pods on to `changes` together with those of `sources`, and keeps the mirrors of these in the API.
 /// Returns with the API's watch or the agent.
 pub async fn run(context: Arc<Context>, pods: Pods, sources: Sources, changes: mpsc::Sender<Change<Pod>>) {
-    let (told, mut wanted) = watch::channel(None);
-    let following = source::follow(sources, context.node.name.clone(), context.node.data_dir.clone(), told);
+    let (sender, mut wanted) = watch::channel(None);
+    let following = source::follow(sources, context.node.name.clone(), context.node.data_dir.clone(), sender);
     tokio::pin!(following);
-    // Nothing of the last agent's pods may be taken for left over before the files were read.
+    // Read the manifests first, or the previous agent's static pods would be removed as orphans.
     tokio::select! {
         () = &mut following => return,
         read = wanted.wait_for(Option::is_some) => if read.is_err() { return },
     }
     let mut reconciler = Reconciler::default();
     reconciler.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
-    // The agent is told of them before it hears what the API has: what nobody wants then is removed.
+    // Announce static pods before the API's first list, after which unknown pods are removed.
     let mut news = reconciler.settle(|_| false);
     let mut api = context.api.watch_pods();
     let mut interval = tokio::time::interval(INTERVAL);
@@ -89,7 +89,7 @@ async fn pending(acting: &mut Option<BoxFuture<'static, Duration>>) -> Duration 
     }
 }
 
-/// Does it; how long to wait before there is more to do. The watch tells what came of it.
+/// Executes the actions and returns the delay before the next ones. The watch reports their results.
 async fn act(api: Arc<dyn NodeApi>, node: String, mirror_actions: Vec<MirrorAction>) -> Duration {
     let mut pause = PAUSE;
     for act in mirror_actions {
@@ -99,9 +99,9 @@ async fn act(api: Arc<dyn NodeApi>, node: String, mirror_actions: Vec<MirrorActi
         };
         match done {
             Ok(()) | Err(ApiFailure::Gone | ApiFailure::Exists) => {}
-            Err(ApiFailure::Unavailable(why)) => tracing::debug!(%why, "cannot show the API a static pod yet"),
+            Err(ApiFailure::Unavailable(why)) => tracing::debug!(%why, "cannot write a mirror pod; retrying"),
             Err(ApiFailure::Refused(why)) => {
-                tracing::warn!(%why, "the API does not take a static pod, will try again");
+                tracing::warn!(%why, "the API server rejected a mirror pod; retrying");
                 pause = RETRY;
             }
         }

@@ -1,4 +1,4 @@
-//! Which pods the node is to run, of its own files and of the API together, and which mirrors the API is to have. Pure.
+//! Merges static pods with the API's pods, and decides which mirror pods to create and delete. Pure.
 
 use super::mirror;
 use crate::api::Change;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 /// Namespace and name.
 type Name = (String, String);
 
-/// What is to be done to the API.
+/// A write to the API.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MirrorAction {
-    /// Show this pod.
+    /// Create the mirror of this pod.
     Create(Arc<Pod>),
-    /// Remove a mirror that shows nothing that runs.
+    /// Delete a stale mirror.
     Delete {
         /// Its namespace.
         namespace: String,
@@ -26,16 +26,16 @@ pub enum MirrorAction {
     },
 }
 
-/// The pods of the node's files, as they are and as they are to be.
+/// The desired and actual static pods, and their mirrors.
 #[derive(Debug, Default)]
 pub struct Reconciler {
     wanted: BTreeMap<Name, Arc<Pod>>,
-    /// Those the agent was told of.
+    /// Pods that were passed to the agent.
     running: BTreeMap<Name, Arc<Pod>>,
-    /// uids of those it was told to end; a pod waits for the one before it.
+    /// uids of terminating pods. A replacement waits for its predecessor.
     ending: BTreeMap<Name, String>,
     mirrors: BTreeMap<Name, Pod>,
-    /// Whether the mirrors that the API has are known.
+    /// Whether the API's mirror pods have been listed.
     is_synced: bool,
 }
 
@@ -44,12 +44,12 @@ fn name(pod: &Pod) -> Name {
 }
 
 impl Reconciler {
-    /// Takes the pods that the node's files ask for now; of two with one name the first counts.
+    /// Sets the pods that the manifests define. Of two with the same name, the first wins.
     pub fn want(&mut self, pods: &[Pod]) {
         self.wanted = pods.iter().rev().map(|pod| (name(pod), Arc::new(pod.clone()))).collect();
     }
 
-    /// What follows for the agent, where `lives` says whether it still has something of a pod.
+    /// The changes to pass to the agent. `lives` says whether it still has a task for a uid.
     pub fn settle(&mut self, lives: impl Fn(&str) -> bool) -> Vec<Change<Pod>> {
         let mut changes = Vec::new();
         let wanted = &self.wanted;
@@ -58,7 +58,7 @@ impl Reconciler {
             self.ending.insert(name, uid(&pod).to_owned());
             changes.push(Change::Deleted(Pod::clone(&pod)));
         }
-        // What was told to end just now is still there.
+        // A pod that was deleted in this call still exists.
         if changes.is_empty() {
             self.ending.retain(|_, uid| lives(uid));
         }
@@ -71,7 +71,7 @@ impl Reconciler {
         changes
     }
 
-    /// Takes a change of the API; what the agent is to know of it.
+    /// Applies a change from the API and returns what to pass to the agent.
     pub fn observe(&mut self, change: Change<Pod>) -> Option<Change<Pod>> {
         match change {
             Change::All(all) => {
@@ -98,17 +98,17 @@ impl Reconciler {
         }
     }
 
-    /// The mirror that shows a pod.
+    /// The live mirror of a pod.
     fn mirror(&self, name: &Name, pod: &Pod) -> Option<&Pod> {
         let mirror = self.mirrors.get(name).filter(|mirror| mirror.metadata.deletion_timestamp.is_none());
         mirror.filter(|mirror| mirror::hash(mirror) == Some(uid(pod)))
     }
 
-    /// A pod with what the API has of it.
+    /// A pod with its mirror's status and version.
     fn shown(&self, name: &Name, pod: &Pod) -> Pod {
         let mut pod = pod.clone();
         if let Some(mirror) = self.mirror(name, &pod) {
-            // What the API knows of an end does not count: the file still asks for the pod, after a start of the host too.
+            // Ignore a terminal status: the manifest still asks for the pod, also after a reboot.
             let ended = |status: &&PodStatus| matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
             pod.status = mirror.status.as_ref().filter(|status| !ended(status)).cloned();
             pod.metadata.resource_version = mirror.metadata.resource_version.clone();
@@ -127,7 +127,7 @@ impl Reconciler {
         ending.chain(running).collect()
     }
 
-    /// What the API lacks, and what it has too much. A mirror stays until its pod has ended.
+    /// The mirrors to create and delete. A mirror stays until its pod has terminated.
     pub fn mirror_actions(&self) -> Vec<MirrorAction> {
         if !self.is_synced {
             return Vec::new();
@@ -195,7 +195,7 @@ mod tests {
             (mirror_actions(&reconciler), reconciler.uids()),
             (vec![], [("1".into(), Some("m1".into()))].into())
         );
-        // Somebody deletes the mirror: first it has a deletion time, then it is gone, then it comes back.
+        // A user deletes the mirror: it gets a deletion timestamp, disappears, and is recreated.
         let mut going = stored("a", "m1", "1");
         going.metadata.deletion_timestamp = serde_json::from_value(json!("2026-01-01T00:00:00Z")).expect("a time");
         assert_eq!(text(reconciler.observe(Change::Applied(going.clone()))), [""; 0]);
@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(text(reconciler.settle(|_| true)), ["-2"]);
         reconciler.settle(|_| false);
         assert_eq!(mirror_actions(&reconciler), [""; 0]);
-        // A mirror of nobody's is somebody's mistake.
+        // A mirror without a static pod is deleted.
         reconciler.observe(Change::Applied(stored("b", "m9", "9")));
         assert_eq!(mirror_actions(&reconciler), ["delete m9"]);
     }

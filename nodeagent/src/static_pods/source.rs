@@ -1,4 +1,4 @@
-//! Where the node's own pods are read from: the files of a folder and a page, both looked at again and again.
+//! Polls the manifest directory and the manifest URL for static pods.
 
 use super::manifest::{self, ManifestError, Origin};
 use jiff::Timestamp;
@@ -11,17 +11,17 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often the folder is looked at.
+/// Poll interval of the directory.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the page is asked for, as kubelet does it.
+/// Poll interval of the URL, as in the kubelet.
 const URL_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Where manifests are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sources {
-    /// A folder of YAML or JSON files.
+    /// A directory of YAML or JSON files.
     pub folder: Option<PathBuf>,
-    /// Address of a page.
+    /// A URL.
     pub page: Option<String>,
 }
 
@@ -39,8 +39,8 @@ struct Read {
     pods: Vec<Pod>,
 }
 
-/// Reads manifests for `node` for ever and tells the pods they ask for. The page is remembered in `data_dir`: a node that
-/// starts while it cannot be had runs on.
+/// Polls the sources and publishes their pods. The URL's response is cached in `data_dir`, so that its pods also run if
+/// the node starts while it is unreachable.
 pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: watch::Sender<Option<Vec<Pod>>>) {
     let memory = sources
         .page
@@ -48,7 +48,7 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
         .map(|address| data_dir.join(format!("manifest-url-{:08x}", kubus_proto::names::fnv32a(address.as_bytes()))));
     let mut page = Read::default();
     if let Some(text) = memory.as_ref().and_then(|path| std::fs::read_to_string(path).ok()) {
-        take(&mut page, "the page as it was", text, Origin::Http, &node);
+        take(&mut page, "the cached response of --manifest-url", text, Origin::Http, &node);
     }
     let mut files: BTreeMap<String, Read> = BTreeMap::new();
     let mut next_page = Instant::now();
@@ -61,7 +61,9 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
                         take(files.entry(name.clone()).or_default(), &name, text, Origin::File, &node);
                     }
                 }
-                Err(error) => tracing::warn!(folder = %folder.display(), %error, "cannot read the folder of manifests"),
+                Err(error) => {
+                    tracing::warn!(directory = %folder.display(), %error, "cannot read the manifest directory")
+                }
             }
         }
         publish(&wanted, &files, &page);
@@ -71,10 +73,10 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
                     if take(&mut page, address, text, Origin::Http, &node)
                         && let Some(Err(error)) = memory.as_ref().map(|path| std::fs::write(path, &page.text))
                     {
-                        tracing::warn!(%error, "cannot remember the manifest's page");
+                        tracing::warn!(%error, "cannot cache the response of --manifest-url");
                     }
                 }
-                Err(error) => tracing::warn!(%error, "its pods stay as they are"),
+                Err(error) => tracing::warn!(%error, "cannot fetch --manifest-url; keeping its pods"),
             }
             next_page = Instant::now() + URL_INTERVAL;
             publish(&wanted, &files, &page);
@@ -92,8 +94,8 @@ fn publish(wanted: &watch::Sender<Option<Vec<Pod>>>, files: &BTreeMap<String, Re
     });
 }
 
-/// Takes a text if it is new; true where it is fine. One that cannot be used, as a file that is just being written, leaves
-/// the pods as they were.
+/// Parses `text` if it changed; true if it is new and valid. An invalid one, such as a half-written file, keeps the
+/// previous pods.
 fn take(read: &mut Read, place: &str, text: String, origin: Origin, node: &str) -> bool {
     if read.text == text {
         return false;
@@ -109,13 +111,13 @@ fn take(read: &mut Read, place: &str, text: String, origin: Origin, node: &str) 
             true
         }
         Err(error) => {
-            tracing::warn!(manifest = place, %error, "cannot use a manifest, its pods stay as they are");
+            tracing::warn!(manifest = place, %error, "invalid static pod manifest; keeping its pods");
             false
         }
     }
 }
 
-/// The files of a folder by name, without hidden ones and folders.
+/// The files of a directory by name, without hidden files and subdirectories.
 async fn texts(folder: &Path) -> io::Result<BTreeMap<String, String>> {
     let mut found = BTreeMap::new();
     let mut entries = match tokio::fs::read_dir(folder).await {

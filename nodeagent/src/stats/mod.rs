@@ -1,4 +1,4 @@
-//! The kubelet's endpoints for resource usage. The API gateway proxies requests to them over the bus.
+//! The kubelet's endpoints for resource usage. The API gateway proxies requests to them over NATS.
 //! <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
 
 mod metrics;
@@ -66,7 +66,7 @@ impl Stats {
         Self { context, rates: watch::Sender::default() }
     }
 
-    /// Computes CPU rates from the node's samples, for ever.
+    /// Computes CPU rates from the node's samples until it is dropped.
     pub async fn follow(self: Arc<Self>, mut samples: watch::Receiver<Option<Arc<Sample>>>) {
         let mut previous = None;
         while samples.changed().await.is_ok() {

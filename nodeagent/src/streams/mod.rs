@@ -1,4 +1,4 @@
-//! Logs, exec, attach and port-forward for clients far away, over the bus. A client that does not read makes the writer wait.
+//! Serves logs, exec, attach and port-forward over NATS, with backpressure from the client.
 
 use crate::pod::view::View;
 use crate::runtime::Runtime;
@@ -25,18 +25,18 @@ mod process;
 const STREAMS_LIMIT: usize = 2_048;
 /// Streams that wait for their client or are being refused, at the same time.
 const OPENING_LIMIT: usize = 512;
-/// How long a session that has ended is known: as long as its request may still be repeated.
+/// How long a finished session is remembered: as long as its request may be retried.
 const MEMORY: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
-/// Pause before the bus is listened to again.
+/// Delay before subscribing again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Streams that this process serves at the moment, of all its nodes.
 static OPEN: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 
-/// Adds what is counted here to what the process tells.
+/// Registers the stream metrics.
 pub fn register(registry: &mut Registry) {
     let own = registry.sub_registry_with_prefix("kubus_node");
-    own.register("streams", "Logs, processes and connections that clients have open on this node", OPEN.clone());
+    own.register("streams", "Open log, exec, attach and port-forward streams", OPEN.clone());
 }
 
 /// A stream ends with this text on the client's side.
@@ -50,7 +50,7 @@ impl StreamFailure {
     }
 }
 
-/// Serves the streams of `node` for ever.
+/// Serves the streams of `node` until it is dropped.
 pub async fn serve(bus: Bus, node: String, pods: Pods, runtime: Arc<dyn Runtime>) {
     serve_with(bus, node, pods, runtime, None).await;
 }
@@ -96,8 +96,7 @@ struct Server {
     sessions: Arc<Mutex<Sessions>>,
 }
 
-/// Sessions that live, and those that have ended lately. A request that an apiserver repeats asks for one of them again, and
-/// a command must not run twice because a client still reads what it said the first time.
+/// Active and recently finished sessions. An API server may retry a request, and its command must not run twice.
 #[derive(Default)]
 struct Sessions {
     known: HashSet<String>,
@@ -131,7 +130,7 @@ impl Server {
     /// Hands a request to a task of its own.
     fn take(&self, open: OpenStream) {
         let Ok(opening) = self.opening.clone().try_acquire_owned() else {
-            tracing::warn!("too many streams are being opened, one is not heard");
+            tracing::warn!("too many streams are being opened; dropping a request");
             return;
         };
         let session = open.ticket.session.clone();
@@ -150,7 +149,7 @@ impl Server {
                     server.session(open, halves, slot.is_some()).await;
                     OPEN.dec();
                 }
-                Err(error) => tracing::debug!(%error, pod = %open.pod, "a stream was not taken up by its client"),
+                Err(error) => tracing::debug!(%error, pod = %open.pod, "the client did not accept the stream"),
             }
             server.sessions.lock().unwrap_or_else(PoisonError::into_inner).end(session, was_served, Instant::now());
         });
@@ -174,7 +173,7 @@ impl Server {
             Err(error) => (None, error.to_string()),
         };
         if let Err(error) = sender.end(code, &error).await {
-            tracing::debug!(%error, "a stream's client is gone");
+            tracing::debug!(%error, "the stream's client disconnected");
         }
     }
 }

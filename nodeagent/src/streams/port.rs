@@ -8,7 +8,7 @@ use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_proto::stream::{FRAME_BYTES, channel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Carries bytes until both sides have said everything, or one is gone.
+/// Copies bytes until both directions are closed or one side disconnects.
 pub(super) async fn run(
     view: &View,
     port: u16,
@@ -51,7 +51,7 @@ pub(super) async fn carry(
                 Ok(Received::End { .. }) | Err(_) => return Err(StreamFailure("the client has gone away".to_owned())),
             };
             if written.is_err() {
-                // A pod that reads no more is done; what it still has to say comes the other way.
+                // The pod stopped reading; its remaining output is still forwarded.
                 return Ok(());
             }
         }

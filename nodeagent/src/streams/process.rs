@@ -1,4 +1,4 @@
-//! exec and attach: a process' ends joined to a client's.
+//! exec and attach: connects a process's stdio to a client's stream.
 
 use super::StreamFailure;
 use crate::pod::view::View;
@@ -38,7 +38,7 @@ pub(super) async fn run(
         }
         match &id {
             SessionId::Exec(_) => runtime.exit_code(&id).await.map_err(StreamFailure::of),
-            // What becomes of the container's own process is told by the pod's status.
+            // The exit of the main process is reported in the pod's status.
             SessionId::Attach(_) => Ok(None),
         }
     };
@@ -52,7 +52,7 @@ pub(super) async fn run(
         && let Err(error) = runtime.abandon(&id).await
     {
         // Output that cannot be had or sent is as good as a client that has left.
-        tracing::debug!(%error, "cannot end a process whose client has left");
+        tracing::debug!(%error, "cannot kill an exec process whose client disconnected");
     }
     sent
 }

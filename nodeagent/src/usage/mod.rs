@@ -1,4 +1,4 @@
-//! What the node and its pods use, measured and told every ten seconds.
+//! Samples and publishes the resource usage of the node and its pods every ten seconds.
 
 use crate::pod::context::Context;
 use crate::runtime::{Counters, HostCounters, SANDBOX};
@@ -13,20 +13,20 @@ use tokio::time::MissedTickBehavior;
 #[doc(hidden)]
 pub use crate::compat::usage::*;
 
-/// One look at all counters.
+/// One sample of all counters.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// When, for the time between two looks.
+    /// Monotonic time, for intervals.
     pub at: Instant,
-    /// When, for people.
+    /// Wall-clock time in Unix milliseconds.
     pub at_ms: i64,
     /// The host.
     pub host: HostCounters,
-    /// Running containers of all nodes on the engine.
+    /// Running containers of all nodes on the Docker daemon.
     pub containers: Vec<Counters>,
 }
 
-/// Measures for ever; `newest` has the last look for whoever decides by it.
+/// Samples and publishes periodically, and shares the latest sample through `newest`.
 pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
     let Context { api, runtime, mirrors, .. } = context.as_ref();
     let mut interval = tokio::time::interval(Duration::from_millis(USAGE_INTERVAL_MS));
@@ -37,7 +37,7 @@ pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sam
         let (host, containers) = match futures::try_join!(runtime.host(), runtime.counters()) {
             Ok(found) => found,
             Err(error) => {
-                tracing::debug!(%error, "cannot measure what is used");
+                tracing::debug!(%error, "cannot measure resource usage");
                 continue;
             }
         };
@@ -48,12 +48,12 @@ pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sam
         let known = |pod: PodUsage| Some(PodUsage { uid: mirrors.in_api(&pod.uid)?, ..pod });
         usage.pods = usage.pods.into_iter().filter_map(known).collect();
         if let Err(error) = api.usage(usage).await {
-            tracing::debug!(%error, "cannot tell what is used");
+            tracing::debug!(%error, "cannot publish resource usage");
         }
     }
 }
 
-/// What was used between two looks. A host that several nodes share is to each of them all that the others' pods leave.
+/// Usage between two samples. On a shared host, a node's total excludes the pods of other nodes.
 pub fn between(node: &str, before: &Sample, now: &Sample) -> NodeUsage {
     let window = now.at.duration_since(before.at);
     let rate = |before_ns: u64, now_ns: u64| {
@@ -67,7 +67,7 @@ pub fn between(node: &str, before: &Sample, now: &Sample) -> NodeUsage {
     };
     let mut pods: BTreeMap<&str, Vec<ContainerUsage>> = BTreeMap::new();
     for container in &now.containers {
-        // One that is new has no past to compare with.
+        // A new container has no earlier sample.
         let Some(cpu_ns) = old.get(container.id.as_str()) else { continue };
         let usage = Usage { cpu_nano: rate(*cpu_ns, container.cpu_ns), memory_bytes: container.memory_bytes };
         if !container.own {
@@ -138,7 +138,7 @@ mod tests {
         let expected =
             PodUsage { uid: "a".into(), containers: vec![ContainerUsage { name: "web".into(), usage: web }] };
         assert_eq!((usage.pods, usage.window_ms), (vec![expected], 10_000));
-        // A host that was started anew counts from zero.
+        // A rebooted host counts from zero.
         assert_eq!(between("n", &now, &sample(20, 0, vec![])).total.cpu_nano, 0);
     }
 }

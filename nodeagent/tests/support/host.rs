@@ -1,4 +1,4 @@
-//! A node with a real engine, for tests that need one.
+//! A node with a real Docker daemon, for tests that need one.
 
 use super::{FakeCluster, PATIENCE};
 use bollard::Docker;
@@ -17,7 +17,7 @@ const BUSYBOX: &str = "/bin/busybox";
 /// The node of every test.
 pub const NODE: &str = "n1";
 
-/// A node with a real engine; its containers and image go when it is dropped, whatever happened.
+/// A node with a real Docker daemon. Dropping it removes its containers and its image.
 pub struct Host {
     pub docker: Docker,
     pub runtime: DockerRuntime,
@@ -149,7 +149,7 @@ pub fn first(pod: &Value) -> &Value {
     &pod["status"]["containerStatuses"][0]
 }
 
-/// Runs a process and gives its output and exit code.
+/// Runs a process and returns its output and exit code.
 pub async fn exec(
     runtime: &DockerRuntime,
     id: &str,

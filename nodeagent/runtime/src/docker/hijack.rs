@@ -155,7 +155,10 @@ impl Decoder for Frames {
                 None => {
                     let stream = source[0];
                     if stream > 2 {
-                        return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid frame in the Docker daemon's output"));
+                        return Err(io::Error::new(
+                            io::ErrorKind::InvalidData,
+                            "invalid frame in the Docker daemon's output",
+                        ));
                     }
                     source.advance(4);
                     self.part = Some((stream, source.get_u32() as usize));

@@ -1,4 +1,4 @@
-//! gRPC's protocol of health checks: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
+//! gRPC probes: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
 
 use super::{Target, authority, dial_text};
 use crate::pod::probe::Outcome;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status};
 
-/// `HealthCheckRequest`.
+/// The request of `grpc.health.v1.Health/Check`.
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
-/// `HealthCheckResponse`.
+/// Its response.
 #[derive(Clone, PartialEq, prost::Message)]
 struct HealthCheckResponse {
     #[prost(int32, tag = "1")]
@@ -53,7 +53,7 @@ async fn call(address: &str, connection: Box<dyn crate::runtime::Connection>, se
     let broken = |error: &dyn std::error::Error| Status::unavailable(error.to_string());
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|e| broken(&e))?;
     let endpoint = endpoint.user_agent("kube-probe/1.36").map_err(|e| broken(&e))?;
-    // The connection is there already; whoever asks for a second one has lost it.
+    // Use the open connection; a second request means that it was lost.
     let mut connection = Some(TokioIo::new(connection));
     let connector = tower::service_fn(move |_: Uri| {
         std::future::ready(connection.take().ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset)))
@@ -67,7 +67,7 @@ async fn call(address: &str, connection: Box<dyn crate::runtime::Connection>, se
     Ok(response.into_inner().status)
 }
 
-/// What an answer says of the container.
+/// Converts a response to a probe outcome.
 fn outcome(response: Result<i32, Status>) -> Outcome {
     match response {
         Ok(SERVING) => Outcome::Success,
@@ -99,7 +99,7 @@ mod tests {
     use hyper::service::service_fn;
     use hyper_util::rt::TokioExecutor;
 
-    /// Answers that the service which is asked for has the status its name tells.
+    /// Responds with the status that the requested service's name encodes.
     async fn response(
         request: http::Request<Incoming>,
     ) -> io::Result<Response<impl hyper::body::Body<Data = Bytes, Error = io::Error>>> {

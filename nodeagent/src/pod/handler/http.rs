@@ -35,7 +35,7 @@ impl Url {
         format!("{scheme}://{}{}", authority(&self.host, self.port), self.path)
     }
 
-    /// Where an answer with this location sends its client; none for another host.
+    /// The target of a redirect; `None` if it is on another host.
     fn redirected(&self, location: &str) -> Option<Self> {
         let uri: Uri = location.parse().ok()?;
         let path = uri.path_and_query().map_or("/", |p| p.as_str()).to_owned();
@@ -50,7 +50,7 @@ impl Url {
     }
 }
 
-/// What a server said.
+/// An HTTP response.
 pub(super) struct HttpResponse {
     status: u16,
     body: String,
@@ -68,7 +68,7 @@ pub(super) async fn probe(target: &Target<'_>, action: &HTTPGetAction, limit: Du
     })
 }
 
-/// The answer to a GET request, or why there is none; an error of its own where there is nobody to ask.
+/// Sends a GET request. The inner error is a failed request, the outer one an action without a valid target.
 pub(super) async fn get(
     target: &Target<'_>,
     action: &HTTPGetAction,

@@ -1,4 +1,4 @@
-//! What probes and hooks do: requests to the pod's ports, processes in its containers.
+//! Probe and lifecycle hook handlers: HTTP, TCP, gRPC, exec and sleep.
 
 use super::context::Context;
 use super::hook::Hook;
@@ -19,14 +19,14 @@ mod http;
 
 /// Seconds a probe may take where it does not say.
 const DEFAULT_TIMEOUT_S: u64 = 1;
-/// Longest output of a probe that is told, in bytes.
+/// The most probe output that is reported, in bytes.
 const OUTPUT_LIMIT: usize = 10 * 1024;
 /// Longest time a hook may take, in seconds.
 const HOOK_LIMIT_S: u64 = 86_400;
 /// Port of a hook that names none.
 const DEFAULT_PORT: u16 = 80;
 
-/// A container that runs, and the way to it.
+/// The running container that a handler acts on.
 pub(super) struct Target<'a> {
     /// What the pod's node has.
     pub context: &'a Context,
@@ -88,7 +88,7 @@ impl Target<'_> {
         }
     }
 
-    /// Runs a process in the container: its output, as far as it is told, and its exit code.
+    /// Runs a process in the container and returns its truncated output and exit code.
     async fn run(&self, command: &[String], limit: Duration) -> Result<(String, Option<i32>), Run> {
         let runtime = &self.context.runtime;
         let spec = ExecSpec { command: command.to_vec(), stdout: true, stderr: true, ..ExecSpec::default() };
@@ -111,7 +111,7 @@ impl Target<'_> {
         if done.is_err()
             && let Err(error) = runtime.abandon(&session.id).await
         {
-            tracing::debug!(%error, "cannot end a process that took too long");
+            tracing::debug!(%error, "cannot kill an exec process that timed out");
         }
         done
     }
@@ -201,12 +201,12 @@ async fn try_hook(target: &Target<'_>, handler: &LifecycleHandler) -> Result<(),
         return match target.run(&command, limit).await {
             Ok((_, Some(0) | None)) => Ok(()),
             Ok((output, Some(code))) => Err(format!("command {command:?} exited with {code}: {output}")),
-            Err(Run::TimedOut) => Err("the command took too long".to_owned()),
+            Err(Run::TimedOut) => Err("the command timed out".to_owned()),
             Err(Run::Failed(error)) => Err(error),
         };
     }
     if let Some(action) = &handler.http_get {
-        // Any answer will do: only a server that cannot be asked fails the hook.
+        // Any response is a success; only a failed request fails the hook.
         return http::get(target, action, limit).await?.map(drop);
     }
     if let Some(action) = &handler.sleep {

@@ -55,7 +55,7 @@ fn another_image_is_another_container_at_once() {
     assert_eq!(brief(&story.fetched(0)), ["Pulled!", "start 0 1"]);
     assert_eq!(brief(&story.started(0, 1)), ["Created!", "Started!"]);
 
-    // Whoever mends a name does not wait for what went wrong with the wrong one.
+    // A corrected image name does not inherit the backoff of the wrong one.
     let (mut story, _) = Story::new(one("Always"));
     let result = Err(ImageFailure { reason: "ErrImagePull", message: "no such thing".to_owned() });
     story.hear(Event::Image { index: 0, name: "nginx".to_owned(), result });

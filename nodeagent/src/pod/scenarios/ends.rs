@@ -1,4 +1,4 @@
-//! How pods end: when the API is told so, and what the node gets back.
+//! Pod termination: when the final phase is reported, and what is cleaned up.
 
 use super::*;
 use crate::pod::state::Verdict;

@@ -1,4 +1,4 @@
-//! Probes: when they are made, what they add up to, what the user is told.
+//! Probes: their schedule, thresholds and events.
 
 use super::*;
 use crate::pod::probe::{Kind, Outcome};

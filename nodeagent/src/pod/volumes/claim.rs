@@ -1,4 +1,4 @@
-//! Volumes that a pod claims: found behind their claims, once these are bound.
+//! Resolves a pod's PersistentVolumeClaims to their bound volumes.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
 
 use super::Backing;
@@ -32,7 +32,7 @@ pub fn bound(claim: &PersistentVolumeClaim) -> Option<&str> {
     volume.filter(|name| !name.is_empty() && phase == Some("Bound"))
 }
 
-/// Where the volume behind a claim is. Folders of the host that somebody offers by hand belong to whom they belong.
+/// The backing of a claim's volume. An fsGroup does not apply to a hostPath volume that an administrator created.
 pub fn backing(pod: &Pod, claim: &str, sources: &Sources) -> Result<Backing, String> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let failed = |why: String| format!("error processing PVC {namespace}/{claim}: {why}");

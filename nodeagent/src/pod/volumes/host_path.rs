@@ -1,14 +1,14 @@
-//! Paths of the host that pods use, and what a pod says they must be.
+//! Creates and checks hostPath volumes by their `type`.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#hostpath-volume-types>
 
 use std::fs::{FileType, Permissions};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 
-/// Mode of a directory that everybody may write to.
+/// Mode of a world-writable directory.
 const OPEN: u32 = 0o777;
 
-/// A type that something must have: how it is told, what it is called.
+/// A file type check and its name in errors.
 type Wanted = (fn(&FileType) -> bool, &'static str);
 
 /// Makes what may be made and checks that it is what it must be.

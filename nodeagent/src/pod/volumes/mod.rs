@@ -1,4 +1,4 @@
-//! Volumes of a pod: what each of them is on this host, made below the agent's data directory.
+//! Plans a pod's volumes and creates them in the agent's data directory.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
 mod claim;
@@ -53,7 +53,7 @@ pub enum VolumeError {
     },
 }
 
-/// What a volume is on this host.
+/// What backs a volume on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backing {
     /// An empty directory of the pod's own.
@@ -68,9 +68,9 @@ pub enum Backing {
         path: PathBuf,
         /// `Directory`, `DirectoryOrCreate`, `File`, … or empty for anything.
         kind: String,
-        /// A directory that is made is everybody's: nobody else will ever set its owner.
+        /// A created directory is world-writable, because nothing else will set its owner.
         open: bool,
-        /// It is given to the group that the pod names.
+        /// The pod's fsGroup applies.
         given: bool,
     },
 }
@@ -91,7 +91,7 @@ pub fn kept(data_dir: &Path) -> Vec<String> {
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
-/// Removes a folder with everything that is in it; one that is not there is fine. Blocks.
+/// Removes a directory recursively; a missing one is not an error. Blocks.
 pub fn remove(directory: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -110,7 +110,7 @@ pub(crate) fn scratch_directories(pod: &Pod, pod_dir: &Path) -> Vec<PathBuf> {
     scratch.map(|volume| volume_directory(pod_dir, &volume.name)).collect()
 }
 
-/// What the volumes of `pod` are made of.
+/// The objects that the volumes of `pod` refer to.
 pub fn needs(pod: &Pod) -> Needs {
     let mut needs = Needs::default();
     for volume in spec(pod).volumes.iter().flatten() {
@@ -126,7 +126,7 @@ pub fn needs(pod: &Pod) -> Needs {
     needs
 }
 
-/// Whether the files of a volume follow what they are made of.
+/// Whether a volume's files are projected from API objects.
 pub fn has_files(volume: &Volume) -> bool {
     volume.config_map.is_some()
         || volume.secret.is_some()
@@ -179,7 +179,7 @@ pub fn in_memory(pod: &Pod) -> Vec<MemoryVolume> {
     memory.collect()
 }
 
-/// A path that stays below where it begins.
+/// Validates a relative path without `..`.
 pub fn relative(path: &str) -> Result<PathBuf, String> {
     let path = PathBuf::from(path);
     let fine = path.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));

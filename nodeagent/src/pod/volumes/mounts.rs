@@ -1,4 +1,4 @@
-//! Mounts of a container: its pod's volumes, whole or a part of them.
+//! A container's volume mounts, including subPaths.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>
 
 use super::{has_files, in_memory, relative, volume_directory};
@@ -20,7 +20,7 @@ pub enum MountError {
     /// The pod has no volume of that name.
     #[error("the pod has no volume {0:?}")]
     NoVolume(String),
-    /// The part of the volume cannot be had.
+    /// The subPath cannot be prepared.
     #[error("failed to prepare subPath for volumeMount {volume:?} of container {container:?}: {reason}")]
     SubPath {
         /// Volume's name.
@@ -63,7 +63,9 @@ pub fn mounts(
         let part = part(mount, env);
         if let Some(volume) = memory.iter().find(|volume| volume.name == mount.name) {
             if part.is_some() {
-                return Err(sub_path("the runtime cannot mount a part of a volume in memory".to_owned()));
+                return Err(sub_path(
+                    "the runtime cannot mount a subPath of an emptyDir with medium Memory".to_owned(),
+                ));
             }
             let read_only = mount.read_only == Some(true);
             in_memory.push(MemoryMount { volume: volume.clone(), target: mount.mount_path.clone(), read_only });
@@ -76,7 +78,7 @@ pub fn mounts(
         // What is elsewhere on the host is linked to.
         let mut source = std::fs::read_link(&at).unwrap_or(at);
         let part = match part {
-            // Nobody but this agent writes there.
+            // Only the agent writes to these volumes, so it can resolve the subPath safely.
             Some(part) if has_files(volume) => {
                 source = below(&source, &part).map_err(sub_path)?;
                 String::new()
@@ -119,7 +121,7 @@ fn make_room(source: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Which part of the volume is wanted.
+/// The mount's subPath, with variables expanded.
 fn part(mount: &VolumeMount, env: &[(String, String)]) -> Option<String> {
     let lookup = |name: &str| env.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone());
     match (&mount.sub_path, &mount.sub_path_expr) {
@@ -129,7 +131,7 @@ fn part(mount: &VolumeMount, env: &[(String, String)]) -> Option<String> {
     }
 }
 
-/// The path of `part` in the volume `root`, without links. It is never outside of the volume.
+/// Resolves the subPath `part` in the volume `root`. The result is never outside the volume.
 fn below(root: &Path, part: &str) -> Result<PathBuf, String> {
     let text = |error: std::io::Error| error.to_string();
     let part = relative(part)?;

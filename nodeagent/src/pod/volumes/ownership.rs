@@ -1,4 +1,4 @@
-//! Volumes belong to the group that their pod names, with everything that is in them.
+//! Applies a pod's fsGroup to its volumes recursively.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/#configure-volume-permission-and-ownership-change-policy-for-pods>
 
 use crate::pod::state::spec;
@@ -8,19 +8,19 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown};
 use std::path::Path;
 
-/// What the group may do with files.
+/// Permissions added to files.
 const FILE_MODE: u32 = 0o660;
-/// What it may do with folders; what is made in them is the group's too.
+/// Permissions added to directories, including setgid.
 const DIRECTORY_MODE: u32 = 0o2770;
-/// Deepest folder that is looked into.
+/// The deepest directory that is visited.
 const DEPTH_LIMIT: usize = 256;
 
-/// To whom volumes belong.
+/// A pod's fsGroup settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ownership {
     /// The group.
     pub group: u32,
-    /// What is in a volume is as its top is, and is not looked at where that is right.
+    /// `OnRootMismatch`: skip a volume whose root directory is already correct.
     pub trusts_top: bool,
 }
 
@@ -31,14 +31,14 @@ pub fn of(pod: &Pod) -> Option<Ownership> {
     Some(Ownership { group, trusts_top: context.fs_group_change_policy.as_deref() == Some("OnRootMismatch") })
 }
 
-/// Gives a volume to its group. Blocks, for long where there are many files: run it where blocking is allowed.
+/// Applies the fsGroup to a volume. Blocks, for a long time if there are many files.
 pub fn give(volume: &Path, ownership: Ownership) -> io::Result<()> {
     let top = fs::metadata(volume)?;
     let is_right = top.gid() == ownership.group && top.permissions().mode() & DIRECTORY_MODE == DIRECTORY_MODE;
     if ownership.trusts_top && is_right {
         return Ok(());
     }
-    // The top comes last: where this breaks off, it is done again.
+    // The root comes last, so that an interrupted run is repeated.
     below(volume, ownership.group, DEPTH_LIMIT)?;
     chown(volume, None, Some(ownership.group))?;
     allow(volume, &top)
@@ -55,7 +55,7 @@ fn below(directory: &Path, group: u32, depth: usize) -> io::Result<()> {
             below(&path, group, depth - 1)?;
         }
         lchown(&path, None, Some(group))?;
-        // A link has no rights of its own, and what it leads to may be elsewhere.
+        // A symlink has no permissions, and its target may be outside the volume.
         if !found.is_symlink() {
             allow(&path, &found)?;
         }
@@ -82,7 +82,7 @@ mod tests {
             fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("closed");
         }
         std::os::unix::fs::symlink(&outside, volume.join("link")).expect("linked");
-        // Whoever runs this may give files to the group they have already.
+        // Any user may change a file's group to their own.
         let group = fs::metadata(&volume).expect("there").gid();
         let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o7777;
         let always = Ownership { group, trusts_top: false };

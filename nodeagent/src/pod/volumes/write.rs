@@ -1,5 +1,5 @@
-//! Volumes on the disk. The files of a volume change all at once: they are in a folder that `..data` leads to, what
-//! containers see are links through it, and a change is a new folder and one rename.
+//! Writes volumes to disk. Files are updated atomically: containers see symlinks through `..data`, and an update writes
+//! a new directory and swaps that link with one rename.
 
 use super::File;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,17 +8,17 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
-/// The link to the folder with the files.
+/// The symlink to the current data directory.
 const DATA: &str = "..data";
 /// What begins with this is not a user's file.
 const HIDDEN: &str = "..";
-/// Mode of folders of files: read by whoever the container runs as.
+/// Mode of data directories: readable by any container user.
 const DIRECTORY_MODE: u32 = 0o755;
-/// Mode of an emptyDir: everybody's.
+/// Mode of an emptyDir: world-writable.
 const SCRATCH_MODE: u32 = 0o777;
-/// What a group that a pod names for its volumes may do with their folders; what is made in them is the group's too.
+/// Permissions that an fsGroup adds to directories, including setgid.
 const GROUP_DIRECTORY: u32 = 0o2770;
-/// What it may do with their files.
+/// Permissions that it adds to files.
 const GROUP_FILE: u32 = 0o440;
 const SETGID: u32 = 0o2000;
 
@@ -56,7 +56,7 @@ pub fn link(at: &Path, target: &Path) -> Result<(), String> {
     relink(at, target).map_err(text)
 }
 
-/// Lets `at` lead to `target`, in one step.
+/// Points the symlink `at` to `target` atomically.
 fn relink(at: &Path, target: &Path) -> io::Result<()> {
     if fs::read_link(at).is_ok_and(|known| known == target) {
         return Ok(());
@@ -66,7 +66,7 @@ fn relink(at: &Path, target: &Path) -> io::Result<()> {
     fs::rename(&next, at)
 }
 
-/// A name nothing has yet, in the same folder.
+/// An unused name in the same directory.
 fn beside(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     path.with_file_name(format!("{HIDDEN}{}_{}", name.trim_start_matches('.'), uuid::Uuid::new_v4().simple()))
@@ -119,8 +119,8 @@ fn count(data_dir: &Path) -> usize {
     entries.map(|entry| if entry.path().is_dir() { count(&entry.path()) } else { 1 }).sum()
 }
 
-/// One link for each first part of a path; those of what is gone go. What is no link is no file of ours: it may have
-/// something mounted on it.
+/// Creates one symlink for each top-level name and removes stale ones. Other entries are left alone, since they may be
+/// mount points.
 fn links(directory: &Path, files: &BTreeMap<PathBuf, File>) -> io::Result<()> {
     let wanted: BTreeSet<_> = files.keys().filter_map(|path| path.components().next()).collect();
     let wanted: BTreeSet<_> = wanted.into_iter().map(|part| part.as_os_str().to_owned()).collect();
@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(fs::metadata(at.join("a")).expect("there").permissions().mode() & 0o777, 0o640);
         let before = fs::read_link(at.join(DATA)).expect("a link");
         assert_eq!(files(&at, &of(&[("a", "1"), ("deep/b", "2"), ("deep/c", "3")]), None), Ok(false));
-        // Whoever has the old folder open sees the old files together, until they let go.
+        // A reader that has the old directory open keeps a consistent view.
         let open = fs::File::open(at.join("a")).expect("open");
         assert_eq!(files(&at, &of(&[("a", "one"), ("d", "4")]), None), Ok(true));
         assert_eq!((seen(&at), read("a"), read("d")), (vec!["a".into(), "d".into()], "one".into(), "4".into()));
