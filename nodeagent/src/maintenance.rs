@@ -84,12 +84,12 @@ mod tests {
     #[test]
     fn upkeep_needs_no_agent_and_an_agent_no_upkeep() {
         let parse = |words: &[&str]| CommandLine::try_parse_from(std::iter::once(&"kubus-nodeagent").chain(words));
-        let purge = parse(&["purge", "--cluster", "c", "--node", "n"]).expect("action");
+        let purge = parse(&["purge", "--cluster", "c", "--node", "n"]).expect("purge");
         assert!(
-            matches!(purge.action, Some(Maintenance::Purge(Target { node: Some(_), .. }))) && purge.agent.is_none()
+            matches!(purge.upkeep, Some(Maintenance::Purge(Target { node: Some(_), .. }))) && purge.agent.is_none()
         );
         let agent = parse(&["--data-dir", "/d", "--credentials", "c"]).expect("agent");
-        assert!(agent.action.is_none() && agent.agent.is_some());
+        assert!(agent.upkeep.is_none() && agent.agent.is_some());
         assert!(parse(&["purge"]).is_err() && parse(&[]).is_err());
     }
 }

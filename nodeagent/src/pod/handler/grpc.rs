@@ -42,7 +42,7 @@ pub(super) async fn check(target: &Target<'_>, port: u16, service: &str, limit: 
                 return Outcome::Failure(format!("error: failed to connect service at {address:?}: {error}"));
             }
         };
-        outcome(call(&address, connection, service).await)
+        to_outcome(call(&address, connection, service).await)
     };
     let seconds = limit.as_secs();
     let late = || Outcome::Failure(format!("timeout: health rpc did not complete within {seconds}s"));
@@ -68,7 +68,7 @@ async fn call(address: &str, connection: Box<dyn crate::runtime::Connection>, se
 }
 
 /// Converts a response to a probe outcome.
-fn outcome(response: Result<i32, Status>) -> Outcome {
+fn to_outcome(response: Result<i32, Status>) -> Outcome {
     match response {
         Ok(SERVING) => Outcome::Success,
         Ok(status) => {
@@ -140,7 +140,7 @@ mod tests {
                 failure("error: health rpc probe failed: rpc error: code = NotFound desc = unknown service"),
             ),
         ] {
-            assert_eq!(outcome(response), outcome);
+            assert_eq!(to_outcome(response), outcome);
         }
     }
 }
