@@ -1,5 +1,5 @@
-//! TLS with whoever answers: a pod that probes or proxies lead to has a certificate that nobody can check. As in Kubernetes, the
-//! bus and the node vouch for the way there, and the certificate is only used to speak.
+//! TLS without certificate verification, for probes and proxies to pods, whose certificates have no known CA. As in
+//! Kubernetes, the authenticated path to the node identifies the peer and TLS only encrypts.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How long a handshake may take, in milliseconds.
+/// Handshake timeout in milliseconds.
 const HANDSHAKE_MS: u64 = 10_000;
 
 static CONNECTOR: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
@@ -27,7 +27,7 @@ static CONNECTOR: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
     Some(TlsConnector::from(Arc::new(config)))
 });
 
-/// Speaks TLS over a connection.
+/// Performs a TLS handshake over `connection`, accepting any certificate.
 pub async fn connect<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> io::Result<TlsStream<C>> {
     let connector = CONNECTOR.as_ref().ok_or_else(|| io::Error::other("TLS cannot be set up"))?;
     let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
@@ -35,10 +35,10 @@ pub async fn connect<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> io::Re
     tokio::time::timeout(Duration::from_millis(HANDSHAKE_MS), connecting).await.map_err(io::Error::other)?
 }
 
-/// Takes any certificate; signatures of the handshake are still checked.
+/// Accepts any server certificate. Handshake signatures are still verified.
 #[derive(Debug)]
 pub struct Anyone {
-    /// What signatures are checked with.
+    /// Supplies the signature verification algorithms.
     pub provider: Arc<CryptoProvider>,
 }
 

@@ -1,4 +1,4 @@
-//! One connection to the bus under one identity: request/reply with deadlines and retries under the same request id.
+//! A NATS connection under one identity, with request timeouts and retries that reuse the request id.
 
 mod dial;
 mod link;
@@ -21,38 +21,38 @@ use std::time::Duration;
 pub(crate) use link::Link;
 use medium::{Medium, Subscription};
 
-/// The bus did not carry a request to its answer.
+/// A connection or request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BusError {
-    /// No server of the bus can be reached.
-    #[error("cannot reach the bus at {servers}: {reason}")]
+    /// No NATS server is reachable.
+    #[error("cannot reach NATS at {servers}: {reason}")]
     Unreachable {
-        /// Where it was looked for.
+        /// The server URLs that were tried.
         servers: String,
-        /// What the last attempt said.
+        /// The error of the last attempt.
         reason: String,
     },
-    /// The server refuses the key.
-    #[error("the bus refuses the credentials of {identity:?}")]
+    /// The NATS server rejected the credentials.
+    #[error("the NATS server rejected the credentials of {identity:?}")]
     Refused {
-        /// Whose key.
+        /// The identity in the credentials.
         identity: String,
     },
-    /// The apiservers have no leader, or none is running.
-    #[error("no apiserver leader answered within {waited_ms} ms")]
+    /// The API servers have no leader, or none is running.
+    #[error("no API server leader responded within {waited_ms} ms")]
     NoLeader {
-        /// How long it was asked.
+        /// How long the request was retried, in milliseconds.
         waited_ms: u64,
     },
-    /// An answer that is not one.
+    /// A message could not be encoded or decoded.
     #[error(transparent)]
     Codec(#[from] kubus_proto::codec::CodecError),
-    /// The apiserver refused the request.
+    /// The API server rejected the request.
     #[error(transparent)]
     Api(#[from] ApiError),
 }
 
-/// A connection; clones share it.
+/// A connection to NATS. Clones share it.
 #[derive(Clone)]
 pub struct Bus {
     inner: Arc<dial::Connection>,
@@ -61,17 +61,17 @@ pub struct Bus {
 }
 
 impl Bus {
-    /// Connects, or says within 5 s why not.
+    /// Connects, or fails within 5 s.
     pub async fn connect(credentials: &Credentials) -> Result<Self, BusError> {
         Ok(Self::over(dial::connect(credentials, None).await?))
     }
 
-    /// Connects, however long it takes: for daemons, which start before their servers or outlive them.
+    /// Retries until connected. Daemons use it because they may start before the NATS servers.
     pub async fn connect_patiently(credentials: &Credentials) -> Self {
         Self::over(dial::connect_patiently(credentials, None).await)
     }
 
-    /// Like [`Bus::connect_patiently`], but every reconnect reads `file` again and so picks up a renewed token.
+    /// Like [`Bus::connect_retrying`], but every reconnect reads `file` again and so picks up a renewed token.
     pub async fn connect_renewing(credentials: &Credentials, file: &std::path::Path) -> Self {
         Self::over(dial::connect_patiently(credentials, Some(file)).await)
     }
@@ -80,19 +80,19 @@ impl Bus {
         Self { inner: Arc::new(connection), deadline: Duration::from_millis(REQUEST_TIMEOUT_MS), holding: None }
     }
 
-    /// Speaks as `identity` over something that carries messages as NATS does.
+    /// Connects as `identity` over a custom transport with NATS semantics.
     pub async fn on(medium: Arc<dyn Medium>, identity: &str) -> Result<Self, BusError> {
         Ok(Self::over(dial::join(medium, identity).await?))
     }
 
-    /// The same connection with another deadline for whole requests, retries included. The default is
-    /// [`REQUEST_TIMEOUT_MS`]; someone who waits at a terminal wants less.
+    /// Returns a handle with another timeout for whole requests, including retries. The default is
+    /// [`REQUEST_TIMEOUT_MS`], which is too long for interactive commands.
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }
 
-    /// The same connection, but whatever is written is refused once another has the Lease: who was frozen while leading cannot
-    /// know when it wakes that it leads no more.
+    /// Returns a handle whose writes are rejected once another replica holds the Lease. This fences a leader that was
+    /// paused and does not yet know that it lost the Lease.
     pub fn while_holding(&self, holding: Holding) -> Self {
         Self { holding: Some(Arc::new(holding)), ..self.clone() }
     }
@@ -102,27 +102,27 @@ impl Bus {
         &self.inner.identity
     }
 
-    /// The servers it was given, as errors name them.
+    /// The configured server URLs, for error messages.
     pub fn servers(&self) -> &str {
         &self.inner.servers
     }
 
-    /// The connection itself, for typed messages beside the API; `None` where the bus is simulated.
+    /// The underlying NATS client; `None` on a simulated transport.
     pub fn nats(&self) -> Option<&async_nats::Client> {
         self.inner.nats.as_ref()
     }
 
-    /// Returns when what was published is on its way.
+    /// Waits until all published messages have been sent.
     pub(crate) async fn flush(&self) -> Result<(), BusError> {
         self.inner.medium.flush().await.map_err(|reason| self.closed(reason))
     }
 
-    /// Whether the connection stands.
+    /// Whether the connection is up.
     pub fn is_connected(&self) -> bool {
         self.inner.link.borrow().connected
     }
 
-    /// Whether the connection stands, and a count that goes up whenever messages may have been lost.
+    /// The connection state, with a counter that increases whenever messages may have been lost.
     pub(crate) fn link(&self) -> tokio::sync::watch::Receiver<Link> {
         self.inner.link.subscribe()
     }
@@ -132,17 +132,17 @@ impl Bus {
         self.inner.bookmarks().await
     }
 
-    /// Changes that watches of this process follow.
+    /// The change subscriptions shared by this connection's watches.
     pub(crate) fn hubs(&self) -> &crate::watch::Hubs {
         &self.inner.hubs
     }
 
-    /// Hands a message to the connection; one that is down keeps it until it stands again.
+    /// Publishes a message. While disconnected, it is buffered until the reconnect.
     pub(crate) async fn publish(&self, subject: String, payload: Bytes) -> Result<(), BusError> {
         self.inner.medium.publish(subject.into(), None, payload).await.map_err(|reason| self.closed(reason))
     }
 
-    /// Subscribes, over reconnects too.
+    /// Subscribes to `subject`. The subscription survives reconnects.
     pub(crate) async fn subscribe(&self, subject: String) -> Result<Subscription, BusError> {
         self.inner.medium.subscribe(subject.into()).await.map_err(|reason| self.closed(reason))
     }
@@ -151,7 +151,8 @@ impl Bus {
         self.inner.closed(reason)
     }
 
-    /// Sends a request and waits for its whole answer, whatever its code; retries until the deadline under the same id.
+    /// Sends a request and returns the complete response, whatever its status code. Retries with the same request id
+    /// until the deadline.
     pub async fn request(&self, mut request: ApiRequest) -> Result<ApiResponse, BusError> {
         if request.method.is_write() && request.holding.is_none() {
             request.holding = self.holding.as_deref().cloned();
@@ -159,7 +160,7 @@ impl Bus {
         request::send(&self.inner, request, self.deadline).await
     }
 
-    /// Like [`Bus::request`], but an answer of 400 or more is the [`ApiError`] it carries.
+    /// Like [`Bus::request`], but turns a status code of 400 or above into its [`ApiError`].
     pub async fn request_ok(&self, request: ApiRequest) -> Result<Bytes, BusError> {
         let response = self.request(request).await?;
         if response.code < 400 {
@@ -168,7 +169,7 @@ impl Bus {
         Err(BusError::Api(api_error(&response)))
     }
 
-    /// A client of kube-rs over this connection; call it inside a tokio runtime.
+    /// Returns a kube-rs client over this connection. Must be called inside a Tokio runtime.
     pub fn kube(&self) -> kube::Client {
         kube::Client::new(crate::kube_service::KubeService::new(self.clone()), "default")
     }
@@ -181,12 +182,12 @@ impl Bus {
     }
 }
 
-/// The error in an answer of 400 or more. A body that is no `Status` still gives an error with that code's reason.
+/// Extracts the error of a failed response. If the body is not a `Status`, the reason is derived from the status code.
 pub(crate) fn api_error(response: &ApiResponse) -> ApiError {
     match codec::decode::<serde_json::Value>(&response.body) {
         Ok(status) if status["kind"] == "Status" => ApiError::from_status(&status),
         _ => {
-            let message = format!("the server answered with code {} and no reason", response.code);
+            let message = format!("the API server returned status code {} without a reason", response.code);
             ApiError::new(retry::reason_of(response.code), message)
         }
     }

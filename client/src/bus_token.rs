@@ -1,6 +1,6 @@
-//! Tokens that let identities onto the bus: an operator vouches for the cluster's account, and the account for each
-//! identity with its rights. Bus servers know the operator and the account, so nobody tells them of a new identity. What the
-//! servers themselves have to say they say in an account of their own; the cluster's hears from it whose connection ended.
+//! NATS JWTs. The operator signs the cluster's account, and the account signs a user token with the permissions of each
+//! identity. NATS servers know only the operator and the accounts, so a new identity needs no reconfiguration. The
+//! cluster's account imports disconnect events from the system account.
 //! <https://docs.nats.io/running-a-nats-service/configuration/securing_nats/jwt>
 
 use crate::identity::{self, Role};
@@ -13,27 +13,27 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// What every token begins with.
+/// The JWT header.
 const HEADER: &str = r#"{"typ":"JWT","alg":"ed25519-nkey"}"#;
 /// Version of the claims.
 const VERSION: u8 = 2;
-/// As many as one likes.
+/// The value that disables a limit.
 const UNLIMITED: i64 = -1;
-/// Tokens made before this moment are revoked, in seconds since 1970: the year 2100.
+/// Revokes tokens issued before this Unix time: the year 2100.
 const FOR_GOOD_S: u64 = 4_102_444_800;
 
-/// The keys that vouch for everybody on a cluster's bus. Every control plane has them.
+/// The NATS operator and account keys, which sign all tokens. Every control plane host has them.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Authority {
     /// Seed of the operator's nkey; secret.
     operator: String,
     /// Seed of the account's nkey; secret.
     account: String,
-    /// When they were made, in seconds since 1970.
+    /// When the keys were created, as Unix time.
     made_at_s: u64,
 }
 
-/// What bus servers are told of an authority.
+/// The NATS server configuration derived from [`OperatorKeys`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trust {
     /// The operator's token.
@@ -42,22 +42,23 @@ pub struct Trust {
     pub account: String,
     /// The account's token.
     pub account_token: String,
-    /// Public nkey of the servers' own account.
+    /// Public nkey of the system account.
     pub servers: String,
-    /// Its token.
+    /// The system account's token.
     pub servers_token: String,
-    /// Password by which servers know each other. Certificates of the cluster do not tell them apart from its users.
+    /// The password for routes between NATS servers. Certificates do not suffice, because users' are signed by the same
+    /// CA.
     pub password: String,
 }
 
 impl Authority {
-    /// Fresh keys.
+    /// Generates new keys.
     pub fn new() -> Result<Self, nkeys::error::Error> {
         let made_at_s = since_1970(SystemTime::now()).as_secs();
         Ok(Self { operator: KeyPair::new_operator().seed()?, account: KeyPair::new_account().seed()?, made_at_s })
     }
 
-    /// What bus servers must know, the same each time. They refuse identities whose public nkeys are among `revoked`.
+    /// Derives the NATS server configuration deterministically. Servers reject the public nkeys in `revoked`.
     pub fn trust(&self, cluster: &str, revoked: &[String]) -> Result<Trust, nkeys::error::Error> {
         let (operator, account) = (KeyPair::from_seed(&self.operator)?, KeyPair::from_seed(&self.account)?);
         let revocations: serde_json::Map<String, Value> =
@@ -71,7 +72,7 @@ impl Authority {
             more.as_object().into_iter().flatten().for_each(|(key, value)| rights[key] = value.clone());
             rights
         };
-        // An account may only import what is told of itself.
+        // An account may import only its own events.
         let exports = json!([{"name": "ends", "subject": "$SYS.ACCOUNT.*.DISCONNECT", "type": "stream",
             "account_token_position": 3}]);
         let imports = json!([{"name": "ends", "subject": format!("$SYS.ACCOUNT.{}.DISCONNECT", account.public_key()),
@@ -98,7 +99,7 @@ impl Authority {
         })
     }
 
-    /// Whether this authority signed `token`.
+    /// Whether the account key signed `token`.
     pub fn has_signed(&self, token: &str) -> bool {
         let Some((text, Ok(signature))) =
             token.rsplit_once('.').map(|(text, rest)| (text, URL_SAFE_NO_PAD.decode(rest)))
@@ -108,7 +109,7 @@ impl Authority {
         KeyPair::from_seed(&self.account).and_then(|account| account.verify(text.as_bytes(), &signature)).is_ok()
     }
 
-    /// A token for whoever holds the other half of `public_key`; good for `life`, or for ever.
+    /// Issues a user token for `public_key` that expires after `life`, or never.
     pub fn vouch(
         &self,
         name: &str,
@@ -127,7 +128,7 @@ impl Authority {
     }
 }
 
-/// Whose token it is. Whoever asks must know that it is a good one.
+/// The identity that a token is for, unverified.
 pub fn identity(token: &str) -> Option<String> {
     claims(token)?["name"].as_str().map(str::to_owned)
 }

@@ -1,4 +1,4 @@
-//! The file that lets one identity onto the bus: who it is, where the servers are, its key, and whom to trust.
+//! The credentials file of one identity: NATS server URLs, CA certificate, key and token.
 
 mod servers;
 
@@ -7,18 +7,18 @@ pub use servers::follow_servers;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Content of a credentials file (JSON), complete in itself so that it can be carried to another host.
+/// The content of a credentials file (JSON). It is self-contained, so it can be copied to another host.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Credentials {
     /// Identity the NATS server ties to the key (`admin`, `node:n1`).
     pub identity: String,
     /// NATS servers, the nearest first (`tls://127.0.0.1:4222`).
     pub servers: Vec<String>,
-    /// PEM of the authority that signed the servers' certificates.
+    /// The CA certificate that signed the servers' certificates, as PEM.
     pub certificate_authority: String,
     /// nkey seed (`SU…`); secret.
     pub seed: String,
-    /// What the cluster's bus says of the key, see [`crate::bus_token`]; empty where servers know the key itself.
+    /// The user JWT, see [`crate::bus_token`]; empty if the servers are configured with the key itself.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,
 }
@@ -26,28 +26,28 @@ pub struct Credentials {
 /// A credentials file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// No such file, or no right to read it.
+    /// The file is missing or not readable.
     #[error("cannot read credentials {path}: {source}; run `kubus up` first, or name the file with --credentials")]
     Read {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Not what the file should hold.
-    #[error("credentials {path} are damaged: {source}")]
+    /// The content is invalid.
+    #[error("cannot parse credentials {path}: {source}")]
     Parse {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         source: serde_json::Error,
     },
-    /// No right to write the file, or no room.
+    /// The file cannot be written.
     #[error("cannot write credentials {path}: {source}")]
     Write {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
 }
@@ -67,18 +67,18 @@ impl Credentials {
         written.map_err(|source| CredentialsError::Write { path: path.display().to_string(), source })
     }
 
-    /// Whether the servers are all there will ever be: those of a cluster on one machine.
+    /// Whether the server list can never change, as in a single-host cluster.
     pub fn names_all_servers(&self) -> bool {
         self.servers.iter().all(|server| server.contains("//127.0.0.1:"))
     }
 }
 
-/// Writes a file in one step, so that a reader never sees half of it; only its owner may read it.
+/// Writes a file atomically with mode 0600.
 pub fn write_private(path: &Path, content: &[u8]) -> std::io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     let mut temporary = path.as_os_str().to_owned();
-    // An agent and a command may write the same file at the same moment.
+    // A node agent and a command may write the same file concurrently.
     temporary.push(format!(".{}.new", uuid::Uuid::new_v4().simple()));
     let temporary = PathBuf::from(temporary);
     let mut file = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;

@@ -1,4 +1,4 @@
-//! One active replica among several, by a Lease: <https://kubernetes.io/docs/concepts/architecture/leases/#leader-election>.
+//! Leader election with a Lease: <https://kubernetes.io/docs/concepts/architecture/leases/#leader-election>.
 
 mod decision;
 
@@ -18,43 +18,43 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How long a lease lasts unrenewed, in milliseconds, unless said otherwise. This default grows while renewals are slow.
+/// The default lease duration in milliseconds. This default grows while renewals are slow.
 pub const LEASE_MS: u64 = 4_000;
-/// Reason of the cause in an error that says that a write came from one that has lost its lease.
+/// The cause reason of a write that was rejected because its sender lost the Lease.
 pub const LEASE_LOST: &str = "LeaseLost";
-/// How often a lease is renewed, in milliseconds, unless said otherwise.
+/// The default renewal interval in milliseconds.
 pub const RENEW_MS: u64 = 1_000;
 /// Namespace of the Leases.
 const NAMESPACE: &str = "kube-system";
-/// How long a new leader waits until it has seen everything; one kind that cannot be watched must not keep it for ever.
+/// How long a new leader waits for its watches to catch up. One resource that cannot be watched must not block it.
 const INFORMED_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long giving up the lease may take at the end, in milliseconds.
+/// Timeout for releasing the Lease at shutdown, in milliseconds.
 const RELEASE_TIMEOUT_MS: u64 = 1_000;
 
-/// Who competes for what, and how fast a dead leader is replaced.
+/// The Lease, the candidate and the timing of an election.
 #[derive(Clone, Debug)]
 pub struct ElectionConfig {
     /// Name of the Lease in `kube-system` (`kube-scheduler`, `kube-controller-manager`).
     pub lease: String,
     /// Identity of this replica.
     pub holder: String,
-    /// How long a lease lasts unrenewed, in milliseconds.
+    /// The lease duration in milliseconds.
     pub lease_ms: u64,
-    /// How often it is renewed, in milliseconds.
+    /// The renewal interval in milliseconds.
     pub renew_ms: u64,
 }
 
 impl ElectionConfig {
-    /// The usual timers: [`LEASE_MS`] and [`RENEW_MS`].
+    /// Uses the defaults [`LEASE_MS`] and [`RENEW_MS`].
     pub fn new(lease: impl Into<String>, holder: impl Into<String>) -> Self {
         Self { lease: lease.into(), holder: holder.into(), lease_ms: LEASE_MS, renew_ms: RENEW_MS }
     }
 }
 
-/// Takes part in an election until it is resigned or dropped.
+/// Takes part in an election until it resigns or is dropped.
 pub struct Election {
     leads: watch::Receiver<bool>,
-    /// Revision at which this replica last took the lease.
+    /// The revision at which this replica last acquired the Lease.
     since: Arc<AtomicU64>,
     holding: Holding,
     task: tokio::task::JoinHandle<()>,
@@ -66,9 +66,9 @@ impl Election {
         self.leads.clone()
     }
 
-    /// Tells `informed` that this replica leads, once whatever `progress` follows has seen all that was written before it began
-    /// to. Nobody else can have written under the lease since, so that nothing is decided on a state that misses what the last
-    /// leader did. Runs until the election ends.
+    /// Sets `informed` once this replica leads and the watches in `progress` have reached the revision at which it
+    /// acquired the Lease. Earlier leaders are fenced from then on, so the caches hold all their writes. Runs until the
+    /// election ends.
     pub fn inform(
         &self,
         progress: Vec<Progress>,
@@ -81,10 +81,10 @@ impl Election {
                 let all = join_all(progress.iter().map(|one| one.reach(revision)));
                 tokio::select! {
                     biased;
-                    // Any change, since leadership may be back before this runs.
+                    // React to any change: leadership may have been lost and regained before this runs.
                     changed = leads.changed() => if changed.is_ok() { continue } else { return },
                     seen = tokio::time::timeout(INFORMED_TIMEOUT, all) => if seen.is_err() {
-                        tracing::warn!(revision, "leading without having seen everything");
+                        tracing::warn!(revision, "timed out waiting for watches to catch up; leading anyway");
                     }
                 }
                 informed.send_replace(true);
@@ -97,23 +97,23 @@ impl Election {
         }
     }
 
-    /// What this replica has while it leads, for [`Bus::while_holding`].
+    /// This replica's token for [`Bus::with_fencing_token`].
     pub fn holding(&self) -> Holding {
         self.holding.clone()
     }
 
-    /// Stops taking part. Where this replica leads it gives up the lease, so that another takes over at once; that is
-    /// done, or has failed, when this returns. The caller must have stopped acting as a leader before.
+    /// Leaves the election and tries to release the Lease, so that another replica takes over at once. The caller must
+    /// already have stopped acting as leader.
     pub async fn resign(self) {
         drop(self.leads);
-        // The task ends by itself once nobody listens; it cannot be cancelled from elsewhere.
+        // The task exits once all receivers are dropped.
         let _ = self.task.await;
     }
 }
 
-/// Competes in a task of its own. `leads` turns `false` before the lease can be taken by another, measured by this
-/// process' monotonic clock. In the Lease the holder is `config.holder` with a random suffix (`scheduler-1_8f3a…`):
-/// a replica that was killed and started again must not take its old self's lease for its own.
+/// Starts campaigning in a new task. `leads` turns `false`, by this process's monotonic clock, before another replica
+/// can acquire the Lease. The holder identity is `config.holder` with a random suffix (`scheduler-1_8f3a…`), so that a
+/// restarted replica does not mistake its previous Lease for its own.
 pub fn start(bus: &Bus, config: ElectionConfig) -> Election {
     start_after(bus, config, async {})
 }
@@ -135,9 +135,9 @@ pub fn start_after(bus: &Bus, config: ElectionConfig, ready: impl Future<Output 
     Election { leads, since, holding, task }
 }
 
-/// Competes for ever in a task of its own. The receiver holds `true` only while this replica leads; it turns `false`
-/// before the lease can be taken by another (measured by this process' monotonic clock), or when a renewal is lost.
-/// Once every receiver is dropped the lease is given up.
+/// Campaigns in a new task. The receiver is `true` only while this replica leads: it turns `false` when a renewal is
+/// lost, or by this process's monotonic clock before another replica can acquire the Lease. Dropping all receivers
+/// releases the Lease.
 pub fn run(bus: &Bus, config: ElectionConfig) -> watch::Receiver<bool> {
     start(bus, config).leads
 }
@@ -160,7 +160,7 @@ impl Candidate {
     fn new(bus: &Bus, config: ElectionConfig, leads: watch::Sender<bool>) -> Self {
         let lease = Duration::from_millis(config.lease_ms);
         Self {
-            // A request that outlives the lease helps nobody.
+            // A request that outlives the lease is useless.
             leases: Api::namespaced(
                 bus.with_deadline(if config.lease_ms == LEASE_MS { LONGEST_LEASE } else { lease }).kube(),
                 NAMESPACE,
@@ -185,7 +185,7 @@ impl Candidate {
         loop {
             let (began, before) = (self.now(), self.valid_until);
             let pause = match self.valid_until {
-                // A step that hangs must not let the lease run out unnoticed.
+                // A step that hangs must not hide the lease's expiry.
                 Some(until) => {
                     let until = self.clock + until;
                     tokio::time::timeout_at(until, self.step()).await.unwrap_or(Duration::ZERO)
@@ -212,7 +212,7 @@ impl Candidate {
         self.release().await;
     }
 
-    /// Tells the truth about leading at this moment.
+    /// Publishes whether this replica currently leads.
     fn tell(&mut self) {
         let leads = self.valid_until.is_some_and(|until| self.now() < until);
         if !leads {
@@ -224,22 +224,22 @@ impl Candidate {
         }
     }
 
-    /// Reads the lease where need be, does what is to be done, and says when to come back.
+    /// Acquires or renews the Lease if possible, and returns the delay until the next step.
     async fn step(&mut self) -> Duration {
         let renew = Duration::from_millis(self.config.renew_ms);
-        // What this replica wrote itself need not be read again before the next renewal.
+        // The holder renews its own last write without reading it again.
         if self.valid_until.is_none() || self.object.is_none() {
             match self.leases.get_opt(&self.config.lease).await {
                 Ok(object) => self.remember(object),
                 Err(error) => {
-                    tracing::debug!(lease = %self.config.lease, %error, "the lease cannot be read");
+                    tracing::debug!(lease = %self.config.lease, %error, "failed to read the Lease");
                     return jittered(renew);
                 }
             }
         }
         let action = self.memory.decide(&self.me, self.holders_lease(), self.now());
         if let Action::Wait(left) = action {
-            // Another has it although this replica's time is not over: somebody has deleted the Lease, say.
+            // Another replica may hold it early, for example after the Lease was deleted.
             self.valid_until = None;
             return jittered(renew).min(left);
         }
@@ -257,8 +257,8 @@ impl Candidate {
                 (sent + renew).saturating_sub(self.now())
             }
             Err(error) => {
-                // Somebody else was faster, or the answer is lost: only reading can tell.
-                tracing::debug!(lease = %self.config.lease, ?action, %error, "the lease was not written");
+                // Either another replica won or the response was lost; the next read tells which.
+                tracing::debug!(lease = %self.config.lease, ?action, %error, "failed to write the Lease");
                 self.object = None;
                 jittered(renew / 4)
             }
@@ -316,7 +316,7 @@ impl Candidate {
         }
     }
 
-    /// Gives up the lease if it is ours, as well as that can be done on the way out.
+    /// Releases the Lease if this replica holds it. Best effort.
     async fn release(&mut self) {
         let Some(spec) = self.object.as_ref().and_then(|lease| lease.spec.clone()) else { return };
         if spec.holder_identity.as_deref() != Some(&self.me) {
@@ -325,14 +325,14 @@ impl Candidate {
         let spec = LeaseSpec { holder_identity: Some(String::new()), ..spec };
         let timeout = Duration::from_millis(RELEASE_TIMEOUT_MS);
         match tokio::time::timeout(timeout, self.store(spec)).await {
-            Ok(Ok(_)) => tracing::info!(lease = %self.config.lease, "lease given up"),
-            Ok(Err(error)) => tracing::warn!(lease = %self.config.lease, %error, "the lease was not given up"),
-            Err(_) => tracing::warn!(lease = %self.config.lease, "the lease was not given up in time"),
+            Ok(Ok(_)) => tracing::info!(lease = %self.config.lease, "released the Lease"),
+            Ok(Err(error)) => tracing::warn!(lease = %self.config.lease, %error, "failed to release the Lease"),
+            Err(_) => tracing::warn!(lease = %self.config.lease, "timed out releasing the Lease"),
         }
     }
 }
 
-/// A pause of between four and six fifths, so that candidates do not all come at once.
+/// Adds ±20% jitter, so that candidates do not act in step.
 fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(0.8 + 0.4 * chance::fraction())
 }

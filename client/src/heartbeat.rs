@@ -1,4 +1,4 @@
-//! Signs of life of nodes, sent and heard, and of their end: a bus server sees at once that a process is gone.
+//! Publishes and receives node heartbeats, and the disconnect events that show at once that a node agent has exited.
 
 use crate::{Bus, BusError, bus_token};
 use futures::StreamExt;
@@ -6,29 +6,29 @@ use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::{codec, subject};
 use serde::Deserialize;
 
-/// Why a connection ends whose process or host has ended; the others are a server's own reasons, or silence, which may be
-/// the network's.
+/// Disconnect reasons that mean the client's process or host is gone. Other reasons are the server's own, or timeouts
+/// that the network may have caused.
 const ENDS: [&str; 2] = ["Client Closed", "Read Error"];
 
-/// Publishes one heartbeat; `Ok` says that it was handed to the connection.
+/// Publishes one heartbeat. `Ok` does not mean that it was delivered.
 pub async fn publish(bus: &Bus, heartbeat: &Heartbeat) -> Result<(), BusError> {
     let payload = codec::encode(heartbeat)?;
     bus.publish(subject::heartbeat(&heartbeat.node), payload.into()).await
 }
 
-/// All heartbeats from now on. The stream goes on over reconnects.
+/// Subscribes to all heartbeats. The stream survives reconnects.
 pub async fn subscribe(bus: &Bus) -> Result<impl futures::Stream<Item = Heartbeat> + Send + Unpin + use<>, BusError> {
     let messages = bus.subscribe(subject::HEARTBEATS.to_owned()).await?;
     Ok(messages.filter_map(|message| std::future::ready(read(&message.subject, &message.payload))))
 }
 
-/// Names of nodes whose agents have hung up, from now on; some are back in a moment.
+/// Subscribes to the names of nodes whose agents disconnect. An agent may reconnect right away.
 pub async fn ends(bus: &Bus) -> Result<impl futures::Stream<Item = String> + Send + Unpin + use<>, BusError> {
     let messages = bus.subscribe(subject::ENDED.to_owned()).await?;
     Ok(messages.filter_map(|message| std::future::ready(ended(&message.payload))))
 }
 
-/// What a bus server tells of a connection that has ended, as far as it matters here.
+/// The relevant part of a NATS disconnect event.
 /// <https://docs.nats.io/running-a-nats-service/configuration/sys_accounts>
 #[derive(Deserialize)]
 struct Disconnect {
@@ -38,29 +38,29 @@ struct Disconnect {
 
 #[derive(Deserialize)]
 struct Client {
-    /// Its token, which the server has checked. The name beside it is what the client calls itself.
+    /// The token, which the server verified. The event's `name` is chosen by the client and cannot be trusted.
     #[serde(default)]
     jwt: String,
 }
 
 fn ended(payload: &[u8]) -> Option<String> {
     let told: Disconnect = serde_json::from_slice(payload)
-        .inspect_err(|error| tracing::warn!(%error, "cannot read what the bus server tells of a connection"))
+        .inspect_err(|error| tracing::warn!(%error, "failed to decode a NATS disconnect event"))
         .ok()?;
     let identity = bus_token::identity(&told.client.jwt)?;
     subject::node_of(&identity).filter(|_| ENDS.contains(&told.reason.as_str())).map(str::to_owned)
 }
 
-/// The subject says who speaks; a heartbeat for somebody else is not believed.
+/// Only the subject authenticates the sender, so a heartbeat for another node is dropped.
 fn read(subject: &str, payload: &[u8]) -> Option<Heartbeat> {
     match codec::decode::<Heartbeat>(payload) {
         Ok(heartbeat) if subject::heartbeat(&heartbeat.node) == subject => Some(heartbeat),
         Ok(heartbeat) => {
-            tracing::warn!(subject, node = %heartbeat.node, "a heartbeat under a false name");
+            tracing::warn!(subject, node = %heartbeat.node, "dropped a heartbeat whose node does not match its subject");
             None
         }
         Err(error) => {
-            tracing::warn!(subject, %error, "a heartbeat is damaged");
+            tracing::warn!(subject, %error, "failed to decode a heartbeat");
             None
         }
     }

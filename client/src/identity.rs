@@ -1,23 +1,22 @@
-//! Who there is on the bus, and what each may say and hear. Deny by default: what is not listed here is refused by the
-//! bus server before any process of ours sees it.
+//! The NATS permissions of each role. The NATS server denies every subject that is not listed here.
 
 use kubus_proto::subject;
 
-/// Subjects one identity may publish and subscribe.
+/// The subjects that one identity may publish and subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
     /// May publish on these.
     pub publish: Vec<String>,
     /// May subscribe to these.
     pub subscribe: Vec<String>,
-    /// May not subscribe to these, whatever the above says.
+    /// Exceptions to `subscribe`.
     pub deny_subscribe: Vec<String>,
 }
 
-/// Kinds of identities.
+/// The role of an identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// An apiserver with its Raft id.
+    /// An API server with its Raft id.
     Apiserver(u64),
     /// A scheduler.
     Scheduler,
@@ -25,17 +24,17 @@ pub enum Role {
     Controllers,
     /// The agent of a node.
     Node(String),
-    /// A gateway, which speaks for users.
+    /// A gateway, which sends requests on behalf of users.
     Gateway,
-    /// A proxy that carries out Ingresses.
+    /// An Ingress controller.
     Ingress,
-    /// The user of this home.
+    /// The cluster administrator.
     Admin,
-    /// A host that asks to be let into the cluster, and nothing else.
+    /// A host that may only send a join request.
     Joining,
 }
 
-/// Groups and plurals of the kinds that say where Ingresses lead.
+/// The groups and resources that an Ingress controller watches.
 const SEEN_BY_INGRESS: [(&str, &str); 4] = [
     ("networking.k8s.io", "ingresses"),
     ("networking.k8s.io", "ingressclasses"),
@@ -43,7 +42,7 @@ const SEEN_BY_INGRESS: [(&str, &str); 4] = [
     ("discovery.k8s.io", "endpointslices"),
 ];
 
-/// What `identity` in `role` may say and hear.
+/// The permissions of `identity` in `role`.
 pub fn permissions(identity: &str, role: &Role) -> Permissions {
     let inbox = format!("{}.>", subject::inbox(identity));
     let request = format!("kubus.api.{}.*", subject::token(identity));
@@ -52,7 +51,7 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
     let mut deny_subscribe = Vec::new();
     match role {
         Role::Apiserver(id) => {
-            // Answers go to everybody's inbox; an apiserver is asked and does not ask.
+            // An API server replies to every inbox and sends no API requests itself.
             publish = ["kubus.ev.>", "kubus.bm", "kubus.bm.>", "kubus.raft.>", "kubus.node.*.open", "_INBOX.>"]
                 .map(str::to_owned)
                 .to_vec();
@@ -71,7 +70,7 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             );
         }
         Role::Admin | Role::Gateway => {
-            // What a gateway hears it hands to users by what the apiserver answers them.
+            // A gateway forwards events only to users whose watch the API server authorized.
             let token = subject::token(identity);
             publish.push(format!("kubus.stream.*.{token}.*.up"));
             subscribe.extend(["kubus.ev.>", "kubus.bm", "kubus.bm.>"].map(str::to_owned));
@@ -82,12 +81,12 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             for (group, resource) in SEEN_BY_INGRESS {
                 subscribe.push(subject::events_of(group, resource, None));
             }
-            // Word without content, under names that cannot be guessed: that a certificate has changed.
+            // Invalidations for TLS Secrets. They have no payload and unguessable subjects.
             subscribe.push(subject::TOUCHES.to_owned());
         }
         Role::Joining => {
             publish = vec![subject::api(identity, subject::Route::Write)];
-            // Whoever waits for an answer listens whether there is a new leader.
+            // A pending request watches bookmarks to detect a leader change.
             subscribe.push(subject::BOOKMARKS.to_owned());
             return Permissions { publish, subscribe, deny_subscribe };
         }
@@ -98,13 +97,13 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             subscribe.push(subject::open_stream(node));
             subscribe.push(format!("kubus.stream.{token}.*.*.up"));
             subscribe.push(subject::BOOKMARKS.to_owned());
-            // What its pods may connect to.
+            // For Service proxying.
             subscribe.push(subject::events_of("", "services", None));
             subscribe.push(subject::events_of("discovery.k8s.io", "endpointslices", None));
-            // Which hosts lead to which addresses, and which addresses may reach its pods.
+            // For routes to other nodes' pod CIDRs, and for NetworkPolicies.
             subscribe.push(subject::events_of("", "nodes", None));
             subscribe.push(subject::events_of("networking.k8s.io", "networkpolicies", None));
-            // Word without content, under names that cannot be guessed.
+            // Invalidations have no payload and unguessable subjects.
             subscribe.push(subject::TOUCHES.to_owned());
             for resource in ["pods", "nodes", "persistentvolumes"] {
                 subscribe.push(subject::events_of("", resource, Some(node)));
@@ -114,7 +113,7 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
     }
     publish.push(subject::metrics_answer(identity));
     subscribe.push(subject::metrics_question(identity));
-    // `kubus proxy` is a gateway of the admin's own.
+    // `kubus proxy` runs a gateway under the admin's identity.
     if matches!(role, Role::Gateway | Role::Admin) {
         publish.push("kubus.metrics.*.ask".to_owned());
         subscribe.push("kubus.metrics.*.answer".to_owned());

@@ -1,4 +1,4 @@
-//! The bus as the HTTP service that `kube::Client` expects: JSON on its side, MessagePack on ours.
+//! Adapts the bus to the HTTP service that `kube::Client` expects, converting between JSON and MessagePack.
 
 use crate::stream::{self, Received, StreamError};
 use crate::watch::WatchError;
@@ -18,7 +18,7 @@ use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 use std::task::{Context, Poll};
 use tower::BoxError;
 
-/// A whole answer, or the lines of a watch as they come.
+/// A complete body, or a streamed one for watches and logs.
 type AnswerBody = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, BoxError>>>>;
 
 /// A tower service over the bus.
@@ -28,7 +28,7 @@ pub struct KubeService {
 }
 
 impl KubeService {
-    /// Requests go out under the identity of `bus`.
+    /// Sends requests under the identity of `bus`.
     pub fn new(bus: Bus) -> Self {
         Self { bus }
     }
@@ -69,7 +69,7 @@ async fn carry(bus: &Bus, request: Request<Body>) -> Result<Response<AnswerBody>
     request.content_type = text(&parts.headers, header::CONTENT_TYPE);
     request.accept = text(&parts.headers, header::ACCEPT);
     request.user_agent = text(&parts.headers, header::USER_AGENT);
-    let body = body.collect_bytes().await.map_err(|error| bad(format!("the body cannot be read: {error}")))?;
+    let body = body.collect_bytes().await.map_err(|error| bad(format!("cannot read the request body: {error}")))?;
     if !body.is_empty() {
         request.body = transcode::json_to_msgpack(&body)
             .map_err(|error| bad(format!("the object provided is unrecognized: {error}")))?;
@@ -77,7 +77,7 @@ async fn carry(bus: &Bus, request: Request<Body>) -> Result<Response<AnswerBody>
     if is_log { log_answer(bus, request).await } else { answer(bus.request(request).await?) }
 }
 
-/// A container's log as HTTP carries it: bare text, for as long as the node sends.
+/// Streams a container's log as a plain-text body.
 async fn log_answer(bus: &Bus, request: ApiRequest) -> Result<Response<AnswerBody>, BusError> {
     let (sender, receiver) = stream::open(bus, request).await.map_err(|error| match error {
         StreamError::Bus(error) => error,
@@ -125,12 +125,12 @@ fn text(headers: &HeaderMap, name: header::HeaderName) -> String {
 
 fn answer(response: ApiResponse) -> Result<Response<AnswerBody>, BusError> {
     let body = transcode::msgpack_to_json(&response.body)
-        .map_err(|error| ApiError::new(Reason::InternalError, format!("the answer is damaged: {error}")))?;
+        .map_err(|error| ApiError::new(Reason::InternalError, format!("cannot decode the response: {error}")))?;
     let mut out = Response::new(Either::Left(Full::new(body)));
     *out.status_mut() = StatusCode::from_u16(response.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     out.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(JSON));
     for warning in &response.warnings {
-        // As RFC 7234 writes them, and as Kubernetes sends them; text that no header can hold is left out.
+        // The RFC 7234 format, as in Kubernetes. A warning that is not a valid header value is dropped.
         let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = header::HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
             out.headers_mut().append(header::WARNING, value);

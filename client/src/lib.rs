@@ -1,5 +1,7 @@
-//! The only way onto the bus: connection, request/reply, watches that repair gaps, leader election, streams. And what every
-//! process tells of itself: metrics and logs.
+//! The client library of Kubus components: the NATS connection, API requests, watches that recover from lost messages,
+//! leader election, streams and event recording, plus process setup, metrics and log files.
+//!
+//! The API server's own NATS traffic (serving requests, Raft, publishing changes) uses `async_nats` directly.
 
 pub mod anyone;
 pub mod backups;

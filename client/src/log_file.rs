@@ -1,5 +1,5 @@
-//! A file that a log goes to. One that is full gets the time in its name and a new one begins; old ones go. Names are those that
-//! Kubernetes' API server gives: `audit-2026-01-31T12-00-00.000.log`.
+//! A log file with size-based rotation. Rotated files are named as by kube-apiserver:
+//! `audit-2026-01-31T12-00-00.000.log`.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -11,19 +11,19 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Lines that are written at once, in bytes.
+/// The size of a write batch in bytes.
 const WRITE_BYTES: usize = 1 << 20;
-/// How a moment is written in a name.
+/// The timestamp format in the names of rotated files.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 
-/// How much is kept; 0 is no limit, as in Kubernetes.
+/// Rotation limits. As in Kubernetes, 0 means unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileLimits {
-    /// Size of a file, in bytes.
+    /// The maximum file size in bytes.
     pub size_bytes: u64,
-    /// Number of old files.
+    /// The maximum number of rotated files.
     pub backup_count: usize,
-    /// Age of old files.
+    /// The maximum age of rotated files.
     pub age: Duration,
 }
 
@@ -31,13 +31,13 @@ pub struct FileLimits {
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write the log {path}: {source}")]
 pub struct OpenError {
-    /// Which file.
+    /// The file.
     pub path: PathBuf,
-    /// Why.
+    /// The cause.
     pub source: io::Error,
 }
 
-/// The file, or standard output where its path is `-`.
+/// A log file, or standard output if its path is `-`.
 pub struct LogFile {
     path: PathBuf,
     limits: FileLimits,
@@ -53,7 +53,7 @@ fn open(path: &Path) -> io::Result<(std::fs::File, u64)> {
 }
 
 impl LogFile {
-    /// Opens the file at `path`, and goes on behind what is in it.
+    /// Opens the file at `path` for appending.
     pub fn open(path: &Path, limits: FileLimits) -> Result<Self, OpenError> {
         if path == Path::new("-") {
             return Ok(Self { path: path.to_owned(), limits, file: None, written_bytes: 0 });
@@ -63,13 +63,13 @@ impl LogFile {
         Ok(Self { path: path.to_owned(), limits, file: Some(file), written_bytes })
     }
 
-    /// Whether so much should not wait for more.
+    /// Whether a batch of `bytes` should be written without waiting for more lines.
     pub fn is_worth_writing(&self, bytes: usize) -> bool {
         let limit = self.limits.size_bytes;
         bytes >= WRITE_BYTES || (limit > 0 && self.written_bytes + bytes as u64 >= limit)
     }
 
-    /// Writes lines, into a new file where they would make the old one too large.
+    /// Writes lines, rotating first if they would exceed the size limit.
     pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
         let limit = self.limits.size_bytes;
         let is_full = limit > 0 && self.written_bytes > 0 && self.written_bytes + lines.len() as u64 > limit;
@@ -84,13 +84,13 @@ impl LogFile {
         Ok(())
     }
 
-    /// Puts the file away and begins a new one; old ones beyond the limits go.
+    /// Renames the file, opens a new one and deletes rotated files beyond the limits.
     fn turn_over(&mut self, now: Timestamp) -> io::Result<()> {
         let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
         let (start, extension) = (format!("{}-", text(self.path.file_stem())), text(self.path.extension()));
         let end = if extension.is_empty() { extension } else { format!(".{extension}") };
         let mut old = backups(&self.path, &start, &end)?;
-        // Files may be filled within a millisecond; they keep their order, and none takes the other's place.
+        // Keep names unique and ordered if files fill within a millisecond.
         let time = old.first().map_or(now, |(newest, _)| now.max(*newest + Duration::from_millis(1)));
         let backup = self.path.with_file_name(format!("{start}{}{end}", time.strftime(TIME_FORMAT)));
         std::fs::rename(&self.path, &backup)?;
@@ -109,7 +109,7 @@ impl LogFile {
     }
 }
 
-/// Old files of the log at `path` with the times in their names, newest first.
+/// The rotated files of the log at `path` with their timestamps, newest first.
 fn backups(path: &Path, start: &str, end: &str) -> io::Result<Vec<(Timestamp, PathBuf)>> {
     let time_of = |path: &Path| {
         let time = path.file_name()?.to_str()?.strip_prefix(start)?.strip_suffix(end)?;

@@ -1,5 +1,5 @@
-//! What a process counts, in Prometheus' text form. Processes open no ports: a gateway asks for their metrics over the
-//! bus and shows them. <https://prometheus.io/docs/specs/om/open_metrics_spec/>
+//! Prometheus metrics. Components open no ports for them: a gateway requests their metrics over NATS and serves them.
+//! <https://prometheus.io/docs/specs/om/open_metrics_spec/>
 
 mod process;
 mod requests;
@@ -18,22 +18,22 @@ pub use prometheus_client::registry::Registry;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-/// Content type of the text.
+/// The content type of the exposition format.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// How long a process may take to tell its metrics, in milliseconds.
+/// Timeout of a metrics request in milliseconds.
 const ANSWER_MS: u64 = 2_000;
-/// Bounds of durations: 0.5 ms to 16 s.
+/// The number of duration buckets, from 0.5 ms to 16 s.
 const DURATION_BUCKETS: u16 = 16;
 
-/// Which way a request went and how it ended.
+/// The route and result of a request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct BusLabels {
     pub(crate) route: &'static str,
-    /// HTTP code of the answer, 0 where there was none.
+    /// The HTTP status code; 0 if there was no response.
     pub(crate) code: u16,
 }
 
-/// What every connection to the bus counts.
+/// Client-side metrics of NATS connections.
 pub(crate) struct BusMetrics {
     pub(crate) requests: Family<BusLabels, Counter>,
     pub(crate) retries: Counter,
@@ -51,25 +51,25 @@ pub(crate) static BUS: LazyLock<BusMetrics> = LazyLock::new(|| BusMetrics {
     gaps: Counter::default(),
 });
 
-/// Counts durations in seconds, from half a millisecond to a quarter of a minute.
+/// A histogram for durations in seconds, from 0.5 ms to 16 s.
 pub fn durations() -> Histogram {
     Histogram::new(exponential_buckets(0.000_5, 2.0, DURATION_BUCKETS))
 }
 
-/// A registry that knows the process itself and its connections to the bus.
+/// A registry with the process and connection metrics.
 pub fn registry() -> Registry {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(process::Process));
     let bus = registry.sub_registry_with_prefix("kubus_bus");
-    bus.register("requests", "Requests sent over the bus, by how they ended", BUS.requests.clone());
-    bus.register("retries", "Attempts beyond the first one", BUS.retries.clone());
-    bus.register("request_duration_seconds", "Time of requests, all attempts together", BUS.duration.clone());
-    bus.register("losses", "Times that messages may have been lost on a connection", BUS.losses.clone());
-    bus.register("watch_gaps", "Times that a watch noticed that it had missed changes", BUS.gaps.clone());
+    bus.register("requests", "API requests sent over NATS, by route and status code", BUS.requests.clone());
+    bus.register("retries", "Retries of API requests", BUS.retries.clone());
+    bus.register("request_duration_seconds", "Latency of API requests, including retries", BUS.duration.clone());
+    bus.register("losses", "Reconnects and slow-consumer bursts that may have lost messages", BUS.losses.clone());
+    bus.register("watch_gaps", "Gaps that watches detected in their events", BUS.gaps.clone());
     registry
 }
 
-/// The text of everything in `registry`.
+/// Encodes `registry` in the OpenMetrics text format.
 pub fn text(registry: &Registry) -> String {
     let mut text = String::new();
     // Writing into a string does not fail.
@@ -77,26 +77,26 @@ pub fn text(registry: &Registry) -> String {
     text
 }
 
-/// Lets this process tell its metrics, where it counts nothing of its own.
+/// Serves the default [`registry`] in a new task, for components without metrics of their own.
 pub fn tell(bus: &Bus) {
     tokio::spawn(serve(bus.clone(), Arc::new(registry())));
 }
 
-/// Answers questions for this process' metrics until the connection ends.
+/// Responds to requests for this process's metrics until the connection closes.
 pub async fn serve(bus: Bus, registry: Arc<Registry>) {
     let identity = bus.identity().to_owned();
     let mut questions = match bus.subscribe(subject::metrics_question(&identity)).await {
         Ok(questions) => questions,
-        Err(error) => return tracing::warn!(%error, "metrics are not told"),
+        Err(error) => return tracing::warn!(%error, "failed to subscribe to metrics requests"),
     };
     while questions.next().await.is_some() {
         if let Err(error) = bus.publish(subject::metrics_answer(&identity), text(&registry).into()).await {
-            tracing::warn!(%error, "metrics cannot be told");
+            tracing::warn!(%error, "failed to send metrics");
         }
     }
 }
 
-/// The metrics of the process that has `identity`; nothing where it does not answer.
+/// Requests the metrics of the process with `identity`; `None` on timeout.
 pub async fn of(bus: &Bus, identity: &str) -> Result<Option<String>, BusError> {
     let mut answers = bus.subscribe(subject::metrics_answer(identity)).await?;
     bus.publish(subject::metrics_question(identity), bytes::Bytes::new()).await?;

@@ -1,40 +1,40 @@
-//! Pages that users name by their address: manifests of `-f`, and of pods that a node runs by itself.
+//! Downloads manifests by URL, for `-f` and for static pods.
 
 use std::sync::Arc;
 use std::time::Duration;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
-/// How often a server that has trouble is asked.
+/// Attempts for a server that responds with 5xx.
 const ATTEMPT_LIMIT: usize = 3;
-/// How long one answer may take.
+/// Timeout of one attempt.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
-/// The largest page in bytes.
+/// The maximum body size in bytes.
 const PAGE_LIMIT_BYTES: u64 = 64 << 20;
 
-/// A page cannot be read.
+/// A URL cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PageError {
-    /// There is no answer.
+    /// The request failed or the body could not be read.
     #[error("unable to read URL {address:?}: {reason}")]
     Unreadable {
-        /// Which page.
+        /// The URL.
         address: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// The server does not give it.
+    /// The server returned an error status.
     #[error("unable to read URL {address:?}, server reported {status}, status code={code}")]
     Refused {
-        /// Which page.
+        /// The URL.
         address: String,
-        /// Number of the answer's status.
+        /// The status code.
         code: u16,
-        /// The status in words.
+        /// The status code with its reason phrase.
         status: String,
     },
 }
 
-/// Text of the page at `address`.
+/// Returns the body of the URL `address`.
 pub async fn read(address: &str) -> Result<String, PageError> {
     let name = address.to_owned();
     let read = tokio::task::spawn_blocking(move || fetch(&name)).await;
@@ -56,10 +56,10 @@ fn fetch(address: &str) -> Result<String, PageError> {
             return Err(PageError::Refused { address: address.to_owned(), code, status });
         }
     }
-    unreachable!("the loop ends with an answer")
+    unreachable!("the last attempt returns")
 }
 
-/// Trusts whom the machine trusts, and goes through the proxies of its environment.
+/// An HTTP client that uses the system's CA certificates and the proxy environment variables.
 fn agent() -> ureq::Agent {
     let trusted = rustls_native_certs::load_native_certs().certs;
     let trusted: Vec<Certificate> =

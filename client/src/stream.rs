@@ -1,4 +1,5 @@
-//! Both ends of a stream (logs, exec): frames with sequence numbers and credit, see `kubus_proto::stream`.
+//! Both ends of a stream (logs, exec, port-forward), with sequence numbers and credit-based flow control. See
+//! `kubus_proto::stream` for the protocol.
 
 mod connection;
 mod incoming;
@@ -20,51 +21,51 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// A stream cannot go on.
+/// A stream failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
-    /// The other side said so.
+    /// The peer reported an error.
     #[error("{0}")]
     Remote(String),
-    /// Frames were lost on the bus.
-    #[error("the stream lost data on the bus: expected frame {expected}, got {got}")]
+    /// Frames were lost.
+    #[error("the stream lost data in transit: expected frame {expected}, got {got}")]
     Lost {
-        /// Next number.
+        /// The expected sequence number.
         expected: u64,
-        /// Number that came.
+        /// The received sequence number.
         got: u64,
     },
-    /// Nothing was heard from the other side.
-    #[error("the other side of the stream is silent")]
+    /// The peer timed out.
+    #[error("the stream timed out waiting for its peer")]
     Silent,
     /// The connection failed.
     #[error(transparent)]
     Bus(#[from] BusError),
 }
 
-/// What comes out of a stream.
+/// An item read from a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     /// Data of a channel (`kubus_proto::stream::channel`).
     Data {
         /// Which channel.
         channel: u8,
-        /// What it says.
+        /// The payload.
         data: Bytes,
     },
-    /// One channel is at its end.
+    /// End of file on one channel.
     Close {
         /// Which channel.
         channel: u8,
     },
-    /// The other side is done.
+    /// The peer ended the stream.
     End {
-        /// Exit code of the process, where there was one.
+        /// The exit code, if the stream ran a process.
         exit_code: Option<i32>,
     },
 }
 
-/// Sends data of one session; waits while the other side gives no credit. Not to be used by two tasks at once.
+/// The sending half of a stream. It waits for credit from the peer, and must be used by one task at a time.
 pub struct StreamSender {
     shared: Arc<Shared>,
     outlet: watch::Receiver<Outlet>,
@@ -72,12 +73,12 @@ pub struct StreamSender {
 }
 
 impl StreamSender {
-    /// Node's side, first of all: what was asked for has begun.
+    /// Signals that the operation has started. The node sends this first.
     pub async fn ready(&mut self) -> Result<(), StreamError> {
         self.put(|sequence| Frame::Ready { sequence }).await
     }
 
-    /// Sends `data` in as many frames as it takes. Waits as long as the other side does not read.
+    /// Sends `data`, split into frames. Waits while the peer is not reading.
     pub async fn send(&mut self, channel: u8, mut data: Bytes) -> Result<(), StreamError> {
         while !data.is_empty() {
             let part = data.split_to(self.pacing.next(data.len()));
@@ -86,7 +87,7 @@ impl StreamSender {
         Ok(())
     }
 
-    /// Says that a channel is at its end.
+    /// Signals end of file on a channel.
     pub async fn close(&mut self, channel: u8) -> Result<(), StreamError> {
         self.put(|sequence| Frame::Close { sequence, channel }).await
     }
@@ -97,11 +98,11 @@ impl StreamSender {
             return Ok(());
         }
         self.shared.end(exit_code, error).await?;
-        // A process that ends now must not take the last words with it.
+        // Flush, in case the process exits next.
         Ok(self.shared.bus.flush().await?)
     }
 
-    /// Tells whoever does not read at the moment that the stream is over.
+    /// Returns a handle that detects the end of the stream without reading it.
     pub fn watcher(&self) -> StreamWatcher {
         StreamWatcher { outlet: self.outlet.clone() }
     }
@@ -124,20 +125,20 @@ impl StreamSender {
     }
 }
 
-/// Sees a stream's end, while both halves are at work elsewhere.
+/// Detects the end of a stream whose halves are in use elsewhere.
 pub struct StreamWatcher {
     outlet: watch::Receiver<Outlet>,
 }
 
 impl StreamWatcher {
-    /// Ready when the other side has ended the stream, or the stream cannot go on. What came before may still be read.
+    /// Completes when the stream has ended or failed. Buffered data can still be read.
     pub async fn over(&mut self) {
-        // No one is left to tell: it is over too.
+        // A closed channel also means that the stream is over.
         let _ = self.outlet.wait_for(|outlet| outlet.stopped.is_some()).await;
     }
 }
 
-/// Receives data of one session; gives credit as it is read.
+/// The receiving half of a stream. It grants credit as data is read.
 pub struct StreamReceiver {
     shared: Arc<Shared>,
     ready: mpsc::Receiver<Result<Received, StreamError>>,
@@ -145,10 +146,10 @@ pub struct StreamReceiver {
 }
 
 impl StreamReceiver {
-    /// The next thing; after [`Received::End`] nothing more comes.
+    /// Returns the next item. [`Received::End`] is the last.
     pub async fn next(&mut self) -> Result<Received, StreamError> {
         let Some(item) = self.ready.recv().await else {
-            return Err(StreamError::Remote("the stream is at its end".to_owned()));
+            return Err(StreamError::Remote("the stream has ended".to_owned()));
         };
         let item = item?;
         if !matches!(item, Received::End { .. })
@@ -161,8 +162,8 @@ impl StreamReceiver {
     }
 }
 
-/// Client's side: asks an apiserver for a stream (`GET …/log?…`, `POST …/exec?…`) and enters it; ready when the node
-/// has begun what was asked for.
+/// Client side: requests a stream from an API server (`GET …/log?…`, `POST …/exec?…`) and connects to it. Returns once
+/// the node has started the operation.
 pub async fn open(bus: &Bus, mut request: ApiRequest) -> Result<(StreamSender, StreamReceiver), StreamError> {
     request.accept = STREAM_ACCEPT.to_owned();
     let body = bus.request_ok(request).await?;
@@ -170,13 +171,13 @@ pub async fn open(bus: &Bus, mut request: ApiRequest) -> Result<(StreamSender, S
     connect(bus, &ticket).await
 }
 
-/// Client's side: asks an apiserver whether a stream would be opened, where the request names nothing to open yet.
+/// Client side: checks that a stream would be allowed, for a request that has no target yet.
 pub async fn check(bus: &Bus, mut request: ApiRequest) -> Result<(), BusError> {
     request.accept = STREAM_ACCEPT.to_owned();
     bus.request_ok(request).await.map(drop)
 }
 
-/// Client's side: enters the session of a ticket; ready when the node has begun what was asked for.
+/// Client side: connects to the session of `ticket`. Returns once the node has started the operation.
 pub async fn connect(bus: &Bus, ticket: &StreamTicket) -> Result<(StreamSender, StreamReceiver), StreamError> {
     let (up, down) = subjects(ticket);
     let frames = bus.subscribe(down).await?;
@@ -186,7 +187,7 @@ pub async fn connect(bus: &Bus, ticket: &StreamTicket) -> Result<(StreamSender, 
     let (mut sender, mut receiver) = halves(shared, frames, Order::default(), outlet, false, keepalive);
     let begun = sender.outlet.wait_for(|outlet| outlet.ready || outlet.stopped.is_some()).await;
     if begun.is_ok_and(|outlet| outlet.ready) {
-        // The word that it has begun was numbered too.
+        // The `Ready` frame used a sequence number too.
         receiver.allowance.read();
         return Ok((sender, receiver));
     }
@@ -196,7 +197,7 @@ pub async fn connect(bus: &Bus, ticket: &StreamTicket) -> Result<(StreamSender, 
     }
 }
 
-/// Node's side: requests to open streams, as they come.
+/// Node side: subscribes to requests to open streams.
 pub async fn listen(
     bus: &Bus,
     node: &str,
@@ -205,13 +206,13 @@ pub async fn listen(
     Ok(messages.filter_map(|message| {
         let open = codec::decode::<OpenStream>(&message.payload);
         if let Err(error) = &open {
-            tracing::warn!(%error, "a request to open a stream is damaged");
+            tracing::warn!(%error, "failed to decode a request to open a stream");
         }
         std::future::ready(open.ok())
     }))
 }
 
-/// Node's side: enters a session; ready when the client has given its first credit, an error when it does not in time.
+/// Node side: accepts a session. Returns once the client has granted its first credit, or times out.
 pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, StreamReceiver), StreamError> {
     let (up, down) = subjects(&open.ticket);
     let mut frames = bus.subscribe(up).await?;
@@ -222,7 +223,7 @@ pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, Strea
         Heard::Credit(up_to) => outlet.up_to = up_to,
         Heard::Item(Received::End { .. }) => return Err(StreamError::Remote("the client has gone away".to_owned())),
         Heard::Item(_) | Heard::Ready | Heard::Nothing => {
-            return Err(StreamError::Remote("the client sent before it was allowed to".to_owned()));
+            return Err(StreamError::Remote("the client sent data before it had credit".to_owned()));
         }
     }
     let keepalive = Duration::from_millis(KEEPALIVE_MS);

@@ -1,13 +1,13 @@
-//! Word that a ConfigMap or Secret has changed, without what is in it. Who hears it asks for the object, if it may.
+//! Notifications without payload that a ConfigMap or Secret changed. The subscriber then reads the object from the API.
 //!
-//! Nodes may not follow these kinds, but must bring changes to the pods that use them. The subject is the object's uid:
-//! nobody can guess it, and a node knows it only of what it was allowed to read.
+//! Nodes may not watch these resources but must update the pods that use them. The subject contains the object's uid,
+//! which cannot be guessed and which a node knows only for objects that it was allowed to read.
 
 use crate::{Bus, BusError};
 use futures::StreamExt;
 use kubus_proto::subject;
 
-/// Each change of the object with that uid from now on. Word may be lost, as everything on the bus.
+/// Yields an item for each change of the object with `uid`. Notifications may be lost.
 pub async fn subscribe(
     bus: &Bus,
     uid: &str,

@@ -1,9 +1,9 @@
-//! JSON at the edge, MessagePack on the bus: one turned into the other as it is read, without a tree in between.
+//! Streaming conversion between JSON and MessagePack, without an intermediate `Value`.
 
 use bytes::Bytes;
 use kubus_proto::codec;
 
-/// Turns a JSON document into MessagePack. Fails where it is not one document.
+/// Converts JSON to MessagePack. Fails unless the input is exactly one document.
 pub fn json_to_msgpack(json: &[u8]) -> Result<Bytes, serde_json::Error> {
     let mut reader = serde_json::Deserializer::from_slice(json);
     let mut out = Vec::with_capacity(json.len());
@@ -19,7 +19,7 @@ pub fn append_json(msgpack: &[u8], out: &mut Vec<u8>) -> Result<(), serde_json::
     serde_transcode::transcode(&mut reader, &mut serde_json::Serializer::new(out))
 }
 
-/// A MessagePack value as JSON; no bytes stay no bytes.
+/// Converts MessagePack to JSON. Empty input yields empty output.
 pub fn msgpack_to_json(msgpack: &[u8]) -> Result<Bytes, serde_json::Error> {
     let mut out = Vec::with_capacity(msgpack.len() + msgpack.len() / 4);
     if !msgpack.is_empty() {

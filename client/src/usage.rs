@@ -1,32 +1,32 @@
-//! What nodes and pods use, sent by nodes and heard by apiservers.
+//! Resource usage reports, which nodes publish and API servers receive.
 
 use crate::{Bus, BusError};
 use futures::StreamExt;
 use kubus_proto::usage::NodeUsage;
 use kubus_proto::{codec, subject};
 
-/// Publishes what a node uses; `Ok` says that it was handed to the connection.
+/// Publishes a node's usage. `Ok` does not mean that it was delivered.
 pub async fn publish(bus: &Bus, usage: &NodeUsage) -> Result<(), BusError> {
     let payload = codec::encode(usage)?;
     bus.publish(subject::usage(&usage.node), payload.into()).await
 }
 
-/// What all nodes use, from now on. The stream goes on over reconnects.
+/// Subscribes to the usage of all nodes. The stream survives reconnects.
 pub async fn subscribe(bus: &Bus) -> Result<impl futures::Stream<Item = NodeUsage> + Send + Unpin + use<>, BusError> {
     let messages = bus.subscribe(subject::USAGES.to_owned()).await?;
     Ok(messages.filter_map(|message| std::future::ready(read(&message.subject, &message.payload))))
 }
 
-/// The subject says who speaks; what is said of another node is not believed.
+/// Only the subject authenticates the sender, so a report for another node is dropped.
 fn read(subject: &str, payload: &[u8]) -> Option<NodeUsage> {
     match codec::decode::<NodeUsage>(payload) {
         Ok(usage) if subject::usage(&usage.node) == subject => Some(usage),
         Ok(usage) => {
-            tracing::warn!(subject, node = %usage.node, "usage under a false name");
+            tracing::warn!(subject, node = %usage.node, "dropped a usage report whose node does not match its subject");
             None
         }
         Err(error) => {
-            tracing::warn!(subject, %error, "a message about usage is damaged");
+            tracing::warn!(subject, %error, "failed to decode a usage report");
             None
         }
     }

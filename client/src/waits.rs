@@ -1,15 +1,15 @@
-//! How long to wait before a watch that failed is begun again.
+//! The backoff before a failed watch is restarted.
 
 use kube::runtime::utils::Backoff;
 use kubus_proto::chance;
 use std::time::Duration;
 
-/// The first wait; it doubles.
+/// The first delay; it doubles.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// The longest one.
+/// The maximum delay.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
 
-/// Doubling waits without end.
+/// Exponential backoff with jitter and no retry limit.
 pub struct Waits {
     next: Duration,
 }

@@ -1,4 +1,4 @@
-//! Watches that miss nothing although the bus may lose, repeat and delay messages.
+//! Watches that deliver every change in order, although NATS may lose, duplicate or delay messages.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
 pub mod aggregated;
@@ -32,21 +32,21 @@ pub(crate) use lines::lines;
 pub use objects::objects;
 pub use progress::Progress;
 
-/// What an event of a watch says.
+/// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
-    /// The object is new, or has come to match the selectors.
+    /// The object was created or started to match the selectors.
     Added,
-    /// It has changed.
+    /// The object changed.
     Modified,
-    /// It is gone, or has ceased to match the selectors.
+    /// The object was deleted or stopped matching the selectors.
     Deleted,
-    /// Nothing happened to any object; everything up to the object's resourceVersion is told.
+    /// All changes up to the event's resourceVersion have been delivered.
     Bookmark,
 }
 
 impl EventType {
-    /// As Kubernetes writes it.
+    /// The name in the Kubernetes API.
     pub fn as_str(self) -> &'static str {
         match self {
             EventType::Added => "ADDED",
@@ -62,17 +62,17 @@ impl EventType {
 pub struct WatchEvent {
     /// What happened.
     pub r#type: EventType,
-    /// The object after it; for a deletion its last state. A bookmark's has no more than its resourceVersion.
+    /// The object after the change, or its last state if deleted. A bookmark's object has only a resourceVersion.
     pub object: Value,
 }
 
-/// A watch cannot go on.
+/// A watch failed.
 #[derive(Debug, thiserror::Error)]
 pub enum WatchError {
-    /// The changes since the revision are not kept any longer (410): list again and watch from there.
-    #[error("the watch cannot go on: {0}")]
+    /// The revision is older than the change log (410). List again and watch from there.
+    #[error("the watch expired: {0}")]
     Expired(ApiError),
-    /// The bus or the apiserver refused it.
+    /// The connection failed or the API server rejected the watch.
     #[error(transparent)]
     Bus(BusError),
 }
@@ -82,16 +82,16 @@ pub enum WatchError {
 pub struct Raw {
     /// What happened.
     pub event: EventType,
-    /// Revision of the store it belongs to.
+    /// The store revision of the event.
     pub revision: u64,
-    /// The object after it, as in [`WatchEvent`].
+    /// The object, as in [`WatchEvent`].
     pub object: Bytes,
-    /// What all watches that see this event share.
+    /// State shared by all watches that receive this event.
     shared: Option<Arc<hub::Shared>>,
 }
 
 impl Raw {
-    /// Appends the object as JSON; one that many watches see is turned into JSON once.
+    /// Appends the object as JSON. An event shared by many watches is converted once.
     pub fn append_json(&self, out: &mut Vec<u8>) -> Result<(), serde_json::Error> {
         match self.shared.as_ref().and_then(|shared| shared.json()) {
             Some(json) => {
@@ -103,23 +103,23 @@ impl Raw {
     }
 }
 
-/// For whom a watch asks, where not for its own connection's identity.
+/// The user on whose behalf a watch sends its requests.
 #[derive(Clone, Debug, Default)]
 pub struct Asker {
-    /// The user a gateway speaks for.
+    /// The user that a gateway authenticated.
     pub on_behalf: Option<OnBehalf>,
-    /// The user's program.
+    /// The user agent of the user's client.
     pub user_agent: String,
-    /// Joins what is asked with the lines of the audit log.
+    /// Links the requests to their audit events.
     pub audit_id: String,
 }
 
-/// Watches a collection, or with a path that names one, an object. `query` is Kubernetes' (`labelSelector`,
-/// `fieldSelector`, `allowWatchBookmarks`, `timeoutSeconds`, `sendInitialEvents`); `from` is the resourceVersion of the
-/// list that was read before. Without `from` everything there is comes first, as [`EventType::Added`].
+/// Watches the collection or single object at `path`. `query` takes the Kubernetes parameters `labelSelector`,
+/// `fieldSelector`, `allowWatchBookmarks`, `timeoutSeconds` and `sendInitialEvents`. `from` is the resourceVersion of a
+/// previous list; without it, existing objects are sent first as [`EventType::Added`].
 ///
-/// The stream lives through lost messages, reconnects and changes of the leader. It ends after `timeoutSeconds`, with
-/// [`WatchError::Expired`] when the revision is too old, or with what the apiserver refuses; nothing follows an error.
+/// The stream survives lost messages, reconnects and leader changes. It ends after `timeoutSeconds`, with
+/// [`WatchError::Expired`] if the revision is too old, or with the API server's error. An error is the last item.
 pub fn watch(
     bus: &Bus,
     path: &str,
@@ -144,7 +144,7 @@ pub fn watch(
     }))
 }
 
-/// A watch that was opened.
+/// An open watch.
 pub struct Opened {
     /// Row of the kind.
     pub row: &'static KindRow,
@@ -152,13 +152,13 @@ pub struct Opened {
     pub events: BoxStream<'static, Result<Raw, WatchError>>,
 }
 
-/// Opens a watch as in [`watch`]; an error is the apiserver's refusal, or its silence. A revision that is too old is
-/// told as the first event.
+/// Opens a watch as [`watch`] does. Fails if the API server rejects it or does not respond. An expired revision is
+/// reported as the first item instead.
 pub async fn open(bus: &Bus, path: &str, query: &str, asker: Asker) -> Result<Opened, WatchError> {
     open_with(bus, path, query, asker, Progress::default()).await
 }
 
-/// The same, which tells `progress` how far it is.
+/// Like [`open`], and reports the watch's position to `progress`.
 async fn open_with(bus: &Bus, path: &str, query: &str, asker: Asker, progress: Progress) -> Result<Opened, WatchError> {
     let target = target(bus, path).await?;
     let mut plan = plan::Plan::parse(target, query).map_err(BusError::from)?;
@@ -166,7 +166,7 @@ async fn open_with(bus: &Bus, path: &str, query: &str, asker: Asker, progress: P
     let (row, served) = (plan.row, plan.served);
     let session = match session::Session::open(bus, plan, progress).await {
         Ok(session) => session,
-        // Kubernetes tells of an expired list token in the same way as of an expired revision.
+        // Kubernetes reports an expired continue token like an expired revision.
         Err(WatchError::Expired(error)) => {
             let expired = futures::stream::once(std::future::ready(Err(WatchError::Expired(error))));
             return Ok(Opened { row, events: expired.boxed() });
@@ -185,7 +185,7 @@ async fn open_with(bus: &Bus, path: &str, query: &str, asker: Asker, progress: P
     Ok(Opened { row, events })
 }
 
-/// What a path is about; a kind that is not in the table is asked for among those defined at run time.
+/// Resolves a path, requesting the definition from the API server if it is not a built-in resource.
 async fn target(bus: &Bus, path: &str) -> Result<ResourcePath, WatchError> {
     if let Some(known) = ResourcePath::parse(path) {
         return Ok(known);
@@ -203,7 +203,7 @@ async fn target(bus: &Bus, path: &str) -> Result<ResourcePath, WatchError> {
     Ok(ResourcePath::parse_with(path, |_, _, _| Some(row)).ok_or_else(|| BusError::from(nothing()))?)
 }
 
-/// An event in the version that was asked for; what is heard on the bus is in the stored one.
+/// Converts an event from the storage version to the requested version.
 fn shown(served: &ServedVersion, event: Raw) -> Result<Raw, WatchError> {
     let mut object: Value = codec::decode(&event.object).map_err(BusError::from)?;
     served.from_stored(&mut object);

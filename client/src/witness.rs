@@ -1,5 +1,5 @@
-//! A second connection of a node's agent on a control plane, to a bus server elsewhere: where the host dies its own bus server dies
-//! with it, and somebody must be left who sees that the agent has hung up.
+//! A second connection from a control plane host's node agent to a NATS server on another host. If the host fails, its
+//! own NATS server fails too, and only another one can report the agent's disconnect.
 
 use crate::{Bus, Credentials, heartbeat};
 use kubus_proto::heartbeat::Heartbeat;
@@ -8,40 +8,40 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked whether there are other servers now.
+/// How often the server list is checked for changes.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// The second connection, where there is one. Clones share it.
+/// The second connection, if there is one. Clones share it.
 #[derive(Clone)]
 pub struct Witness(watch::Receiver<Option<Bus>>);
 
 impl Witness {
-    /// Of the agent that speaks over `bus` and has its credentials in `file`.
+    /// Starts maintaining it for the agent that uses `bus` and the credentials in `file`.
     pub fn start(bus: Bus, file: PathBuf) -> Self {
         let (sender, receiver) = watch::channel(None);
         tokio::spawn(keep(bus, file, sender));
         Self(receiver)
     }
 
-    /// Publishes a heartbeat here too: where this connection ends and the agent does not, that is heard at once.
+    /// Publishes a heartbeat on this connection too, so that losing only this connection is not taken for a dead node.
     pub async fn publish(&self, heartbeat: &Heartbeat) {
         let bus = self.0.borrow().clone();
         if let Some(bus) = bus {
-            // The agent's own connection carries it as well, and the next one comes in a second.
+            // The main connection carries it too, and the next one follows in a second.
             _ = heartbeat::publish(&bus, heartbeat).await;
         }
     }
 }
 
-/// Keeps the second connection for as long as there are servers elsewhere. Does nothing on a host that has no bus server, and
-/// ends where there will never be others.
+/// Maintains the connection while other hosts run NATS servers. Does nothing on a host without one, and returns in a
+/// single-host cluster.
 async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
     let Some(nats) = bus.nats() else { return };
     let mut known: Option<Vec<String>> = None;
     loop {
-        // What the bus server sees the agent come from is the host's own address where it speaks with its own server.
+        // When connected to the local server, the client address is the host's own.
         let here = nats.server_info().client_ip.parse().ok();
-        // A file that cannot be read now can be at the next look.
+        // An unreadable file is retried in the next period.
         let credentials = Credentials::load(&file).ok();
         if credentials.as_ref().is_some_and(Credentials::names_all_servers) {
             return;
@@ -50,10 +50,10 @@ async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
             && let Some(servers) = elsewhere(&credentials.servers, here)
             && known.as_ref() != Some(&servers)
         {
-            // The old connection ends when the new one stands, or it would look like the agent's end.
+            // Keep the old connection until the new one is up, or its disconnect would look like the agent exiting.
             let credentials = Credentials { servers: servers.clone(), ..credentials };
             if let Ok(new) = tokio::time::timeout(PERIOD, Bus::connect_renewing(&credentials, &file)).await {
-                tracing::debug!(?servers, "another bus server will know when this agent ends");
+                tracing::debug!(?servers, "opened a secondary connection to another host's NATS server");
                 witness.send_replace(Some(new));
                 known = Some(servers);
             }
@@ -65,7 +65,7 @@ async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
     }
 }
 
-/// Those of `servers` that are not at `here`, if one of them is and others are not.
+/// The servers on other hosts, provided that one server is at `here` and at least one is not.
 fn elsewhere(servers: &[String], here: Option<IpAddr>) -> Option<Vec<String>> {
     let here = here?;
     let is_here = |server: &&String| {

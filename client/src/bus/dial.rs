@@ -1,4 +1,4 @@
-//! Dials the bus: key, trust, timers, and what belongs to one connection.
+//! Opens the NATS connection: authentication, TLS, timeouts and per-connection state.
 
 use super::BusError;
 use super::link::{Link, LinkEvents};
@@ -16,36 +16,38 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the client asks whether its server is there, in milliseconds; it gives a server up after two pings
-/// without an answer. NATS' default of a minute would leave requests on a dead connection for as long.
+/// Ping interval in milliseconds. The client drops a server after two missed pongs. The NATS default of one minute
+/// would leave requests on a dead connection for that long.
 const PING_INTERVAL_MS: u64 = 250;
-/// The same where a slow link or a busy machine is likelier than a dead server. Only a whole message counts as a sign of life,
-/// so each must arrive within three intervals. With a reconnect, that is still less than a node's grace period.
+/// Ping interval where a slow link or a busy host is likelier than a dead server. Only a complete message resets the
+/// timer, so each must arrive within three intervals. Including a reconnect, that is still less than the node grace
+/// period.
 const SLOW_PING_INTERVAL_MS: u64 = 1_500;
-/// How long one server may take to accept a connection, in milliseconds.
+/// Connection timeout per server, in milliseconds.
 const SERVER_TIMEOUT_MS: u64 = 2_000;
-/// The same for a daemon that has no other host to try. On an overloaded machine, restarting handshakes only adds to the load.
+/// Connection timeout for a daemon with no other host to try. On an overloaded host, restarting handshakes only adds
+/// load.
 const SLOW_HANDSHAKE_MS: u64 = 20_000;
-/// How long [`connect`] tries altogether, in milliseconds.
+/// Total timeout of [`connect`], in milliseconds.
 const CONNECT_TIMEOUT_MS: u64 = 5_000;
-/// Longest pause before a reconnect, in milliseconds.
+/// Maximum delay before a reconnect, in milliseconds.
 const RECONNECT_PAUSE_MS: u64 = 250;
-/// Messages one subscription may have waiting before the newest are dropped: some tens of megabytes of pods.
+/// Messages buffered per subscription before new ones are dropped; tens of megabytes for pods.
 const SUBSCRIPTION_CAPACITY: usize = 16 * 1024;
-/// Messages that may wait to be written.
+/// Outgoing messages that can be buffered.
 const SEND_CAPACITY: usize = 4 * 1024;
 
-/// One connection and what its requests share.
+/// A connection and the state that its requests share.
 pub(crate) struct Connection {
     pub(super) medium: Arc<dyn Medium>,
-    /// The medium, where it is NATS.
+    /// The transport, if it is NATS.
     pub(super) nats: Option<async_nats::Client>,
     pub(super) identity: String,
     pub(super) servers: String,
     pub(super) read_subject: Subject,
     pub(super) write_subject: Subject,
     pub(super) replies: Arc<Replies>,
-    /// When a read last got no response.
+    /// When a read last timed out.
     pub(super) read_timed_out: Recent,
     pub(super) link: watch::Sender<Link>,
     dispatcher: tokio::task::AbortHandle,
@@ -55,24 +57,24 @@ pub(crate) struct Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // The task holds a subscription, and a subscription holds the connection open.
+        // The task holds a subscription, which would keep the connection open.
         self.dispatcher.abort();
     }
 }
 
 impl Connection {
-    /// What the leader says, heard from the first call on.
+    /// Returns the leader's bookmarks, subscribing on first use.
     pub(super) async fn bookmarks(&self) -> Result<Bookmarks, BusError> {
         let heard = self.bookmarks.get_or_try_init(|| Bookmarks::subscribe(&*self.medium)).await;
         heard.cloned().map_err(|reason| self.closed(reason))
     }
 
-    /// The same where somebody has begun to listen.
+    /// Returns the bookmarks only if they are already subscribed.
     pub(super) fn heard_bookmarks(&self) -> Option<&Bookmarks> {
         self.bookmarks.get()
     }
 
-    /// Hears answers from now on.
+    /// Subscribes to the inbox and starts dispatching replies.
     async fn begin(
         medium: Arc<dyn Medium>,
         identity: &str,
@@ -103,18 +105,19 @@ impl Connection {
     }
 }
 
-/// Where the answers to one connection of `identity` come.
+/// Creates a unique reply inbox for one connection of `identity`.
 fn replies_to(identity: &str) -> Arc<Replies> {
     Replies::new(format!("{}.{}", subject::inbox(identity), chance::uuid().simple()))
 }
 
-/// Speaks as `identity` over `medium`.
+/// Connects as `identity` over `transport`.
 pub(super) async fn join(medium: Arc<dyn Medium>, identity: &str) -> Result<Connection, BusError> {
     let (link, _) = watch::channel(Link { connected: true, losses: 0 });
     Connection::begin(medium, identity, "a simulation", replies_to(identity), link).await
 }
 
-/// Connects, trying every server for [`CONNECT_TIMEOUT_MS`] or two handshakes in all. Every attempt takes its key and token from `file`.
+/// Connects, trying the servers for [`CONNECT_TIMEOUT_MS`] or two handshake timeouts, whichever is longer. Every
+/// attempt reloads the key and token from `file`.
 pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> Result<Connection, BusError> {
     let servers = credentials.servers.join(",");
     let unreachable = |reason: String| BusError::Unreachable { servers: servers.clone(), reason };
@@ -140,10 +143,10 @@ pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> R
     let connected =
         tokio::time::timeout(Duration::from_millis(CONNECT_TIMEOUT_MS.max(handshake_ms(credentials, file) * 2)), dial)
             .await;
-    connected.unwrap_or_else(|_| Err(unreachable("no server answered in time".to_owned())))
+    connected.unwrap_or_else(|_| Err(unreachable("the connection timed out".to_owned())))
 }
 
-/// Connects, and tries again for ever where that fails.
+/// Retries [`connect`] until it succeeds, logging each distinct error once.
 pub(super) async fn connect_patiently(credentials: &Credentials, file: Option<&Path>) -> Connection {
     let mut said = String::new();
     loop {
@@ -152,7 +155,7 @@ pub(super) async fn connect_patiently(credentials: &Credentials, file: Option<&P
             Err(error) => {
                 let text = error.to_string();
                 if text != said {
-                    tracing::warn!(identity = %credentials.identity, error = %text, "no bus yet, trying on");
+                    tracing::warn!(identity = %credentials.identity, error = %text, "failed to connect to NATS; retrying");
                     said = text;
                 }
                 tokio::time::sleep(reconnect_pause(2, chance::fraction())).await;
@@ -161,7 +164,7 @@ pub(super) async fn connect_patiently(credentials: &Credentials, file: Option<&P
     }
 }
 
-/// The pause before a connection attempt, counted from 1: none before the first.
+/// The delay before connection attempt `attempt`, counted from 1. The first has none.
 fn reconnect_pause(attempt: usize, random: f64) -> Duration {
     if attempt <= 1 {
         return Duration::ZERO;
@@ -178,7 +181,7 @@ fn authentication(credentials: &Credentials, file: Option<&Path>) -> Result<Conn
     if credentials.token.is_empty() {
         return Ok(if seed.is_empty() { ConnectOptions::new() } else { ConnectOptions::with_nkey(seed.to_owned()) });
     }
-    nkeys::KeyPair::from_seed(seed).map_err(|error| format!("the credentials' key is damaged: {error}"))?;
+    nkeys::KeyPair::from_seed(seed).map_err(|error| format!("invalid nkey seed in the credentials: {error}"))?;
     let (first, file) = (credentials.clone(), file.map(Path::to_owned));
     Ok(ConnectOptions::with_auth_callback(move |nonce| {
         let current = file.as_deref().and_then(|file| Credentials::load(file).ok()).unwrap_or_else(|| first.clone());
@@ -206,11 +209,11 @@ fn options(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOpti
         .reconnect_delay_callback(|attempt| reconnect_pause(attempt, chance::fraction()))
         .subscription_capacity(SUBSCRIPTION_CAPACITY)
         .client_capacity(SEND_CAPACITY)
-        // The list names the nearest server first.
+        // The nearest server is listed first.
         .retain_servers_order()
         .require_tls(encrypted);
     if credentials.names_all_servers() {
-        // Elsewhere control planes come and go.
+        // Only multi-host clusters gain and lose servers.
         options = options.ignore_discovered_servers();
     }
     if encrypted {
@@ -219,7 +222,7 @@ fn options(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOpti
     Ok(options)
 }
 
-/// An error with what caused it, since the outermost one only says "IO error".
+/// Formats an error with its sources, because the outermost one only says "IO error".
 fn causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

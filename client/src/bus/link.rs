@@ -1,4 +1,4 @@
-//! What is known of the connection: whether it stands, and how often messages may have been lost on it.
+//! Tracks whether the connection is up and how often it may have lost messages.
 
 use super::replies::Replies;
 use crate::metrics;
@@ -8,23 +8,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// Messages dropped within this time of each other are one loss, in milliseconds.
+/// Messages dropped within this many milliseconds count as one loss.
 const BURST_MS: u64 = 250;
 
 /// State of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Link {
-    /// Whether it stands.
+    /// Whether the connection is up.
     pub(crate) connected: bool,
-    /// Goes up with each reconnect and each burst of messages dropped for a slow consumer.
+    /// Increases with each reconnect and each burst of messages dropped for a slow consumer.
     pub(crate) losses: u64,
 }
 
-/// Hears the events of one connection.
+/// Handles the events of one NATS connection.
 pub(super) struct LinkEvents {
     link: watch::Sender<Link>,
     replies: Arc<Replies>,
-    /// The first connection is no reconnect: nothing was lost before it.
+    /// Tells reconnects from the first connection, before which nothing was lost.
     connected_before: AtomicBool,
     begun: Instant,
     lost_at_ms: AtomicU64,
@@ -41,7 +41,7 @@ impl LinkEvents {
         }
     }
 
-    /// Takes one event of the connection.
+    /// Updates the state for one event.
     pub(super) fn hear(&self, event: &Event) {
         match event {
             Event::Connected => {
@@ -54,19 +54,19 @@ impl LinkEvents {
                     link.losses += u64::from(again);
                 });
                 if again {
-                    // Answers to what was asked on the old connection will not come.
+                    // Replies to requests on the old connection will not arrive.
                     self.replies.interrupt();
                 }
             }
             Event::Disconnected | Event::Closed => self.link.send_modify(|link| link.connected = false),
             Event::SlowConsumer(_) => self.lose(),
-            Event::ServerError(error) => tracing::warn!(%error, "the bus complains"),
+            Event::ServerError(error) => tracing::warn!(%error, "the NATS server reported an error"),
             _ => {}
         }
     }
 
-    /// A message was dropped. One comes for each of them, and watches answer each with a question, so a burst counts
-    /// once; what is dropped during the rest of it is found by its successor or by a bookmark.
+    /// Records a dropped message. NATS reports each drop and every recorded loss makes watches send a replay request,
+    /// so a burst counts once. The next change or bookmark reveals later drops of the burst.
     fn lose(&self) {
         let now_ms = self.begun.elapsed().as_millis() as u64;
         let due = |last: u64| (last == 0 || now_ms >= last + BURST_MS).then_some(now_ms.max(1));

@@ -1,4 +1,4 @@
-//! What carries messages between processes: NATS, and in simulations a bus in memory.
+//! The message transport: NATS in production, an in-memory bus in simulations.
 
 use async_nats::{Message, Subject};
 use bytes::Bytes;
@@ -6,24 +6,24 @@ use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::BoxStream;
 
-/// Messages of one subject, for as long as this is kept.
+/// The messages of one subject. Dropping it unsubscribes.
 pub type Subscription = BoxStream<'static, Message>;
 
-/// Carries messages, which may be lost, repeated or late.
+/// Delivers messages, which may be lost, duplicated or delayed.
 pub trait Medium: Send + Sync + 'static {
-    /// Hands a message over; answers are wanted on `reply`. A failure says why that cannot be.
+    /// Publishes a message, with an optional subject for replies.
     fn publish(&self, subject: Subject, reply: Option<Subject>, payload: Bytes) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Everything that is published on `subject`, which may have wildcards, from now on.
+    /// Subscribes to `subject`, which may contain wildcards.
     fn subscribe(&self, subject: Subject) -> BoxFuture<'_, Result<Subscription, String>>;
 
-    /// Returns when what was handed over is on its way.
+    /// Waits until all published messages have been sent.
     fn flush(&self) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Whether a message that is handed over now would have to wait for a new connection.
+    /// Whether a message published now would have to wait for a reconnect.
     fn is_down(&self) -> bool;
 
-    /// Size of the largest message, in bytes.
+    /// The maximum message size in bytes.
     fn max_payload(&self) -> usize;
 }
 

@@ -1,4 +1,4 @@
-//! Answers on their way back: one inbox for all requests of a connection, and who waits for which answer.
+//! Routes replies from a connection's single inbox to the pending requests.
 
 use super::medium::Subscription;
 use super::recent::Recent;
@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// What became of an attempt.
+/// The result of one attempt.
 pub(super) enum Answer {
-    /// All chunks are here.
+    /// The complete response.
     Payload(Bytes),
-    /// Nobody listens on the subject: no leader, or no apiserver.
+    /// The subject has no subscriber: there is no leader or no API server.
     NoResponders,
-    /// The connection was replaced; the answer will not come.
+    /// The client reconnected, so the response will not arrive.
     Interrupted,
 }
 
-/// Requests that wait, by key.
+/// Pending requests by key.
 pub(super) struct Replies {
     prefix: String,
     next: AtomicU64,
@@ -32,27 +32,27 @@ pub(super) struct Replies {
 struct Waiting {
     attempt: u32,
     sender: Option<oneshot::Sender<Answer>>,
-    /// Chunks of each attempt; a late answer to an earlier attempt is as good as one to the last.
+    /// Chunks per attempt. A late response to an earlier attempt is accepted too.
     joiners: Vec<(u32, Joiner)>,
 }
 
 impl Replies {
-    /// Answers come on `prefix` and two more tokens.
+    /// Replies arrive on `<prefix>.<key>.<attempt>`.
     pub(super) fn new(prefix: String) -> Arc<Self> {
         Arc::new(Self { prefix, next: AtomicU64::new(0), waiting: Mutex::default(), progress: Recent::default() })
     }
 
-    /// The subject of all answers.
+    /// The wildcard subject of all replies.
     pub(super) fn subject(&self) -> String {
         format!("{}.>", self.prefix)
     }
 
-    /// A place for the answers to one request, given up when dropped.
+    /// Registers a request until the returned slot is dropped.
     pub(super) fn register(self: &Arc<Self>) -> Place {
         Place { replies: self.clone(), key: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
-    /// Tells every waiting request to ask again.
+    /// Makes every pending request retry.
     pub(super) fn interrupt(&self) {
         for waiting in self.lock().values_mut() {
             waiting.joiners.clear();
@@ -60,7 +60,7 @@ impl Replies {
         }
     }
 
-    /// Hands answers to those who wait, for as long as the connection lives.
+    /// Dispatches replies until the subscription ends.
     pub(super) async fn dispatch(self: Arc<Self>, mut inbox: Subscription) {
         while let Some(message) = inbox.next().await {
             self.take(&message);
@@ -84,7 +84,7 @@ impl Replies {
         match waiting.joiners[at].1.push(&message.payload) {
             Ok(Some(payload)) => waiting.give(Answer::Payload(payload)),
             Ok(None) => self.progress.record(),
-            Err(error) => tracing::warn!(%error, subject = %message.subject, "an answer is damaged"),
+            Err(error) => tracing::warn!(%error, subject = %message.subject, "failed to decode a response chunk"),
         }
     }
 
@@ -94,7 +94,7 @@ impl Replies {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, Waiting>> {
-        // Nothing panics while it is held halfway through a change.
+        // No update can panic halfway, so a poisoned map is still consistent.
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -102,20 +102,20 @@ impl Replies {
 impl Waiting {
     fn give(&mut self, answer: Answer) {
         if let Some(sender) = self.sender.take() {
-            // The request may have given up at this moment; then nobody misses the answer.
+            // The request may just have timed out.
             let _ = sender.send(answer);
         }
     }
 }
 
-/// Where one request waits.
+/// The registration of one pending request.
 pub(super) struct Place {
     replies: Arc<Replies>,
     key: u64,
 }
 
 impl Place {
-    /// Waits for attempt `attempt`: the reply subject to ask with, and the answer.
+    /// Starts an attempt and returns its reply subject and a receiver for the result.
     pub(super) fn attempt(&self, attempt: u32) -> (String, oneshot::Receiver<Answer>) {
         let (sender, receiver) = oneshot::channel();
         let mut all = self.replies.lock();

@@ -1,4 +1,4 @@
-//! One request from its first attempt to its answer or its deadline.
+//! Sends one request, retrying until it gets a final response or reaches its deadline.
 
 use super::dial::Connection;
 use super::replies::Answer;
@@ -16,18 +16,17 @@ const LEADER_READS: Duration = Duration::from_secs(10);
 /// The longest gap between chunks on a slow link that still counts as progress.
 const CHUNK_GAP: Duration = Duration::from_secs(3);
 
-/// Why the last attempt gave no final answer.
+/// Why the last attempt got no successful response.
 enum Failure {
-    /// Nobody listens, or nobody answered in time.
+    /// There was no responder, or the attempt timed out.
     Silence,
     /// The connection is down.
     Disconnected,
-    /// An apiserver answered that it cannot now.
+    /// An API server returned an error.
     Refusal(ApiResponse),
 }
 
-/// What a part of Kubus calls itself where a request does not: by the name that the same part of Kubernetes has, since
-/// those who look at field managers know those names.
+/// The default user agent: the name of the matching Kubernetes component, which users expect in `managedFields`.
 fn user_agent(identity: &str) -> &str {
     let role = identity.split(['-', ':']).next().unwrap_or_default();
     match role {
@@ -39,8 +38,8 @@ fn user_agent(identity: &str) -> &str {
     }
 }
 
-/// Asks until there is an answer or `deadline` has passed. Every attempt carries the same id, so a write that was
-/// carried out already is answered and not repeated.
+/// Retries until there is a final response or `deadline` has passed. All attempts carry the same id, so the API server
+/// applies a write only once.
 pub(super) async fn send(
     connection: &Connection,
     mut request: ApiRequest,
@@ -81,7 +80,7 @@ async fn ask(
                 answer.await.ok()
             };
             let answered = tokio::select! {
-                // Here as elsewhere no die is cast where two things happen at once: simulations could not repeat it.
+                // `biased` keeps simulations deterministic.
                 biased;
                 answered = exchange => Ok(answered),
                 () = attempt_timeout(connection, started + deadline) => {
@@ -98,7 +97,7 @@ async fn ask(
                     }
                     Failure::Refusal(response)
                 }
-                // The connection is new, or the leader is: ask again at once.
+                // After a reconnect or a leader change, retry at once.
                 Ok(Some(Answer::Interrupted)) => {
                     (attempt, pauses) = (attempt + 1, 0);
                     continue;
@@ -111,8 +110,8 @@ async fn ask(
         };
         let mut told = Duration::ZERO;
         if let Failure::Refusal(response) = &failure {
-            // A gateway hands throttling to its HTTP client. Not after an earlier attempt at a write, which may have been
-            // carried out and would then be repeated under a new id.
+            // A gateway passes throttling on to its HTTP client. It must not after an earlier attempt at a write, which
+            // may have been applied and would be repeated under a new id.
             let is_relayed = connection.identity.starts_with("gateway") && (attempt == 0 || !request.method.is_write());
             match again_after(response).filter(|_| !(is_relayed && is_throttled(response))) {
                 Some(pause) => told = pause,
@@ -133,8 +132,8 @@ async fn ask(
     }
 }
 
-/// Returns when an attempt should be given up. A node waits while a large response is arriving: its own response is behind that
-/// one, and a retry would add to the backlog.
+/// Completes when an attempt times out. A node keeps waiting while a large response is arriving: its own response is
+/// queued behind that one, and a retry would add to the backlog.
 async fn attempt_timeout(connection: &Connection, deadline: Instant) {
     let is_node = kubus_proto::subject::node_of(&connection.identity).is_some();
     loop {
@@ -149,15 +148,15 @@ fn is_throttled(response: &ApiResponse) -> bool {
     api_error(response).causes.iter().any(|cause| cause.reason == kubus_proto::status::FLOW_CONTROL)
 }
 
-/// How long a refused request should wait at least, `None` where the refusal is final.
+/// The minimum delay before retrying a rejected request; `None` if the error is final.
 fn again_after(response: &ApiResponse) -> Option<Duration> {
     let verdict = retry::verdict(response.code);
     if verdict == retry::Verdict::Final {
         return None;
     }
     let error = api_error(response);
-    // Apiservers without a leader name a second, which is for clients that do not hear of the next one. When a revision will be
-    // reached nobody can say.
+    // Without a leader, API servers send a retry delay of one second for clients that cannot see the election; this
+    // client can. Nothing signals that a revision has been reached, so that delay is honoured.
     let is_waiting = error.causes.iter().any(|cause| cause.reason == "ResourceVersionTooLarge");
     if verdict == retry::Verdict::Again && !is_waiting {
         return Some(Duration::ZERO);
@@ -171,13 +170,13 @@ fn finish(failure: Failure, connection: &Connection, started: Instant) -> Result
         Failure::Silence => Err(BusError::NoLeader { waited_ms: started.elapsed().as_millis() as u64 }),
         Failure::Disconnected => Err(BusError::Unreachable {
             servers: connection.servers.clone(),
-            reason: "the connection is lost".to_owned(),
+            reason: "the connection was lost".to_owned(),
         }),
     }
 }
 
-/// Waits for the connection to stand; `false` when it does not within one attempt's time or before `until`. While it
-/// does not, nothing is published: it would pile up and be sent many times over afterwards.
+/// Waits for the connection for one attempt timeout or until `until`, and returns whether it is up. Attempts published
+/// while disconnected would be buffered and then all sent at once.
 async fn wait_connected(connection: &Connection, until: Instant) -> bool {
     if !connection.medium.is_down() {
         return true;

@@ -1,33 +1,33 @@
-//! When a request is asked again, and how soon: decisions without I/O.
+//! The retry policy for requests. No I/O.
 
 use kubus_proto::Reason;
 use std::time::Duration;
 
-/// First pause between attempts, in milliseconds.
+/// The first delay between attempts, in milliseconds.
 const FIRST_PAUSE_MS: u64 = 10;
-/// Longest pause between attempts, in milliseconds: a new leader must not wait long for its first writes.
+/// The maximum delay in milliseconds. It is short so that writes resume soon after an election.
 const LONGEST_PAUSE_MS: u64 = 200;
 
-/// The pause before attempt `attempt` (counted from 0), drawn by `random` from the upper half of its range so that
-/// many clients do not come back at the same moment.
+/// The delay before attempt `attempt`, counted from 0. `random` picks from the upper half of the range, so that clients
+/// do not retry in step.
 pub(super) fn pause(attempt: u32, random: f64) -> Duration {
     let ceiling = FIRST_PAUSE_MS.saturating_mul(1 << attempt.min(16)).min(LONGEST_PAUSE_MS) as f64;
     Duration::from_secs_f64((ceiling / 2.0 + ceiling / 2.0 * random) / 1_000.0)
 }
 
-/// What an answer's code means for the request.
+/// Whether a status code allows a retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is the answer.
+    /// Do not retry.
     Final,
-    /// It may go better soon.
+    /// Retry.
     Again,
-    /// It may go better if the answer names a time to wait.
+    /// Retry if the response has `retryAfterSeconds`.
     AgainIfTold,
 }
 
-/// Judges an answer by its code, so that a good one need not be looked into. Only what was not carried out, or is
-/// protected by the request's id, is asked again.
+/// Classifies a response without decoding its body. A request is retried only if it was not applied or its id makes the
+/// retry safe.
 pub(super) fn verdict(code: u16) -> Verdict {
     match code {
         429 => Verdict::AgainIfTold,
@@ -36,7 +36,7 @@ pub(super) fn verdict(code: u16) -> Verdict {
     }
 }
 
-/// The reason that stands for a code whose answer names none.
+/// The default reason of a status code.
 pub(super) fn reason_of(code: u16) -> Reason {
     match code {
         400 => Reason::BadRequest,

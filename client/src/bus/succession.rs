@@ -1,31 +1,30 @@
-//! Hears that another leader has spoken, so that what was asked of the one before it is asked again at once: the answer of a
-//! leader that died never comes.
+//! Detects a leader change, so that requests sent to the previous leader are retried at once instead of timing out.
 
 use super::dial::Connection;
 use std::time::Duration;
 
-/// How long a request waits before it begins to listen, where nobody on its connection does: most are answered before.
+/// How long a request waits before subscribing to bookmarks. Most requests complete sooner.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// The leaders that one request may have reached.
+/// Watches for a new leader on behalf of one request.
 pub(super) struct Succession<'a> {
     connection: &'a Connection,
-    /// Term of the newest leader heard of; none where nobody has listened.
+    /// The newest known Raft term; `None` before the first bookmark.
     term: Option<u64>,
-    /// Whether it may be asked again for nothing.
+    /// Whether a needless retry is harmless.
     is_merged: bool,
 }
 
 impl<'a> Succession<'a> {
-    /// Begins with the leader known on `connection`. `is_merged`: whether an apiserver that works on the request already takes a
-    /// repetition as the same, as it does with writes.
+    /// Starts from the leader known on `connection`. `is_deduplicated` says whether the API server merges a retry with
+    /// the attempt in progress, as it does for writes.
     pub(super) fn of(connection: &'a Connection, is_merged: bool) -> Self {
         let newest = connection.heard_bookmarks().and_then(|heard| heard.receiver().borrow().clone());
         Self { connection, term: newest.map(|bookmark| bookmark.term), is_merged }
     }
 
-    /// Returns once a leader speaks that is not known to have been there when this began, or was last called. The first one
-    /// that is heard at all may be such.
+    /// Completes on a bookmark of a newer term. The first bookmark ever received may be from a new leader, so it counts
+    /// too if retries are deduplicated.
     pub(super) async fn next(&mut self) {
         if self.connection.heard_bookmarks().is_none() {
             tokio::time::sleep(PATIENCE).await;

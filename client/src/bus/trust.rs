@@ -1,8 +1,7 @@
-//! The authority a connection trusts, as a file that needs no place on disk.
+//! Provides the CA certificate as an in-memory file.
 //!
-//! async-nats reads the whole system's certificates on every dial when it is given a TLS configuration or nothing, and
-//! only skips them when it is given files. Two hundred simulated nodes that dial again at once spend seconds on that,
-//! are late for their pings, and dial again. So the authority is handed over as a file: one in memory, one a process.
+//! Unless it is given certificate files, async-nats loads all system certificates on every connect. Two hundred
+//! simulated nodes that reconnect at once spend seconds on that, miss their pings and reconnect again.
 
 use async_nats::rustls::RootCertStore;
 use async_nats::rustls::pki_types::CertificateDer;
@@ -14,10 +13,10 @@ use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-/// One file for each authority this process ever trusted. They live as long as the process: a reconnect reads them.
+/// One file per CA. They stay open for the life of the process because reconnects read them.
 static FILES: Mutex<BTreeMap<String, std::fs::File>> = Mutex::new(BTreeMap::new());
 
-/// A path that `authority` (PEM) can be read from; an error where it holds no certificate.
+/// Returns a path from which the PEM text `ca` can be read. Fails if it holds no valid certificate.
 pub(super) fn file(authority: &str) -> Result<PathBuf, String> {
     check(authority)?;
     let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
@@ -28,20 +27,20 @@ pub(super) fn file(authority: &str) -> Result<PathBuf, String> {
             file.write_all(authority.as_bytes())?;
             Ok(file)
         });
-        files.insert(authority.to_owned(), written.map_err(|error| format!("cannot keep the authority: {error}"))?);
+        files.insert(authority.to_owned(), written.map_err(|error| format!("cannot create an in-memory file for the CA certificate: {error}"))?);
     }
-    let file = files.get(authority).ok_or("the authority is gone")?;
+    let file = files.get(authority).ok_or("the in-memory CA certificate is missing")?;
     Ok(PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())))
 }
 
 fn check(authority: &str) -> Result<(), String> {
-    let damaged = |error: &dyn std::fmt::Display| format!("the certificate authority is damaged: {error}");
+    let damaged = |error: &dyn std::fmt::Display| format!("invalid CA certificate in the credentials: {error}");
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
         roots.add(certificate.map_err(|error| damaged(&error))?).map_err(|error| damaged(&error))?;
     }
     if roots.is_empty() {
-        return Err("the credentials name no certificate authority".to_owned());
+        return Err("the credentials contain no CA certificate".to_owned());
     }
     Ok(())
 }

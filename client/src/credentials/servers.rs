@@ -1,5 +1,5 @@
-//! Which servers of the bus a credentials file names: control planes come and go, and whoever starts with the file must find
-//! one of those that are there then.
+//! Keeps the server list of a credentials file current as control plane hosts join and leave, so that a restarted
+//! process still finds a NATS server.
 
 use super::{Credentials, CredentialsError};
 use crate::{Bus, BusError};
@@ -14,21 +14,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How often it is looked whether others are there now. Each node asks.
+/// The polling interval. Every node polls.
 const PERIOD: Duration = Duration::from_secs(15);
-/// Most servers that a file names. Control planes are few, and each that is gone for good costs time when somebody connects.
+/// The maximum number of servers in a file. Each removed one slows down connecting.
 const SERVERS_LIMIT: usize = 8;
 
-/// Keeps the file that a connection was made with up to date for as long as that lasts, and the connection too: async-nats
-/// knows no more servers than there were when it connected, and would have nowhere to go when those are lost.
+/// Keeps the credentials file and the connection's server pool up to date. async-nats knows only the servers that
+/// existed when it connected, and could not reconnect once those are gone.
 pub async fn follow_servers(bus: Bus, file: PathBuf) {
-    // Elsewhere than on NATS there is nothing to follow.
+    // A simulated transport has no servers.
     let Some(nats) = bus.nats() else { return };
     let mut followed: Vec<String> = Vec::new();
     let mut has_failed = false;
     loop {
         tokio::time::sleep(PERIOD).await;
-        // Where nobody answers, or nobody knows, everything stays as it is.
+        // Keep the current list if the request fails or finds nothing.
         let Some(now) = control_planes(&bus).await.ok().filter(|now| !now.is_empty()) else { continue };
         let path = file.clone();
         match tokio::task::spawn_blocking(move || refresh(&path, &now)).await {
@@ -39,16 +39,16 @@ pub async fn follow_servers(bus: Bus, file: PathBuf) {
                 }
             }
             Ok(Err(error)) if !has_failed => {
-                tracing::warn!(%error, "cannot keep where the bus is; will try again");
+                tracing::warn!(%error, "failed to update the NATS servers in the credentials file; retrying");
                 has_failed = true;
             }
-            // It was said, or the process is ending.
+            // Already logged, or the process is exiting.
             Ok(Err(_)) | Err(_) => {}
         }
     }
 }
 
-/// Where control planes are, each of which has a bus server: what the Service `kubernetes` leads to.
+/// The addresses of the control plane hosts, which each run a NATS server: the endpoints of the `kubernetes` Service.
 async fn control_planes(bus: &Bus) -> Result<Vec<IpAddr>, BusError> {
     let query = format!("labelSelector={}", encode(&format!("{SERVICE_LABEL}=kubernetes,!{NODE_LOCAL_LABEL}")));
     let path = ResourcePath::of(&endpoint_slice::ROW, "default", "", "");
@@ -66,7 +66,7 @@ fn addresses(slices: &Value) -> Vec<IpAddr> {
     addresses
 }
 
-/// Writes the file anew where the control planes that are there `now` change it, and gives the servers that it names then.
+/// Merges the addresses in `now` into the file and returns the resulting server list.
 fn refresh(file: &Path, now: &[IpAddr]) -> Result<Vec<String>, CredentialsError> {
     let credentials = Credentials::load(file)?;
     let servers = merged(&credentials.servers, now);
@@ -76,8 +76,8 @@ fn refresh(file: &Path, now: &[IpAddr]) -> Result<Vec<String>, CredentialsError>
     Ok(servers)
 }
 
-/// Those that are there now, the known ones first and in their order, and behind them the others: they may only be cut off.
-/// All have the same port.
+/// Orders servers as current and known, current and new, then absent ones, which may only be partitioned. All use the
+/// same port.
 fn merged(known: &[String], now: &[IpAddr]) -> Vec<String> {
     let first = known.first().and_then(|server| server.split_once("://"));
     let first = first.and_then(|(scheme, at)| Some((scheme, at.rsplit_once(':')?.1.parse::<u16>().ok()?)));

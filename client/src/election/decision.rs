@@ -1,20 +1,20 @@
-//! Who may take the lease and when: pure. Time is each process' own monotonic clock; the times in the lease are for
-//! humans, since two hosts' clocks need not agree.
+//! Decides when a candidate may acquire the Lease. No I/O. It uses the local monotonic clock and ignores the Lease's
+//! timestamps, because hosts' clocks may disagree.
 
 use std::time::Duration;
 
-/// What the Lease said when it was last read.
+/// The Lease as last read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
-    /// Who holds it, empty for nobody.
+    /// The holder identity; empty if released.
     pub(super) holder: String,
-    /// How often it changed hands.
+    /// `spec.leaseTransitions`.
     pub(super) transitions: i32,
-    /// Changes with every renewal.
+    /// The resourceVersion, which changes with every renewal.
     pub(super) version: String,
 }
 
-/// What one candidate remembers.
+/// The last observed record and when it changed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memory {
     record: Option<Record>,
@@ -26,16 +26,16 @@ pub(super) struct Memory {
 pub(super) enum Action {
     /// There is no Lease: create it.
     Create,
-    /// Nobody holds it, or who does has been silent for the whole duration: take it.
+    /// It is released or expired: acquire it.
     Take,
     /// It is ours: renew it.
     Renew,
-    /// Another holds it; it cannot expire sooner than this.
+    /// Another replica holds it for at least this long.
     Wait(Duration),
 }
 
 impl Memory {
-    /// Takes note of what was read at `now`. Only a change counts as a sign of life.
+    /// Records a read at `now`. Only a changed record restarts the expiry timer.
     pub(super) fn observe(&mut self, record: Option<Record>, now: Duration) {
         if record != self.record {
             self.record = record;
@@ -58,7 +58,7 @@ impl Memory {
     }
 }
 
-/// The longest that a slow cluster can make a lease.
+/// The maximum duration that a lease grows to in a slow cluster.
 pub(super) const LONGEST_LEASE: Duration = Duration::from_secs(30);
 
 /// The duration of the next lease after a renewal that `took` so long. Two renewals must fit into a lease. It shrinks by less than
@@ -67,8 +67,7 @@ pub(super) fn next_lease(shortest: Duration, current: Duration, took: Duration) 
     (took * 4).max(current * 9 / 10).clamp(shortest, LONGEST_LEASE)
 }
 
-/// Until when a renewal that was sent at `sent` lets its holder act: a fifth before the earliest moment at which
-/// another can take the lease, so that clocks which run at slightly different speeds do no harm.
+/// How long the holder may act after a renewal sent at `sent`. The last fifth of the lease is a margin for clock drift.
 pub(super) fn valid_until(sent: Duration, lease: Duration) -> Duration {
     sent + lease * 4 / 5
 }

@@ -1,4 +1,4 @@
-//! Requests by what they are about, under the names Kubernetes' API server gives them, so that its dashboards fit.
+//! Request metrics with kube-apiserver's names and labels, so that its dashboards work.
 
 use super::durations;
 use kubus_proto::path::ResourcePath;
@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use std::borrow::Cow;
 use std::time::Instant;
 
-/// What a request is about. Names come from the kinds table alone, so that nobody can make new ones up.
+/// The labels of a request. Values come only from the kinds table, so clients cannot inflate the cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct Subject {
     verb: &'static str,
@@ -44,7 +44,7 @@ pub struct RequestMetrics {
     long_running: Family<Subject, Gauge>,
 }
 
-/// One request in work: counted until it is dropped.
+/// Counts a request as in flight until it is dropped.
 pub struct InWork {
     gauge: Gauge,
     begun: Instant,
@@ -57,7 +57,7 @@ impl Drop for InWork {
 }
 
 impl Subject {
-    /// What is asked for by a method and a path; `watch` for a watch, `connect` for a stream.
+    /// Derives the labels from a method and path. `watch` marks a watch and `connect` a stream.
     pub fn of(method: Method, path: &str, watch: bool, connect: bool) -> Self {
         let found = ResourcePath::parse(path);
         let whole = found.as_ref().is_none_or(|found| found.name.is_empty());
@@ -96,7 +96,7 @@ impl Subject {
 }
 
 impl RequestMetrics {
-    /// Metrics that `registry` tells.
+    /// Registers the metrics in `registry`.
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self {
             total: Family::default(),
@@ -106,31 +106,31 @@ impl RequestMetrics {
         };
         registry.register(
             "apiserver_request",
-            "Requests, by what they are about and how they ended",
+            "API requests by verb, resource and status code",
             new.total.clone(),
         );
         registry.register(
             "apiserver_request_duration_seconds",
-            "Time of requests that are no watches or streams",
+            "Latency of API requests, excluding watches and streams",
             new.duration.clone(),
         );
-        registry.register("apiserver_current_inflight_requests", "Requests in work", new.in_work.clone());
-        registry.register("apiserver_longrunning_requests", "Watches and streams", new.long_running.clone());
+        registry.register("apiserver_current_inflight_requests", "Requests in flight", new.in_work.clone());
+        registry.register("apiserver_longrunning_requests", "Open watches and streams", new.long_running.clone());
         new
     }
 
-    /// A request has begun.
+    /// Counts a request as in flight.
     pub fn begin(&self, method: Method) -> InWork {
         let request_kind = if method.is_write() { "mutating" } else { "readOnly" };
         in_work(self.in_work.get_or_create_owned(&InWorkKind { request_kind }))
     }
 
-    /// A watch or a stream has begun.
+    /// Counts a watch or stream as open.
     pub fn begin_long(&self, subject: &Subject) -> InWork {
         in_work(self.long_running.get_or_create_owned(subject))
     }
 
-    /// A request has been answered; what lasts as long as its client wants has no duration worth knowing.
+    /// Counts a completed request. Pass `None` for a long-running one, whose duration is not a latency.
     pub fn end(&self, subject: &Subject, in_work: Option<InWork>, code: u16) {
         if let Some(in_work) = in_work {
             self.duration.get_or_create(subject).observe(in_work.begun.elapsed().as_secs_f64());

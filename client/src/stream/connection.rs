@@ -1,4 +1,4 @@
-//! A stream as one connection of bytes, for whoever speaks a protocol of its own through it (HTTP to a pod's port).
+//! Wraps a stream as `AsyncRead + AsyncWrite`, to run a protocol such as HTTP to a pod's port.
 
 use super::{Received, StreamReceiver, StreamSender};
 use bytes::BytesMut;
@@ -10,27 +10,27 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Bytes that may wait on each side of the connection, beside the stream's own window.
+/// The buffer per direction in bytes, in addition to the stream's window.
 const BUFFER_BYTES: usize = 2 * FRAME_BYTES;
 
-/// Both directions of a port's stream. Shutting it down is end of file for the other side, which may go on sending;
-/// dropping it ends the stream.
+/// A byte connection to a pod's port. Shutting it down sends end of file and the peer may keep sending; dropping it
+/// ends the stream.
 pub struct Connection {
-    // Goes first: whoever carries must know that the connection was dropped before it sees the end of its bytes.
+    // Dropped first, so that the copy task sees the cancellation before end of file.
     _held: DropGuard,
     near: DuplexStream,
     failure: Arc<OnceLock<String>>,
 }
 
 impl Connection {
-    /// Carries what is written here to the node and the other way round.
+    /// Spawns a task that copies between this connection and the stream.
     pub fn new(sender: StreamSender, receiver: StreamReceiver) -> Self {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let (failure, dropped) = (Arc::new(OnceLock::new()), CancellationToken::new());
         let (told, gone) = (failure.clone(), dropped.clone());
         tokio::spawn(async move {
             tokio::select! {
-                // One that was dropped is not closed in order.
+                // A dropped connection must not be closed gracefully.
                 biased;
                 () = gone.cancelled() => {}
                 () = carry(far, sender, receiver, &told) => {}
@@ -40,7 +40,7 @@ impl Connection {
     }
 }
 
-/// Carries until the node says that everything is said, or something breaks.
+/// Copies in both directions until the node ends the stream or an error occurs.
 async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: StreamReceiver, failure: &OnceLock<String>) {
     let (mut read, mut write) = tokio::io::split(far);
     let up = async {
@@ -52,7 +52,7 @@ async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: Stream
                 Ok(_) => sender.send(channel::STDIN, buffer.split().freeze()).await.is_ok(),
             };
             if !sent {
-                // How the stream ended is told by the other direction.
+                // The receiving direction reports how the stream ended.
                 return std::future::pending::<()>().await;
             }
         }
@@ -64,7 +64,7 @@ async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: Stream
                 Ok(Received::Close { .. }) => write.shutdown().await,
                 Ok(Received::End { .. }) => return,
                 Err(error) => {
-                    // Nobody else sets it.
+                    // This is the only place that sets it.
                     let _ = failure.set(error.to_string());
                     return;
                 }
@@ -85,7 +85,7 @@ impl AsyncRead for Connection {
         let before = into.filled().len();
         let read = Pin::new(&mut self.near).poll_read(context, into);
         match (&read, self.failure.get()) {
-            // What broke must not look like what ended.
+            // Report a failure as an error instead of end of file.
             (Poll::Ready(Ok(())), Some(failure)) if into.filled().len() == before && into.remaining() > 0 => {
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionReset, failure.clone())))
             }

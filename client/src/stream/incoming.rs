@@ -1,33 +1,32 @@
-//! The receiving side of a stream without I/O: what each frame means, what was lost, how much credit to give.
+//! The receiver's state machine: sequence checks and credit. No I/O.
 
 use super::{Received, StreamError};
 use kubus_proto::stream::{Frame, WINDOW_FRAMES};
 
-/// Credit is renewed when this many frames have been read since it was last given: half a window, so that the sender
-/// need not stop while credit is on its way.
+/// Credit is renewed after half a window has been read, so that the sender does not stall while it is in transit.
 const CREDIT_STEP_FRAMES: u64 = WINDOW_FRAMES as u64 / 2;
 
-/// What a frame is to the reader.
+/// The meaning of a received frame.
 #[derive(Debug)]
 pub(super) enum Heard {
-    /// Something to read.
+    /// An item for the reader.
     Item(Received),
-    /// The node has begun what it was asked for.
+    /// The node has started the operation.
     Ready,
-    /// Nothing to read; the sender may go up to this number.
+    /// This side may send sequence numbers below this one.
     Credit(u64),
-    /// Nothing at all: a repeat.
+    /// A duplicate frame.
     Nothing,
 }
 
-/// Checks the numbers of one direction.
+/// Checks the sequence numbers of one direction.
 #[derive(Debug, Default)]
 pub(super) struct Order {
     expected: u64,
 }
 
 impl Order {
-    /// Takes a frame. An error is final.
+    /// Processes a frame. An error is fatal to the stream.
     pub(super) fn take(&mut self, frame: Frame) -> Result<Heard, StreamError> {
         match frame {
             Frame::Ready { sequence } => self.numbered(sequence, Heard::Ready),
@@ -68,7 +67,7 @@ impl Order {
     }
 }
 
-/// How far the other side may send.
+/// The credit granted to the peer.
 #[derive(Debug, Default)]
 pub(super) struct Allowance {
     read: u64,
@@ -76,17 +75,17 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    /// Before anything is read.
+    /// Grants one window.
     pub(super) fn new() -> Self {
         Self { read: 0, given: u64::from(WINDOW_FRAMES) }
     }
 
-    /// The other side may send frames with numbers below this.
+    /// The peer may send sequence numbers below this.
     pub(super) fn up_to(&self) -> u64 {
         self.given
     }
 
-    /// The reader took one frame; gives the new total where it is time to tell it.
+    /// Records that one frame was read. Returns the new limit if it is time to send it.
     pub(super) fn read(&mut self) -> Option<u64> {
         self.read += 1;
         let may = self.read + u64::from(WINDOW_FRAMES);

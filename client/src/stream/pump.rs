@@ -1,4 +1,4 @@
-//! The task behind a stream: hears the other side's frames, keeps it informed, and notices when it is gone.
+//! A stream's background task: receives frames, sends keep-alives and detects a dead peer.
 
 use super::incoming::{Heard, Order};
 use super::{Received, StreamError};
@@ -13,24 +13,24 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-/// Silence of this many keep-alive intervals ends a stream.
+/// A stream times out after this many keep-alive intervals without a frame.
 const SILENCE_INTERVALS: u32 = 3;
-/// First pause before credit is repeated to a side that has not been heard yet, in milliseconds; it doubles.
+/// The first delay before resending credit to a peer that has not responded, in milliseconds. It doubles.
 const KNOCK_MS: u64 = 50;
-/// What may wait for the reader: a window, and the end.
+/// The capacity of the reader's queue: one window plus the `End` frame.
 pub(super) const READY_LIMIT: usize = WINDOW_FRAMES as usize + 1;
 
-/// What both halves and the task share.
+/// State shared by both halves and the task.
 pub(super) struct Shared {
     pub(super) bus: Bus,
-    /// Where this side publishes.
+    /// The subject that this side publishes on.
     pub(super) subject: String,
-    /// Number of the next frame. It is raised after the frame was handed to the connection, so that whatever names it
-    /// comes after the frame.
+    /// The next sequence number. It is incremented after the frame is published, so that a keep-alive never announces a
+    /// frame ahead of it.
     pub(super) sequence: AtomicU64,
-    /// How far the other side may send.
+    /// The credit granted to the peer.
     pub(super) allowed: AtomicU64,
-    /// This side has said that it ends.
+    /// This side has sent `End`.
     pub(super) ended: AtomicBool,
 }
 
@@ -53,7 +53,7 @@ impl Shared {
     }
 }
 
-/// How far this side may send, or why it may not any more; and whether the other side has begun.
+/// The sender's state: its credit, whether the peer is ready, and why it was stopped.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outlet {
     pub(super) up_to: u64,
@@ -61,13 +61,13 @@ pub(super) struct Outlet {
     pub(super) stopped: Option<String>,
 }
 
-/// How a stream came to its end.
+/// How a stream ended.
 enum Outcome {
-    /// The other side said that everything is said.
+    /// The peer ended it normally.
     Ended,
-    /// Nobody on this side holds either half any longer.
+    /// Both local halves were dropped.
     Left,
-    /// It cannot go on.
+    /// An error occurred.
     Failed(StreamError),
 }
 
@@ -77,28 +77,28 @@ pub(super) struct Pump {
     pub(super) ready: mpsc::Sender<Result<Received, StreamError>>,
     pub(super) outlet: watch::Sender<Outlet>,
     pub(super) order: Order,
-    /// The other side was heard already.
+    /// A frame has been received from the peer.
     pub(super) heard: bool,
     pub(super) keepalive: Duration,
 }
 
 impl Pump {
-    /// Runs until either side ends or fails, or nobody on this side is interested any more.
+    /// Runs until the stream ends or fails, or both halves are dropped.
     pub(super) async fn run(mut self) {
         let outcome = self.carry().await.unwrap_or_else(Outcome::Failed);
         let (told, tell) = match &outcome {
-            Outcome::Ended => ("the stream is at its end".to_owned(), false),
-            Outcome::Left => ("the other side has gone away".to_owned(), true),
+            Outcome::Ended => ("the stream has ended".to_owned(), false),
+            Outcome::Left => ("the peer has gone away".to_owned(), true),
             Outcome::Failed(StreamError::Remote(error)) => (error.clone(), false),
             Outcome::Failed(error) => (error.to_string(), true),
         };
         self.outlet.send_modify(|outlet| outlet.stopped = Some(told.clone()));
         if tell && !self.shared.ended.swap(true, Ordering::AcqRel) {
-            // The connection may be what failed; then the other side finds out by itself.
+            // If the connection itself failed, the peer times out.
             let _ = self.shared.end(None, &told).await;
         }
         if let Outcome::Failed(error) = outcome {
-            // The reader may have a window of data to read first; it may also be gone.
+            // This waits for the reader to drain its queue, unless it was dropped.
             let _ = self.ready.send(Err(error)).await;
         }
     }
@@ -132,7 +132,7 @@ impl Pump {
         }
     }
 
-    /// Takes one frame; `true` when it was the last.
+    /// Processes one frame and returns whether it was the last.
     fn take(&mut self, frame: Frame) -> Result<bool, StreamError> {
         match self.order.take(frame)? {
             Heard::Nothing => Ok(false),
@@ -151,10 +151,10 @@ impl Pump {
             Heard::Item(item) => {
                 let last = matches!(item, Received::End { .. });
                 match self.ready.try_send(Ok(item)) {
-                    // A reader that is gone reads nothing; the writer may still be at work.
+                    // The sending half may still be in use after the reader is dropped.
                     Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(last),
                     Err(mpsc::error::TrySendError::Full(_)) => {
-                        Err(StreamError::Remote("more was sent than allowed".to_owned()))
+                        Err(StreamError::Remote("the peer sent more frames than its credit allows".to_owned()))
                     }
                 }
             }
@@ -162,7 +162,7 @@ impl Pump {
     }
 }
 
-/// Ready once neither half is held any longer.
+/// Completes when both halves are dropped.
 async fn gone<T, U>(ready: &mpsc::Sender<T>, outlet: &watch::Sender<U>) {
     ready.closed().await;
     outlet.closed().await;

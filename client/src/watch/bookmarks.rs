@@ -1,4 +1,4 @@
-//! The leader's bookmarks, heard once a process and shared by all its watches.
+//! One subscription to the leader's bookmarks, shared by all watches of a connection.
 
 use crate::bus::medium::Medium;
 use futures::StreamExt;
@@ -7,7 +7,7 @@ use kubus_proto::{codec, subject};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The newest bookmark, while anyone holds this.
+/// The newest bookmark. Dropping the last clone unsubscribes.
 #[derive(Clone)]
 pub(crate) struct Bookmarks {
     newest: watch::Receiver<Option<Arc<Bookmark>>>,
@@ -23,7 +23,7 @@ impl Drop for StopOnDrop {
 }
 
 impl Bookmarks {
-    /// Begins to listen.
+    /// Subscribes to the bookmarks.
     pub(crate) async fn subscribe(medium: &dyn Medium) -> Result<Self, String> {
         let mut messages = medium.subscribe(subject::BOOKMARKS.into()).await?;
         let (sender, newest) = watch::channel(None);
@@ -31,14 +31,14 @@ impl Bookmarks {
             while let Some(message) = messages.next().await {
                 match codec::decode::<Bookmark>(&message.payload) {
                     Ok(bookmark) => drop(sender.send_replace(Some(Arc::new(bookmark)))),
-                    Err(error) => tracing::warn!(%error, "a bookmark is damaged"),
+                    Err(error) => tracing::warn!(%error, "failed to decode a bookmark"),
                 }
             }
         });
         Ok(Self { newest, _task: Arc::new(StopOnDrop(task.abort_handle())) })
     }
 
-    /// A view of its own for one who waits.
+    /// Returns an independent receiver.
     pub(crate) fn receiver(&self) -> watch::Receiver<Option<Arc<Bookmark>>> {
         self.newest.clone()
     }

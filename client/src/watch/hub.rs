@@ -1,5 +1,5 @@
-//! Changes of one subject, heard and decoded once a process and shared by all its watches. A watch that does not keep up
-//! misses changes and is told so; no other one notices.
+//! Receives and decodes each subject's changes once and fans them out to all watches. A slow watch is told that it
+//! missed changes and does not affect the others.
 
 use crate::bus::medium::Subscription;
 use crate::{Bus, BusError, transcode};
@@ -10,38 +10,38 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::{Mutex, broadcast};
 
-/// Changes of a whole resource that are kept for watches which do not take them at once; older ones are missed.
+/// Changes buffered for a whole resource. A watch that lags further misses the oldest.
 const RESOURCE_CHANGES_LIMIT: usize = 1_024;
-/// The same for one scope of a resource (a node): there are many of them and little happens in each.
+/// Changes buffered for one scope (a node). Scopes are many and quiet.
 const SCOPE_CHANGES_LIMIT: usize = 64;
 
-/// A change, and its object as JSON once anyone has asked for that.
+/// A change, with its object lazily converted to JSON.
 #[derive(Debug)]
 pub struct Shared {
-    /// What was heard.
+    /// The change as received.
     pub(crate) change: Change,
     json: OnceLock<Option<Bytes>>,
 }
 
 impl Shared {
-    /// The object as JSON; `None` where it has no such form.
+    /// The object as JSON; `None` if it cannot be converted.
     pub(crate) fn json(&self) -> Option<&Bytes> {
         self.json.get_or_init(|| transcode::msgpack_to_json(&self.change.object).ok()).as_ref()
     }
 }
 
-/// What a subscriber is told.
+/// What a watch receives from a hub.
 #[derive(Clone, Debug)]
 pub(crate) enum News {
     /// A change.
     Change(Arc<Shared>),
-    /// One that could not be read, or some that were missed.
+    /// Changes were skipped or could not be decoded.
     Missed,
-    /// The connection is closed: nothing will come.
+    /// The connection is closed.
     Closed,
 }
 
-/// All subjects somebody follows.
+/// The hubs of all watched subjects.
 #[derive(Default)]
 pub(crate) struct Hubs {
     by_subject: Mutex<HashMap<String, Weak<Hub>>>,
@@ -58,14 +58,14 @@ impl Drop for Hub {
     }
 }
 
-/// One watch's view of a subject.
+/// One watch's subscription to a hub.
 pub(crate) struct Receiver {
     news: broadcast::Receiver<News>,
     _hub: Arc<Hub>,
 }
 
 impl Hubs {
-    /// Everything that is published on `subject` from now on.
+    /// Subscribes to `subject`, sharing an existing hub if there is one.
     pub(crate) async fn subscribe(&self, bus: &Bus, subject: String, scoped: bool) -> Result<Receiver, BusError> {
         let mut known = self.by_subject.lock().await;
         if let Some(hub) = known.get(&subject).and_then(Weak::upgrade) {
@@ -86,18 +86,18 @@ async fn pump(mut messages: Subscription, sender: broadcast::Sender<News>) {
         let news = match Change::decode(&message.payload) {
             Ok(change) => News::Change(Arc::new(Shared { change, json: OnceLock::new() })),
             Err(error) => {
-                tracing::warn!(%error, subject = %message.subject, "a change is damaged");
+                tracing::warn!(%error, subject = %message.subject, "failed to decode a change");
                 News::Missed
             }
         };
-        // Nobody may listen at this moment.
+        // There may be no receiver at the moment.
         let _ = sender.send(news);
     }
     let _ = sender.send(News::Closed);
 }
 
 impl Receiver {
-    /// The next thing to know.
+    /// Waits for the next notification.
     pub(crate) async fn next(&mut self) -> News {
         match self.news.recv().await {
             Ok(news) => news,
@@ -106,7 +106,7 @@ impl Receiver {
         }
     }
 
-    /// The same, where there is something already.
+    /// Returns a notification if one is ready.
     pub(crate) fn next_now(&mut self) -> Option<News> {
         match self.news.try_recv() {
             Ok(news) => Some(news),

@@ -1,12 +1,12 @@
-//! What there is when a watch begins: everything as ADDED where it is given no revision.
+//! The initial state of a watch that starts without a resourceVersion.
 
 use super::plan::Plan;
 use super::{EventType, Raw, selection};
 use crate::{Bus, BusError};
 use kubus_proto::event::Changes;
 
-/// Everything that is selected, as ADDED in the order of names, and the revision at which it is. It is asked for as a
-/// watch, so that no right to list is needed.
+/// Returns all selected objects as ADDED events sorted by name, and their revision. It is a watch request, so it needs
+/// no `list` permission.
 pub(super) async fn everything(bus: &Bus, plan: &Plan) -> Result<(Vec<Raw>, u64), BusError> {
     let Changes { changes, revision, .. } = ask(bus, plan).await?;
     let mut events = Vec::with_capacity(changes.len());
@@ -19,7 +19,7 @@ pub(super) async fn everything(bus: &Bus, plan: &Plan) -> Result<(Vec<Raw>, u64)
     Ok((events, revision))
 }
 
-/// The revision the store is at.
+/// The store's current revision.
 pub(super) async fn now(bus: &Bus, plan: &Plan) -> Result<u64, BusError> {
     Ok(ask(bus, plan).await?.revision)
 }

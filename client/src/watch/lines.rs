@@ -1,4 +1,4 @@
-//! A watch as HTTP carries it: one JSON document a line.
+//! Encodes a watch for HTTP, as one JSON document per line.
 
 use super::{Asker, Raw, WatchError};
 use crate::{Bus, BusError};
@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use kubus_proto::{ApiError, Reason};
 
-/// Opens a watch and gives its lines. An error that ends it is its last line, an `ERROR` event with a `Status`.
+/// Opens a watch and returns its lines. A fatal error becomes the last line, an `ERROR` event with a `Status`.
 pub(crate) async fn lines(bus: &Bus, path: &str, query: &str) -> Result<BoxStream<'static, Bytes>, WatchError> {
     let events = super::open(bus, path, query, Asker::default()).await?.events;
     Ok(Box::pin(events.map(|event| event.and_then(|event| line(&event)).unwrap_or_else(|error| error_line(&error)))))
@@ -19,7 +19,7 @@ fn line(event: &Raw) -> Result<Bytes, WatchError> {
     out.extend_from_slice(event.event.as_str().as_bytes());
     out.extend_from_slice(b"\",\"object\":");
     event.append_json(&mut out).map_err(|error| {
-        BusError::Api(ApiError::new(Reason::InternalError, format!("an event is damaged: {error}")))
+        BusError::Api(ApiError::new(Reason::InternalError, format!("cannot encode a watch event as JSON: {error}")))
     })?;
     out.extend_from_slice(b"}\n");
     Ok(out.into())

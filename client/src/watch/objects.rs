@@ -1,5 +1,5 @@
-//! The objects of a collection and their changes in the words of kube's own watcher, decoded straight from MessagePack: with
-//! JSON in between, which kube reads, an informer works more on that than on everything else.
+//! List and watch with kube-rs watcher events, decoded directly from MessagePack. Going through JSON, as kube-rs does,
+//! would dominate an informer's CPU time.
 
 use super::{Asker, EventType, Progress, Raw, WatchError};
 use crate::waits::Waits;
@@ -16,13 +16,13 @@ use kubus_proto::{ApiRequest, codec};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-/// How many objects are listed at once.
+/// The page size of lists.
 const PAGE_COUNT: usize = 500;
 
-/// Tells what there is in the collection at `path` and how it changes, for as long as anyone listens. Of an object no more is
-/// read than `T` has. What fails is told, and after a while everything is told anew, from [`Event::Init`] on.
+/// Lists and then watches the collection at `path`, decoding only the fields of `T`. After an error it backs off and
+/// relists, starting with [`Event::Init`].
 ///
-/// `path` may end in a query with selectors. `progress` is told how far the listener is.
+/// `path` may end in a query with selectors. `progress` tracks the revision that the consumer has reached.
 pub fn objects<T: DeserializeOwned + Send + 'static>(
     bus: &Bus,
     path: &str,
@@ -78,19 +78,19 @@ fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Erro
     Ok((items, metadata))
 }
 
-/// What is done next.
+/// The next step of the list-and-watch loop.
 enum Step {
-    /// Everything is forgotten.
+    /// Start a new list.
     Begin,
-    /// A page is asked for by its token; the first one has none.
+    /// Request the page with this continue token, which is empty for the first.
     Ask(String),
-    /// The objects of a page are told.
+    /// Yield the objects of a page.
     Tell(std::vec::IntoIter<Bytes>, ListMeta),
-    /// A watch is opened after this resourceVersion.
+    /// Open a watch from this resourceVersion.
     Open(String),
-    /// Changes are told.
+    /// Yield changes.
     Watch(BoxStream<'static, Result<Raw, WatchError>>),
-    /// It is waited, since something went wrong.
+    /// Back off after an error.
     Wait,
 }
 
@@ -107,7 +107,7 @@ struct Follower {
 impl Follower {
     async fn next(&mut self) -> Result<Event<Bytes>, WatchError> {
         loop {
-            // A step that fails leaves it at this.
+            // A step that fails leaves the state at `Wait`.
             match std::mem::replace(&mut self.step, Step::Wait) {
                 Step::Begin => {
                     self.step = Step::Ask(String::new());

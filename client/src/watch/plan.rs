@@ -1,4 +1,4 @@
-//! What a watch asks for: path and query read into the resource, the selection and the manner of delivery.
+//! Parses a watch request into its resource, selectors and options.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
 use super::Asker;
@@ -10,53 +10,53 @@ use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiRequest, KindRow, Reason};
 use std::time::Duration;
 
-/// The only `resourceVersionMatch` a watch knows.
+/// The only `resourceVersionMatch` that a watch supports.
 const NOT_OLDER_THAN: &str = "NotOlderThan";
-/// Fields of an object that never change, so that an apiserver may narrow its answer by them.
+/// Immutable fields, which the API server can filter on without hiding an object that leaves the selection.
 const UNCHANGING_FIELDS: [&str; 2] = ["metadata.name", "metadata.namespace"];
 
-/// One watch.
+/// A parsed watch request.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) row: &'static KindRow,
-    /// The version its events are told in, where it is not the stored one.
+    /// The requested version, if it is not the storage version.
     pub(super) served: Option<&'static ServedVersion>,
     /// Path of the collection.
     pub(super) path: String,
-    /// Namespace it is limited to, empty for none.
+    /// The namespace to watch; empty for all.
     pub(super) namespace: String,
-    /// Name it is limited to, empty for none.
+    /// The name to watch; empty for all.
     pub(super) name: String,
     pub(super) labels: Selector,
     pub(super) fields: FieldSelector,
-    /// Node whose objects alone are followed.
+    /// The node to which the watch is limited.
     pub(super) scope: Option<String>,
-    /// Where to begin.
+    /// Where to start.
     pub(super) start: Start,
-    /// Bookmarks are wanted.
+    /// `allowWatchBookmarks`.
     pub(super) bookmarks: bool,
-    /// When the watch ends in order.
+    /// `timeoutSeconds`.
     pub(super) timeout: Option<Duration>,
-    /// For whom it asks.
+    /// On whose behalf requests are sent.
     pub(super) asker: Asker,
 }
 
-/// Where a watch begins.
+/// Where a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
-    /// After a revision that is known.
+    /// After this revision.
     After(u64),
-    /// With everything there is as ADDED; with `marked`, a bookmark says where that ends.
+    /// With all existing objects as ADDED. If `marked`, a bookmark follows them.
     Everything {
         /// `sendInitialEvents=true`
         marked: bool,
     },
-    /// With what happens from now on.
+    /// At the current revision.
     Now,
 }
 
 impl Plan {
-    /// Reads a query about `target`, or says with Kubernetes' error what is wrong with it.
+    /// Parses a watch query for `target`. Errors match those of Kubernetes.
     pub(super) fn parse(target: ResourcePath, query: &str) -> Result<Self, ApiError> {
         let bad = |message: String| ApiError::new(Reason::BadRequest, message);
         if !target.subresource.is_empty() {
@@ -93,7 +93,7 @@ impl Plan {
             name,
             labels,
             fields,
-            // An empty scope is no node: pods that are bound nowhere are found among all.
+            // An empty scope selects unbound pods, which are only found by watching all pods.
             scope: scope.filter(|scope| !scope.is_empty()),
             start: start(get("resourceVersion"), get("sendInitialEvents"), get("resourceVersionMatch"))?,
             bookmarks: is_true(get("allowWatchBookmarks")),
@@ -102,7 +102,7 @@ impl Plan {
         })
     }
 
-    /// A question to an apiserver about the collection.
+    /// Builds a request for the collection.
     pub(super) fn request(&self, query: String) -> ApiRequest {
         ApiRequest {
             query,
@@ -113,7 +113,7 @@ impl Plan {
         }
     }
 
-    /// Whether an object has to be looked into to know whether it is selected. The scope and the name stand beside it.
+    /// Whether selecting requires decoding the object. A change carries its scope and name outside the object.
     pub(super) fn looks_inside(&self) -> bool {
         let beside = |path: &str| {
             UNCHANGING_FIELDS.contains(&path) || self.scope.is_some() && self.row.scope_field() == Some(path)
@@ -121,13 +121,13 @@ impl Plan {
         !self.labels.is_empty() || self.fields.paths().any(|path| !beside(path)) || self.negates_unchanging()
     }
 
-    /// `metadata.name!=x` cannot be read off `name`, which holds only what must be.
+    /// Whether a field selector uses `!=`, which `name` and `scope` cannot express.
     fn negates_unchanging(&self) -> bool {
         self.fields.paths().any(|path| self.fields.required(path).is_none())
     }
 
-    /// The query that asks for the changes after `revision`, or without one for everything there is. Of the selectors only what no object ever changes is
-    /// passed on: an object that leaves a selection must be heard of.
+    /// The query for the changes after `revision`, or for all objects without one. It includes only selectors on
+    /// immutable fields, because the watch must see objects that leave the selection.
     pub(super) fn changes_query(&self, revision: Option<u64>) -> String {
         let mut terms = Vec::new();
         let scope_field = self.row.scope_field().filter(|_| self.scope.is_some());
@@ -179,7 +179,7 @@ fn start(revision: &str, initial_events: &str, version_match: &str) -> Result<St
         return Err(ApiError::invalid("meta.k8s.io", "ListOptions", "", causes));
     }
     if is_true(initial_events) {
-        // What comes first is the newest state, which is never older than what is asked for.
+        // The initial events are the newest state, which is never older than the requested revision.
         return Ok(Start::Everything { marked: true });
     }
     let everything_first = initial_events.is_empty();

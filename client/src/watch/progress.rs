@@ -1,29 +1,29 @@
-//! How far a watch is, for whoever must know that it has seen everything up to some revision.
+//! Lets a caller wait until a watch has delivered all changes up to a revision.
 
 use tokio::sync::watch;
 
-/// Shared by a watch and those who wait for it. Clones are the same one.
+/// The position of a watch. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// Everything up to this revision was told, and taken: the watcher has come back for more.
+    /// The consumer has processed all changes up to this revision.
     reached: watch::Sender<u64>,
-    /// Somebody waits for this one.
+    /// The highest revision that a caller waits for.
     wanted: watch::Sender<u64>,
 }
 
 impl Progress {
-    /// Returns when everything up to `revision` was told. The watch asks for it at once, where it has not heard of it.
+    /// Waits until all changes up to `revision` are processed. A watch that is behind requests them at once.
     pub async fn reach(&self, revision: u64) {
         self.wanted.send_if_modified(|wanted| {
             let is_more = revision > *wanted;
             *wanted = revision.max(*wanted);
             is_more
         });
-        // The sender is here.
+        // Cannot fail: `self` holds the sender.
         _ = self.reached.subscribe().wait_for(|reached| *reached >= revision).await;
     }
 
-    /// Everything up to `revision` was told and taken.
+    /// Records that all changes up to `revision` are processed.
     pub(super) fn advance(&self, revision: u64) {
         self.reached.send_if_modified(|reached| {
             let is_further = revision > *reached;
@@ -32,7 +32,7 @@ impl Progress {
         });
     }
 
-    /// Changes when somebody begins to wait.
+    /// Changes when a caller waits for a higher revision.
     pub(super) fn wanted(&self) -> watch::Receiver<u64> {
         self.wanted.subscribe()
     }

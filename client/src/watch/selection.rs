@@ -1,4 +1,4 @@
-//! What a change is to one watcher: a selected object may enter, change, and leave the selection.
+//! Applies a watch's selectors to a change: an object may enter the selection, change within it or leave it.
 
 use super::EventType;
 use super::plan::Plan;
@@ -18,7 +18,7 @@ pub(super) fn needs_conversion(plan: &Plan, change: &Change) -> bool {
             || codec::decode::<Head>(&change.object).is_ok_and(|head| head.api_version != plan.row.api_version()))
 }
 
-/// The event that `change` is under `plan`, `None` where the watcher has nothing to do with it.
+/// The event type of `change` under `plan`; `None` if it is not selected before or after.
 pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, CodecError> {
     if !plan.namespace.is_empty() && plan.namespace != change.namespace
         || !plan.name.is_empty() && plan.name != change.name
@@ -28,7 +28,6 @@ pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, 
     }
     let inside = plan.looks_inside();
     let matches = |state: &Selectable| {
-        // The name and namespace are the object's own, whoever filled the fields in.
         plan.labels.matches(&state.labels) && plan.fields.matches(&state.fields)
     };
     let before = match &change.before {

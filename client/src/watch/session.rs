@@ -1,5 +1,5 @@
-//! One watch at work: subscriptions, questions to the apiserver, and the events in their order. Decides nothing that
-//! `tracker` and `selection` decide.
+//! The I/O of one watch: subscriptions, replay requests and the event queue. `tracker` and `selection` make the
+//! decisions.
 
 use super::hub::{self, News, Shared};
 use super::plan::{Plan, Start};
@@ -20,12 +20,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often a watcher that wants bookmarks is told how far it is, in milliseconds.
+/// The interval between bookmark events, in milliseconds.
 const BOOKMARK_INTERVAL_MS: u64 = 10_000;
-/// How often a watcher of one scope asks although it hears of no gap, in milliseconds: bookmarks of a quiet scope get
-/// rare, and its revision must not grow older than the change log.
+/// How often a scoped watch requests a replay without having seen a gap, in milliseconds. Bookmarks of a quiet scope
+/// become rare, and its revision must stay within the change log.
 const SCOPE_REFRESH_MS: u64 = 60_000;
-/// Pause before asking again one who is behind or cannot answer, in milliseconds.
+/// The delay before retrying a replay that failed or made no progress, in milliseconds.
 const ASK_PAUSE_MS: u64 = 100;
 /// Annotation of the bookmark after the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -51,8 +51,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Subscribes, lists where the watch begins with a list, and catches up once, so that a refusal is known here.
-    /// A revision that is too old is not a refusal: it comes as the first event, as Kubernetes sends it.
+    /// Subscribes, fetches the initial state if needed and replays once, so that a rejected watch fails here. An
+    /// expired revision is reported as the first event instead, as in Kubernetes.
     pub(super) async fn open(bus: &Bus, plan: Plan, progress: Progress) -> Result<Self, WatchError> {
         let row = plan.row;
         let link = bus.link();
@@ -101,7 +101,7 @@ impl Session {
         Ok(session)
     }
 
-    /// The next event; `None` at the end in order, an error at any other, after which nothing comes.
+    /// Returns the next event, or `None` after the timeout. An error is the last item.
     pub(super) async fn next(&mut self) -> Option<Result<Raw, WatchError>> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -126,7 +126,7 @@ impl Session {
                 self.ask_until_answered().await;
                 continue;
             }
-            // Whoever comes back for more has taken all that was told.
+            // A consumer that polls again has processed all earlier events.
             self.progress.advance(self.tracker.known());
             if let Err(error) = self.wait().await {
                 self.failure = Some(error);
@@ -134,9 +134,9 @@ impl Session {
         }
     }
 
-    /// Waits for the next thing that happens and takes it.
+    /// Waits for one notification or timer and handles it.
     async fn wait(&mut self) -> Result<(), WatchError> {
-        // While changes flow, none of the timers below need be set.
+        // Avoid setting timers while changes are flowing.
         if let Some(news) = self.changes.next_now() {
             return self.hear(news);
         }
@@ -155,7 +155,7 @@ impl Session {
                 let Some(message) = message else { return Err(self.closed()) };
                 match codec::decode::<ScopeBookmark>(&message.payload) {
                     Ok(bookmark) => self.tracker.bookmark(bookmark.term, bookmark.revision, bookmark.last),
-                    Err(error) => tracing::warn!(%error, "a bookmark is damaged"),
+                    Err(error) => tracing::warn!(%error, "failed to decode a bookmark"),
                 }
             }
             changed = self.bookmarks.changed() => {
@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    /// Queues a change that is the watcher's next one, if it is selected.
+    /// Queues the next change if it is selected.
     fn offer(&mut self, change: &Change, shared: Option<&Arc<Shared>>) -> Result<(), WatchError> {
         if let Some(event) = selection::select(&self.plan, change).map_err(BusError::from)? {
             let (revision, object) = (change.revision, change.object.clone());
@@ -240,12 +240,12 @@ impl Session {
         Ok(Raw { event: EventType::Bookmark, revision, object, shared: None })
     }
 
-    /// Asks once for what happened since the last known revision.
+    /// Requests the changes since the last known revision.
     async fn ask(&mut self) -> Result<(), WatchError> {
         let Some(from) = self.tracker.asks() else { return Ok(()) };
         let request = self.plan.request(self.plan.changes_query(Some(from)));
         let mut changes = Changes::decode(&self.bus.request_ok(request).await?).map_err(BusError::from)?;
-        // Asked from revision 0 an apiserver may answer with the objects there are, in an order of its own.
+        // For revision 0, the API server may return the current objects in any order.
         changes.changes.sort_by_key(|change| change.revision);
         for change in changes.changes {
             if self.tracker.replayed(change.revision) {
@@ -260,7 +260,7 @@ impl Session {
         Ok(())
     }
 
-    /// Asks, and leaves the session ready to ask again where nobody could answer: a watch outlives its apiservers.
+    /// Replays once. A transient error leaves the replay pending, so that a watch survives API server outages.
     async fn ask_until_answered(&mut self) {
         let deadline = self.deadline;
         let asked = match deadline {
@@ -270,7 +270,7 @@ impl Session {
         match asked {
             Ok(()) => {}
             Err(error) if error.may_pass() => {
-                tracing::warn!(resource = %self.resource, %error, "a watch waits for an apiserver");
+                tracing::warn!(resource = %self.resource, %error, "failed to replay missed watch events; retrying");
                 tokio::time::sleep(Duration::from_millis(ASK_PAUSE_MS)).await;
             }
             Err(error) => self.failure = Some(error),
@@ -286,7 +286,7 @@ impl Session {
 }
 
 impl WatchError {
-    /// Whether asking again may help.
+    /// Whether a retry may succeed.
     fn may_pass(&self) -> bool {
         match self {
             WatchError::Expired(_) => false,

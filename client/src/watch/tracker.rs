@@ -1,57 +1,56 @@
-//! Decides what a watcher has seen, what it has missed and when it must ask: pure, one instance a watch.
+//! Detects gaps in one watch and decides when it needs a replay. No I/O.
 //!
-//! A watcher knows everything up to a revision. A change whose predecessor is later than that, or a bookmark that
-//! names a later change, proves that something was missed; then the watcher asks the apiserver for the changes since.
-//! A change that came too early is dropped and not kept: the answer will hold it too.
+//! A watch has all changes up to a known revision. A change whose predecessor is later than that, or a bookmark that
+//! names a later change, proves a gap, and the watch requests the missing changes from the API server. A change that
+//! arrives out of order is dropped, because the replay includes it.
 
 use std::collections::BTreeMap;
 
-/// What to do with a change that came on the bus.
+/// What to do with a received change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It is the next one.
+    /// Deliver it: it is the next one.
     Emit,
-    /// It was seen before.
+    /// Drop it as a duplicate.
     Drop,
-    /// Something before it is missing: ask.
+    /// Request a replay: an earlier change is missing.
     Ask,
 }
 
-/// The last change of a resource, where a bookmark says those of `resources`. One that is not there has not changed in
-/// this group. But the group may have begun with a backup, at a revision that no other resource is behind: whoever knows
-/// less than the oldest of them may come from the time before, and must ask.
+/// The revision of the last change of `resource` according to a bookmark. An unlisted resource has not changed in this
+/// Raft cluster, but the cluster may have been restored from a backup. So the oldest listed revision is used: a watch
+/// that is behind it may predate the restore and must replay.
 pub fn last_change(resources: &BTreeMap<String, u64>, resource: &str) -> u64 {
     resources.get(resource).or_else(|| resources.values().min()).copied().unwrap_or(0)
 }
 
-/// What one watch knows.
+/// The position of one watch.
 #[derive(Clone, Debug)]
 pub struct Tracker {
     known: u64,
-    /// The latest revision there is proof of.
+    /// The highest revision known to exist.
     proven: u64,
     term: u64,
     must_ask: bool,
 }
 
 impl Tracker {
-    /// A watcher that knows everything up to `known` and has subscribed just now: what happened between must be asked
-    /// for.
+    /// Starts at revision `known`. A replay is due at once, for the changes made before subscribing.
     pub fn new(known: u64) -> Self {
         Self { known, proven: known, term: 0, must_ask: true }
     }
 
-    /// The revision everything is known up to.
+    /// All changes up to this revision have been seen.
     pub fn known(&self) -> u64 {
         self.known
     }
 
-    /// The revision to ask from, where asking is due.
+    /// The revision to replay from, if a replay is due.
     pub fn asks(&self) -> Option<u64> {
         self.must_ask.then_some(self.known)
     }
 
-    /// A change came; `previous` is the revision of the change before it in what is watched.
+    /// Handles a change. `previous` is the revision of the preceding change of the watched resource or scope.
     pub fn change(&mut self, revision: u64, previous: u64) -> Step {
         if revision <= self.known {
             return Step::Drop;
@@ -65,9 +64,8 @@ impl Tracker {
         Step::Emit
     }
 
-    /// A bookmark came: at `revision` of the store, the last change of what is watched was `last`. A leader of an
-    /// earlier term than one heard before proves a gap like any other, since a group that began with a backup counts its
-    /// terms anew; that nothing is missing it is not believed.
+    /// Handles a bookmark: at store revision `revision`, the last watched change was `last`. A bookmark of an older
+    /// term cannot advance the watch. It can still prove a gap, because a restored cluster restarts its terms.
     pub fn bookmark(&mut self, term: u64, revision: u64, last: u64) {
         let is_heard = self.hears(term);
         if last > self.known {
@@ -77,28 +75,28 @@ impl Tracker {
         }
     }
 
-    /// A bookmark came that speaks of more than what is watched (all scopes): it proves no gap, but with nothing new
-    /// anywhere there is nothing new here.
+    /// Handles a bookmark for all scopes in a scoped watch. It cannot prove a gap, but advances the watch if no scope
+    /// changed.
     pub fn wider_bookmark(&mut self, term: u64, revision: u64, last: u64) {
         if self.hears(term) && last <= self.known {
             self.advance(revision);
         }
     }
 
-    /// Messages may have been lost, nobody knows which.
+    /// Schedules a replay because messages may have been lost.
     pub fn interrupted(&mut self) {
         self.must_ask = true;
     }
 
-    /// Whether a change out of the answer is new. Answers are in order and complete, so only its own revision counts.
+    /// Returns whether a replayed change is new. Replays are ordered and complete, so only its revision matters.
     pub fn replayed(&mut self, revision: u64) -> bool {
         let new = revision > self.known;
         self.known = self.known.max(revision);
         new
     }
 
-    /// The answer is read: it was complete up to `revision`, and there are `more` changes to ask for. Gives whether it
-    /// brought the watcher any further; if not and asking is still due, the one who answered is behind.
+    /// Ends a replay that was complete up to `revision`; `more` says that changes remain. Returns whether the watch
+    /// advanced. If it did not and a replay is still due, the API server that responded is behind.
     pub fn caught_up(&mut self, asked_from: u64, revision: u64, more: bool) -> bool {
         self.known = self.known.max(revision);
         self.must_ask = more || self.known < self.proven;
@@ -117,7 +115,7 @@ impl Tracker {
     }
 
     fn advance(&mut self, revision: u64) {
-        // While asking is due, something below may be missing.
+        // While a replay is due, earlier changes may be missing.
         if !self.must_ask {
             self.known = self.known.max(revision);
         }
