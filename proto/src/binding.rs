@@ -1,10 +1,10 @@
-//! Many bindings in one message: the scheduler's hot path. Each is decided alone; one that fails does not hold others up.
+//! Batched pod bindings, the scheduler's hot path. Each binding succeeds or fails on its own.
 
 use serde::{Deserialize, Serialize};
 
 /// Path a [`BindingBatch`] is posted to.
 pub const BINDINGS_PATH: &str = "/kubus/bindings";
-/// Most bindings in one batch.
+/// The maximum number of bindings in a batch.
 pub const BATCH_LIMIT: usize = 1_024;
 
 /// Pods and the nodes they go to.
@@ -21,15 +21,15 @@ pub struct PodBinding {
     pub namespace: String,
     /// Pod's name.
     pub name: String,
-    /// Pod's uid; a namesake is not bound.
+    /// The pod's uid, so that a recreated pod of the same name is not bound.
     pub uid: String,
     /// Node's name.
     pub node: String,
 }
 
-/// Answer to a [`BindingBatch`], in its order.
+/// The response to a [`BindingBatch`], in the same order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BindingResults {
-    /// `None` where the pod is bound, else why not.
+    /// `None` if the pod was bound, otherwise the error.
     pub errors: Vec<Option<crate::ApiError>>,
 }

@@ -1,34 +1,34 @@
-//! Splits a payload into [`Chunk`] messages and joins them again: the one place where anything large is cut for the bus.
+//! Splits large payloads into [`Chunk`] messages and reassembles them.
 
 use crate::codec::{self, CodecError};
 use crate::request::{ApiResponse, CHUNK_BYTES, Chunk};
 use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
 
-/// Most messages of one payload: 2 GiB at [`CHUNK_BYTES`] each. A larger count is a damaged message.
+/// The maximum number of chunks per payload: 2 GiB at [`CHUNK_BYTES`] each. A larger count is invalid.
 pub const CHUNKS_LIMIT: u32 = 4_096;
 /// An eighth of a second at 1 Mbit/s.
 const FINE_CHUNK_BYTES: usize = 16 << 10;
-/// What the envelope of an answer takes beside its texts and its body, in bytes, generously.
+/// An upper bound on a response's encoded size without its warnings and body, in bytes.
 const ENVELOPE_BYTES: usize = 64;
 
-/// Chunks do not make up a payload.
+/// Chunks cannot be reassembled.
 #[derive(Debug, thiserror::Error)]
 pub enum ChunkError {
-    /// A message is no chunk.
+    /// A message is not a chunk.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Its numbers contradict themselves or the chunks before it.
-    #[error("chunk {index} of {count} does not belong here")]
+    /// Its index or count is invalid, or its count differs from that of earlier chunks.
+    #[error("unexpected chunk {index} of {count}")]
     OutOfPlace {
-        /// Its position.
+        /// Its index.
         index: u32,
-        /// How many it says there are.
+        /// The number of chunks that it declares.
         count: u32,
     },
 }
 
-/// The messages that carry `payload`, in order; one for everything up to [`CHUNK_BYTES`], an empty payload too.
+/// Splits `payload` into messages. A payload of up to [`CHUNK_BYTES`], even an empty one, is one message.
 pub fn split(payload: &Bytes) -> Result<Vec<Bytes>, CodecError> {
     split_by(payload, CHUNK_BYTES)
 }
@@ -58,7 +58,7 @@ fn envelope(index: u32, count: u32, data: &Bytes) -> Result<Bytes, CodecError> {
     Ok(codec::encode(&Chunk { index, count, data: data.clone() })?.into())
 }
 
-/// The messages of an answer. A small one, the common case, is written once into one buffer.
+/// Encodes and splits a response. A small one, the common case, is written into a single buffer.
 pub fn split_response(response: &ApiResponse) -> Result<Vec<Bytes>, CodecError> {
     let texts: usize = response.warnings.iter().map(|w| w.len() + 5).sum();
     let size = response.body.len() + texts + ENVELOPE_BYTES;
@@ -66,7 +66,7 @@ pub fn split_response(response: &ApiResponse) -> Result<Vec<Bytes>, CodecError> 
         return split(&codec::encode(response)?.into());
     }
     let head = codec::encode(&ResponseHead { code: response.code, warnings: &response.warnings })?;
-    // The map of two fields becomes one of three, whose last value is the body: `body` and its length follow the head.
+    // Extend the head's two-entry map to three entries by appending `body`.
     let mut inner_tail = Vec::with_capacity(16);
     write(rmp::encode::write_str(&mut inner_tail, "body"))?;
     write(rmp::encode::write_bin_len(&mut inner_tail, response.body.len() as u32))?;
@@ -92,7 +92,7 @@ struct ResponseHead<'a> {
     warnings: &'a [String],
 }
 
-/// Writing into a vector fails for no length that fits into memory; the error is passed on all the same.
+/// Writing to a `Vec` cannot fail in practice; this only converts the error type.
 fn write<T>(result: Result<T, rmp::encode::ValueWriteError>) -> Result<(), CodecError> {
     result.map(|_| ()).map_err(|error| CodecError::Encode(rmp_serde::encode::Error::InvalidValueWrite(error)))
 }
@@ -105,7 +105,7 @@ struct Borrowed<'a> {
     data: &'a [u8],
 }
 
-/// Puts the chunks of one payload together again, in whatever order they come. Data is not copied until the last one.
+/// Reassembles one payload from chunks in any order. Data is copied only when the last one arrives.
 #[derive(Debug, Default)]
 pub struct Joiner {
     parts: Vec<Option<Bytes>>,
@@ -113,7 +113,7 @@ pub struct Joiner {
 }
 
 impl Joiner {
-    /// Takes one message; gives the payload once all its chunks are here. A repeated chunk changes nothing.
+    /// Adds a chunk and returns the payload once it is complete. Duplicates are ignored.
     pub fn push(&mut self, message: &Bytes) -> Result<Option<Bytes>, ChunkError> {
         let chunk: Borrowed = codec::decode_borrowed(message)?;
         let (index, count) = (chunk.index, chunk.count);

@@ -1,4 +1,4 @@
-//! MessagePack on the bus: named maps, so that Kubernetes' types and unknown fields survive.
+//! The wire format: MessagePack with named fields, which Kubernetes types and unknown fields need.
 
 use rmp_serde::Deserializer;
 use rmp_serde::decode::ReadRefReader;
@@ -9,19 +9,19 @@ pub const MSGPACK: &str = "application/msgpack";
 /// Content type of a JSON body, as Kubernetes clients send and ask for it.
 pub const JSON: &str = "application/json";
 
-/// Deepest message that is read: reading takes stack for each level, and senders are not to say how much.
+/// The maximum nesting depth of a message. Each level uses stack, so the sender must not control it.
 pub const DEPTH_LIMIT: usize = 192;
-/// Deepest object that is taken from a client. Its managed fields are deeper by some levels, lists hold it two deeper, and
-/// readers of JSON give up at 128.
+/// The maximum nesting depth of a client's object. Managed fields and lists add a few levels, and JSON parsers stop at
+/// 128.
 pub const OBJECT_DEPTH_LIMIT: usize = 100;
 
-/// A message could not be turned into bytes or back.
+/// A message could not be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     /// The value has a shape MessagePack cannot hold.
     #[error("cannot encode message: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// The bytes are not the message they should be.
+    /// The bytes are not a valid message of the expected type.
     #[error("cannot decode message: {0}")]
     Decode(#[from] rmp_serde::decode::Error),
 }
@@ -31,22 +31,22 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(rmp_serde::to_vec_named(value)?)
 }
 
-/// Decodes what [`encode`] made.
+/// Decodes the output of [`encode`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_within(DEPTH_LIMIT, bytes)
 }
 
-/// The same for what keeps parts of `bytes` instead of copies.
+/// Decodes a type that borrows from `bytes`.
 pub fn decode_borrowed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     Ok(T::deserialize(&mut reader(DEPTH_LIMIT, bytes))?)
 }
 
-/// Decodes what may not be deeper than `depth`.
+/// Decodes with a nesting limit of `depth`.
 pub fn decode_within<T: DeserializeOwned>(depth: usize, bytes: &[u8]) -> Result<T, CodecError> {
     Ok(T::deserialize(&mut reader(depth, bytes))?)
 }
 
-/// Reads MessagePack step by step, down to `depth`.
+/// Returns a streaming deserializer with a nesting limit of `depth`.
 pub fn reader(depth: usize, bytes: &[u8]) -> Deserializer<ReadRefReader<'_, [u8]>> {
     let mut reader = Deserializer::from_read_ref(bytes);
     reader.set_max_depth(depth);

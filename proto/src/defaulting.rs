@@ -1,15 +1,15 @@
-//! Filling in what was left out.
+//! Helpers that set default values in JSON objects.
 
 use serde_json::{Map, Value, json};
 
 type Fields = Map<String, Value>;
 
-/// Sets a field that is not there.
+/// Sets a field if it is missing.
 pub fn put(fields: &mut Fields, key: &str, value: impl Into<Value>) {
     fields.entry(key).or_insert_with(|| value.into());
 }
 
-/// Sets a text field that is not there or empty.
+/// Sets a string field if it is missing or empty.
 pub fn put_filled(fields: &mut Fields, key: &str, value: &str) {
     if fields.get(key).is_none_or(|old| old == "") {
         fields.insert(key.to_owned(), json!(value));
@@ -23,22 +23,22 @@ pub fn put_nonzero(fields: &mut Fields, key: &str, value: impl Into<Value>) {
     }
 }
 
-/// Sets a struct field that is not there to an empty struct.
+/// Sets a missing field to an empty object.
 pub fn put_empty(fields: &mut Fields, key: &str) {
     put(fields, key, json!({}));
 }
 
-/// A struct field that is there.
+/// Returns an object field, if present.
 pub fn object<'a>(fields: &'a mut Fields, key: &str) -> Option<&'a mut Fields> {
     fields.get_mut(key).and_then(Value::as_object_mut)
 }
 
-/// A struct field, made if it is not there; None only if something else is in its place.
+/// Returns an object field, creating it if missing; `None` if it has another type.
 pub fn object_or_new<'a>(fields: &'a mut Fields, key: &str) -> Option<&'a mut Fields> {
     fields.entry(key).or_insert_with(|| json!({})).as_object_mut()
 }
 
-/// The structs of a list that is there.
+/// Returns the objects of a list field, if present.
 pub fn items<'a>(fields: &'a mut Fields, key: &str) -> impl Iterator<Item = &'a mut Fields> {
     fields.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten().filter_map(Value::as_object_mut)
 }

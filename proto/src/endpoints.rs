@@ -1,25 +1,25 @@
-//! Which endpoints answer for a port of a service: decided once, for node agents and ingresses alike. Pure.
+//! Selects the endpoints that serve a Service port, for both node agents and Ingress controllers.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/#conditions>
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use std::str::FromStr;
 
-/// Label of a slice that names the service it is of.
+/// The label that names an EndpointSlice's Service.
 pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
-/// Protocol of a port that names none.
+/// The default protocol of a port.
 const DEFAULT_PROTOCOL: &str = "TCP";
 
-/// Addresses and ports behind a service's port, in order and each once. `Address` says of which family.
+/// The sorted, deduplicated endpoints of a Service port. `Address` selects the IP family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints<Address> {
-    /// Those that take new connections.
+    /// Ready endpoints.
     pub ready: Vec<(Address, u16)>,
-    /// Those that end but still serve; they take connections only where none is ready.
+    /// Terminating endpoints that still serve. They get connections only if none is ready.
     pub ending: Vec<(Address, u16)>,
 }
 
 impl<Address: FromStr + Ord> Endpoints<Address> {
-    /// Looks behind the port with that name (empty where it has none) and protocol, at the endpoints that `is_wanted`.
+    /// Collects the endpoints of the port with this name (empty if unnamed) and protocol that pass `is_wanted`.
     pub fn find(
         slices: &[&EndpointSlice],
         port: Option<&str>,
@@ -39,7 +39,7 @@ impl<Address: FromStr + Ord> Endpoints<Address> {
                     (false, true) => &mut ending,
                     (false, false) => continue,
                 };
-                // An address of the other family is none here.
+                // An address of the other IP family fails to parse and is skipped.
                 let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
                 found.extend(address.filter(|_| is_wanted(endpoint)).map(|address| (address, number)));
             }
@@ -51,14 +51,14 @@ impl<Address: FromStr + Ord> Endpoints<Address> {
         Self { ready, ending }
     }
 
-    /// Those that are ready or, where none is, those that end but still serve.
+    /// The ready endpoints or, if there are none, the terminating ones that still serve.
     /// <https://kubernetes.io/docs/reference/networking/virtual-ips/#traffic-to-terminating-endpoints>
     pub fn answering(self) -> Vec<(Address, u16)> {
         if self.ready.is_empty() { self.ending } else { self.ready }
     }
 }
 
-/// Whether new connections go to an endpoint. One that does not say is ready.
+/// Whether an endpoint accepts new connections. A missing condition means ready.
 pub fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
 }

@@ -1,4 +1,4 @@
-//! A change as it is published and replayed, and the bookmarks that let a watcher notice what it missed.
+//! Published and replayed changes, and the bookmarks that let a watcher detect a gap.
 
 use crate::codec::{self, CodecError};
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum ChangeType {
-    /// It is new.
+    /// It was created.
     Added,
-    /// It was there before.
+    /// It was updated.
     Modified,
-    /// It is gone; the object is its last state with the revision of the deletion.
+    /// It was deleted. The object is its last state, with the revision of the deletion.
     Deleted,
 }
 
@@ -29,7 +29,7 @@ pub struct Change {
     pub previous_in_scope: u64,
     /// What happened.
     pub change: ChangeType,
-    /// Namespace, empty for cluster-wide objects.
+    /// The namespace; empty for cluster-scoped objects.
     pub namespace: String,
     /// Name.
     pub name: String,
@@ -44,7 +44,7 @@ pub struct Change {
     pub object: Bytes,
 }
 
-/// A [`Change`] whose object is still a part of the message it came in.
+/// A [`Change`] whose object borrows from the message.
 #[derive(Deserialize)]
 struct BorrowedChange<'a> {
     revision: u64,
@@ -78,14 +78,14 @@ impl BorrowedChange<'_> {
 }
 
 impl Change {
-    /// Decodes a change; its object stays a part of `message` and is not copied.
+    /// Decodes a change without copying its object out of `message`.
     pub fn decode(message: &Bytes) -> Result<Self, CodecError> {
         Ok(codec::decode_borrowed::<BorrowedChange>(message)?.owned(message))
     }
 }
 
 impl Changes {
-    /// Decodes an answer to a watch; its objects stay a part of `message` and are not copied.
+    /// Decodes a replay response without copying its objects out of `message`.
     pub fn decode(message: &Bytes) -> Result<Self, CodecError> {
         #[derive(Deserialize)]
         struct Borrowed<'a> {
@@ -100,7 +100,7 @@ impl Changes {
     }
 }
 
-/// What selectors look at.
+/// The labels and fields that selectors match against.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selectable {
     /// metadata.labels
@@ -111,24 +111,22 @@ pub struct Selectable {
     pub fields: BTreeMap<String, String>,
 }
 
-/// Answer to `GET …?watch=true&resourceVersion=R` on the bus: every change of the resource (of the scope, where
-/// `fieldSelector=spec.nodeName=…` names one) after `R` in order. The watcher then knows everything up to `revision`.
-/// With `R` older than the change log the answer is 410.
+/// The response to `GET …?watch=true&resourceVersion=R` on the bus: all changes of the resource after `R`, in order.
+/// `fieldSelector=spec.nodeName=…` limits it to one scope. If `R` is older than the change log, the response is 410.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Changes {
     /// The changes, oldest first.
     pub changes: Vec<Change>,
     /// Store revision these changes are complete up to.
     pub revision: u64,
-    /// Whether more changes follow `revision` and the watcher must ask again from there.
+    /// Whether more changes follow `revision`, so that another request is needed.
     pub more: bool,
 }
 
 /// Published every second by the leader on [`crate::subject::BOOKMARKS`], and at once by a new leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bookmark {
-    /// Raft term of the leader that says so. One of a lower term than seen before proves a gap, but not that nothing is
-    /// missing.
+    /// The leader's Raft term. A bookmark of an older term can prove a gap but not the absence of one.
     pub term: u64,
     /// Store revision.
     pub revision: u64,

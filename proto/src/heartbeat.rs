@@ -1,4 +1,4 @@
-//! The sign of life of a node: a bus message, never a consensus write.
+//! Node heartbeats. They are NATS messages and never go through Raft.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,12 +14,12 @@ pub struct Heartbeat {
     pub boot_id: uuid::Uuid,
     /// Counts up from 0 within a boot.
     pub sequence: u64,
-    /// Whether the agent can run pods (its container engine answers).
+    /// Whether the agent can run pods, which requires a responding Docker daemon.
     pub ready: bool,
-    /// Why not, for a human, empty when ready.
+    /// Why it is not ready; empty if it is.
     #[serde(default)]
     pub message: String,
-    /// The agent is going down in order; its node may be called NotReady at once.
+    /// The agent is shutting down gracefully, so its node can be marked NotReady at once.
     #[serde(default)]
     pub leaving: bool,
 }

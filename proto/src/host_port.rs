@@ -1,9 +1,9 @@
-//! Ports of a node that pods take for themselves (`hostPort`).
+//! Host ports (`hostPort`) and their conflicts.
 
 use crate::pod_resources::is_sidecar;
 use k8s_openapi::api::core::v1::PodSpec;
 
-/// The address that stands for every address of the node.
+/// The wildcard address.
 const ANY_ADDRESS: &str = "0.0.0.0";
 
 /// One port of one protocol on one address.
@@ -18,7 +18,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// All that the app containers and sidecars of a pod take.
+    /// The host ports of a pod's app containers and sidecars.
     pub fn of(spec: &PodSpec) -> Vec<Self> {
         let sidecars = spec.init_containers.iter().flatten().filter(|c| is_sidecar(c));
         let ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
@@ -31,7 +31,7 @@ impl HostPort {
             .collect()
     }
 
-    /// Whether both cannot be on one node.
+    /// Whether the two ports conflict on one node.
     pub fn collides(&self, other: &HostPort) -> bool {
         self.port == other.port
             && self.protocol == other.protocol

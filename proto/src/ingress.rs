@@ -1,22 +1,23 @@
-//! What the parts agree on about Ingresses: which of them Kubus' own controller carries out, and the Secrets they name.
+//! Which Ingresses the built-in controller serves, and which Secrets they reference.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#ingress-class>
 
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use serde_json::Value;
 use std::borrow::Borrow;
 
-/// Who carries out an Ingress, as classes have it.
+/// The built-in controller's name in an IngressClass's `spec.controller`.
 pub const CONTROLLER: &str = "kubus.io/ingress";
 /// The IngressClass that every cluster has.
 pub const OWN_CLASS: &str = "kubus";
 /// The class that manifests name most often. Kubus serves it until an IngressClass gives it to another controller.
 pub const CLASS: &str = "nginx";
-/// Where the class stood before it had a field.
+/// The legacy annotation that preceded `spec.ingressClassName`.
 pub const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
-/// Marks the class of Ingresses that name none.
+/// Marks the default IngressClass.
 pub const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// Whether Kubus' own controller carries out `ingress`: its class says so, or it has none and nobody else takes those.
+/// Whether the built-in controller serves `ingress`: its class selects it, or it has no class and no other controller
+/// has the default class.
 pub fn is_served(ingress: &Ingress, classes: &[impl Borrow<IngressClass>]) -> bool {
     let is_ours =
         |class: &IngressClass| class.spec.as_ref().and_then(|spec| spec.controller.as_deref()) == Some(CONTROLLER);
@@ -36,7 +37,7 @@ pub fn is_served(ingress: &Ingress, classes: &[impl Borrow<IngressClass>]) -> bo
     }
 }
 
-/// Whether an Ingress, as the store has it, takes a certificate from the Secret `name` of its namespace.
+/// Whether a stored Ingress uses the Secret `name` of its namespace for TLS.
 pub fn names_secret(ingress: &Value, name: &str) -> bool {
     let tls = ingress["spec"]["tls"].as_array().into_iter().flatten();
     !name.is_empty() && tls.into_iter().any(|tls| tls["secretName"] == name)

@@ -1,59 +1,59 @@
-//! How hosts come into a cluster and leave it: what they ask of an apiserver and are given.
+//! The requests with which hosts join and leave a cluster.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A host that holds a join token asks here to be let in (`POST`).
+/// A host with a join token posts a [`JoinRequest`] here.
 pub const JOIN_PATH: &str = "/kubus/join";
-/// Voters of the apiservers' Raft group: `PUT` and `DELETE` of `/kubus/members/<id>`.
+/// Raft membership: `PUT` and `DELETE` of `/kubus/members/<id>`.
 pub const MEMBERS_PATH: &str = "/kubus/members";
-/// The whole state as a file that a new cluster can begin with (`GET`).
+/// `GET` returns a backup that a new cluster can be restored from.
 pub const BACKUP_PATH: &str = "/kubus/backup";
-/// Identities that may only ask to be let in, as a node.
+/// The prefix of identities that may only join as a node.
 pub const JOIN_NODE: &str = "join-node";
-/// The same, as a control plane, which is given the cluster's keys.
+/// The prefix of identities that may join as a control plane host, which receives the cluster's keys.
 pub const JOIN_CONTROL_PLANE: &str = "join-control-plane";
-/// ConfigMap of `kube-system` with the address of each control plane by its id, and the id of the next one.
+/// The ConfigMap in `kube-system` with the address of each control plane host by id, and the next id.
 pub const CONTROL_PLANES: &str = "kubus-control-planes";
-/// Key of that ConfigMap: ids are never used again.
+/// The key of the next id in that ConfigMap. Ids are never reused.
 pub const NEXT_ID: &str = "next";
-/// Files that all control planes have in common, in one folder: the authority of certificates, the key of tokens, the keys
-/// that encrypt what is stored, and the bus' authority.
+/// The files that all control plane hosts share, in one directory: the CA, the service account signing key, the
+/// encryption keys and the NATS operator keys.
 pub const SHARED_FILES: [&str; 5] = ["ca.crt", "ca.key", "service-account.key", "encryption.yaml", "bus.json"];
 
-/// What a host wants to be.
+/// The roles that a joining host asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Its address, where it is to be a control plane.
+    /// Its address, if it joins as a control plane host.
     #[serde(default)]
     pub control_plane: Option<IpAddr>,
-    /// Where it is to run pods.
+    /// Its node, if it will run pods.
     #[serde(default)]
     pub node: Option<JoiningNode>,
 }
 
-/// A node that is to be.
+/// A node that is joining.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoiningNode {
     /// Name of the Node object.
     pub name: String,
-    /// Public nkey of its agent; the agent keeps the other half.
+    /// The public nkey of its agent. The seed stays on the host.
     pub public_key: String,
 }
 
-/// What it needs to be that.
+/// What the host needs for those roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinAnswer {
-    /// Addresses of all control planes by their ids, a new one among them.
+    /// The addresses of all control plane hosts by id, including a new one.
     pub control_planes: BTreeMap<u64, IpAddr>,
     /// Id of the new control plane.
     #[serde(default)]
     pub id: Option<u64>,
-    /// What lets the node's agent onto the bus.
+    /// The NATS token of the node agent.
     #[serde(default)]
     pub node_token: String,
-    /// The cluster's keys and settings by file name: a control plane has them all.
+    /// The cluster's keys and settings by file name, for a control plane host.
     #[serde(default)]
     pub files: BTreeMap<String, String>,
 }

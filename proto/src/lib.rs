@@ -1,4 +1,5 @@
-//! The contract between Kubus' parts: kinds, wire messages, subjects, codec, selectors, quantities, errors. No I/O.
+//! Types and rules shared by all Kubus components: kinds, wire messages, NATS subjects, selectors, quantities and
+//! errors. No I/O.
 
 pub mod binding;
 pub mod chance;

@@ -1,4 +1,4 @@
-//! Names the system makes: random suffixes and pod-template hashes in Kubernetes' alphabet.
+//! Generated object names: random suffixes and pod template hashes in Kubernetes' alphabet.
 
 /// Letters and digits without vowels and look-alikes, as in apimachinery's `rand`.
 const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -18,7 +18,7 @@ pub fn generate(prefix: &str, seed: u64) -> String {
     name
 }
 
-/// A name with `prefix` that nobody has; where all of so many `attempts` are taken, the last of them.
+/// Generates a name with `prefix` that is not taken. After `attempts` collisions, fails with the last name tried.
 pub fn generate_free(
     prefix: &str,
     attempts: usize,
@@ -40,7 +40,7 @@ pub fn safe_encode(text: &str) -> String {
     text.bytes().map(|b| ALPHABET[b as usize % ALPHABET.len()] as char).collect()
 }
 
-/// 32-bit FNV-1a, the hash Kubernetes takes for pod templates.
+/// 32-bit FNV-1a, the hash that Kubernetes uses for pod templates.
 pub fn fnv32a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0x811c_9dc5, |hash, b| (hash ^ u32::from(*b)).wrapping_mul(0x0100_0193))
 }

@@ -1,15 +1,15 @@
-//! What all parts know of the cluster's network.
+//! The cluster's default CIDRs and well-known addresses.
 
 use ipnet::Ipv4Net;
 use std::net::Ipv4Addr;
 
-/// Address of the cluster's name server in the default Service CIDR. Pods ask there, and their node answers.
+/// The cluster DNS address in the default Service CIDR. Each node serves the queries of its own pods.
 pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 
-/// The ServiceCIDR that every cluster begins with. A cluster in which it has a range of IPv6 is dual-stack: its pods have
-/// addresses of both families too.
+/// The name of the default ServiceCIDR. If it includes an IPv6 CIDR, the cluster is dual-stack and pods get addresses
+/// of both families too.
 pub const SERVICE_CIDR: &str = "kubernetes";
-/// Where services of a dual-stack cluster have their second addresses from.
+/// The IPv6 Service CIDR of a dual-stack cluster.
 pub const SERVICE_IPV6_RANGE: &str = "fd00:10:96::/112";
 
 /// The default IPv4 Service CIDR.

@@ -1,5 +1,5 @@
-//! Whom the rules of a NetworkPolicy mean, as addresses. Controllers see all pods and write it down at the policy; nodes, which
-//! see only their own, read it there. Pure.
+//! Resolves the peers of a NetworkPolicy to IP blocks. The controller manager, which sees all pods, stores the result
+//! in an annotation. Nodes, which see only their own pods, read it from there.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use crate::selector::Selector;
@@ -16,23 +16,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Annotation of a policy with its [`Rules`] as JSON.
 pub const ANNOTATION: &str = "network.kubus.io/rules";
 
-/// A pod as policies see it.
+/// The parts of a pod that policies depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Member {
     /// Its namespace.
     pub namespace: String,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
-    /// Its address; none before it has one, after its end, and where it has its host's, which is not its own.
+    /// Its IPv4 address; `None` if it has none yet, has terminated or uses the host network.
     pub address: Option<Ipv4Addr>,
-    /// The same of IPv6.
+    /// Its IPv6 address, under the same conditions.
     pub ipv6: Option<Ipv6Addr>,
-    /// Name, protocol (`TCP`) and number of its ports with names.
+    /// The name, protocol and number of each named port.
     pub ports: BTreeSet<(String, String, u16)>,
 }
 
 impl Member {
-    /// What policies see of `pod`.
+    /// Extracts those parts from `pod`.
     pub fn of(pod: &Pod) -> Self {
         let (spec, status) = (pod.spec.as_ref(), pod.status.as_ref());
         let has_ended = matches!(status.and_then(|s| s.phase.as_deref()), Some("Succeeded" | "Failed"));
@@ -40,7 +40,7 @@ impl Member {
         let status = status.filter(|_| !has_ended && !is_host);
         let address = status.and_then(|status| status.pod_ip.as_ref());
         let all = status.into_iter().flat_map(|status| status.pod_ips.iter().flatten());
-        // Sidecars run as long as the others.
+        // Init containers include sidecars, which keep running.
         let containers =
             spec.into_iter().flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
         let ports = containers.flat_map(|container| container.ports.iter().flatten()).filter_map(|port| {
@@ -66,7 +66,7 @@ impl Member {
     }
 }
 
-/// A protocol as policies and pods write it; `TCP` where they do not.
+/// The protocol of a port, defaulting to `TCP`.
 pub fn protocol(text: Option<&str>) -> String {
     text.unwrap_or("TCP").to_owned()
 }
@@ -74,19 +74,19 @@ pub fn protocol(text: Option<&str>) -> String {
 /// Labels of namespaces, by name.
 pub type Namespaces = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Rules that speak of others by their addresses alone. A rule that means nobody is not among them.
+/// A policy's rules with all peers resolved to IP blocks. Rules that match no peer are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rules {
-    /// Who may reach the policy's pods.
+    /// The allowed sources.
     #[serde(default)]
     pub ingress: Vec<NetworkPolicyIngressRule>,
-    /// Whom they may reach; ports are numbers.
+    /// The allowed destinations, with named ports resolved to numbers.
     #[serde(default)]
     pub egress: Vec<NetworkPolicyEgressRule>,
 }
 
 impl Rules {
-    /// What the rules of a policy mean where these are all pods and namespaces.
+    /// Resolves a policy against all pods and namespaces.
     pub fn new(policy: &NetworkPolicy, pods: &[Member], namespaces: &Namespaces) -> Self {
         let Some(spec) = &policy.spec else { return Self::default() };
         let own = policy.metadata.namespace.as_deref().unwrap_or_default();
@@ -114,7 +114,7 @@ impl Rules {
         rules
     }
 
-    /// What was written down at a policy. Before that, whoever is meant by labels is nobody.
+    /// Reads the rules from a policy's annotation. Until it is written, selectors match no pod.
     pub fn of(policy: &NetworkPolicy) -> Self {
         let text = policy.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
         let known = text.and_then(|text| serde_json::from_str(text).ok());
@@ -122,7 +122,7 @@ impl Rules {
     }
 }
 
-/// Whether what a policy means may change with a pod that is, or was, like this.
+/// Whether a pod in this old or new state can affect the policy's resolved rules.
 pub fn concerns(policy: &NetworkPolicy, pod: &Member, namespaces: &Namespaces) -> bool {
     let Some(spec) = &policy.spec else { return false };
     let own = policy.metadata.namespace.as_deref().unwrap_or_default();
@@ -133,7 +133,7 @@ pub fn concerns(policy: &NetworkPolicy, pod: &Member, namespaces: &Namespaces) -
         || spec.egress.iter().flatten().any(|rule| rule.ports.iter().flatten().any(is_named))
 }
 
-/// The addresses that peers stand for, none of which contains another; `None` for everybody.
+/// The non-overlapping CIDRs that `peers` match; `None` if the empty list allows all.
 fn others(peers: &[NetworkPolicyPeer], own: &str, pods: &[Member], namespaces: &Namespaces) -> Option<Vec<IpNet>> {
     let mut ranges = Vec::new();
     for peer in peers {
@@ -144,7 +144,7 @@ fn others(peers: &[NetworkPolicyPeer], own: &str, pods: &[Member], namespaces: &
     (!peers.is_empty()).then(|| IpNet::aggregate(&ranges))
 }
 
-/// The same as a policy writes it; `None` where nobody is meant, since a list without anybody would mean all.
+/// Converts CIDRs to peers. Returns `None` if there are no CIDRs, because an empty peer list would allow all.
 fn peers(others: Option<Vec<IpNet>>) -> Option<Option<Vec<NetworkPolicyPeer>>> {
     let Some(ranges) = others else { return Some(None) };
     let block = |range: IpNet| IPBlock { cidr: range.to_string(), except: None };
@@ -152,7 +152,7 @@ fn peers(others: Option<Vec<IpNet>>) -> Option<Option<Vec<NetworkPolicyPeer>>> {
     (!ranges.is_empty()).then(|| Some(ranges.into_iter().map(peer).collect()))
 }
 
-/// Rules for a port with a name, one a number that it has at the pods that are reached.
+/// Resolves a named port into one rule for each number that it has in the destination pods.
 fn by_number(port: &NetworkPolicyPort, others: Option<&[IpNet]>, pods: &[Member]) -> Vec<NetworkPolicyEgressRule> {
     let Some(IntOrString::String(name)) = &port.port else { return Vec::new() };
     let mut places: BTreeMap<u16, Vec<IpNet>> = BTreeMap::new();
@@ -179,14 +179,14 @@ fn is_meant(peer: &NetworkPolicyPeer, own: &str, pod: &Member, namespaces: &Name
     peer.ip_block.is_none() && is_there && peer.pod_selector.as_ref().is_none_or(|selector| fits(selector, &pod.labels))
 }
 
-/// A block without what it excepts.
+/// The CIDRs of an `ipBlock` minus its exceptions.
 fn block_ranges(block: &IPBlock) -> Vec<IpNet> {
     let excepted: Vec<IpNet> = block.except.iter().flatten().filter_map(|range| range.parse().ok()).collect();
     let whole = block.cidr.parse::<IpNet>().map(|range| range.trunc());
     whole.into_iter().flat_map(|range| without(range, &excepted)).collect()
 }
 
-/// `range` without the `excepted` parts: halved until each half is wholly in or out.
+/// Subtracts `excepted` from `range` by halving it until each half is entirely inside or outside.
 fn without(range: IpNet, excepted: &[IpNet]) -> Vec<IpNet> {
     if excepted.iter().any(|part| part.contains(&range)) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Terms that choose nodes by labels and name:
+//! Node selector terms and node affinity:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#node-affinity>.
 
 use crate::selector::{Operator, Requirement};
@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 /// The only field that a term can name.
 const NAME_FIELD: &str = "metadata.name";
 
-/// Expressions that must all hold; an empty term holds nowhere.
+/// A conjunction of expressions. An empty term matches no node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
     labels: Vec<Requirement>,
     /// Names the node must (`true`) or must not have.
     names: Vec<(bool, Vec<String>)>,
-    /// An expression that cannot be understood holds nowhere.
+    /// The term has an invalid expression and matches no node.
     broken: bool,
 }
 
@@ -65,12 +65,12 @@ impl Term {
     }
 }
 
-/// Where a pod may go, and where it would rather go.
+/// A pod's required and preferred node constraints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeAffinity {
     /// `spec.nodeSelector`.
     pub selector: BTreeMap<String, String>,
-    /// Required terms, of which one must hold; `None` where nothing is required.
+    /// The required terms, of which one must match; `None` if there is no requirement.
     pub required: Option<Vec<Term>>,
     /// Preferred terms with their weights.
     pub preferred: Vec<(i64, Term)>,
@@ -89,23 +89,23 @@ impl NodeAffinity {
         }
     }
 
-    /// Whether every node will do.
+    /// Whether every node is allowed.
     pub fn is_empty(&self) -> bool {
         self.selector.is_empty() && self.required.is_none()
     }
 
-    /// Whether the node of this name and these labels is one the pod may go to.
+    /// Whether the pod may run on the node with this name and these labels.
     pub fn allows(&self, name: &str, labels: &BTreeMap<String, String>) -> bool {
         self.selector.iter().all(|(key, value)| labels.get(key) == Some(value))
             && self.required.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(name, labels)))
     }
 
-    /// Sum of the weights of the preferred terms that hold.
+    /// The total weight of the matching preferred terms.
     pub fn preference(&self, name: &str, labels: &BTreeMap<String, String>) -> i64 {
         self.preferred.iter().filter(|(_, term)| term.matches(name, labels)).map(|(weight, _)| weight).sum()
     }
 
-    /// The only nodes worth looking at, where every required term names its nodes (a DaemonSet's pods).
+    /// The only candidate nodes, if every required term names its nodes, as for DaemonSet pods.
     pub fn limited_to(&self) -> Option<Vec<String>> {
         let terms = self.required.as_ref().filter(|terms| !terms.is_empty())?;
         let mut names = terms.iter().map(Term::limited_to).collect::<Option<Vec<_>>>()?.concat();

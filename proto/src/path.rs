@@ -1,4 +1,4 @@
-//! Kubernetes' REST paths: which resource, object and subresource a request is about.
+//! Parses and builds Kubernetes REST paths.
 
 use crate::kinds::versions::{self, ServedVersion};
 use crate::kinds::{KindRow, by_plural};
@@ -11,11 +11,11 @@ use std::borrow::Cow;
 pub struct ResourcePath {
     /// Row of the kind.
     pub row: &'static KindRow,
-    /// Version the client speaks.
+    /// The requested API version.
     pub version: String,
-    /// How objects are converted, where what the client speaks is not what is stored.
+    /// The conversion, if the requested version is not the storage version.
     pub served: Option<&'static ServedVersion>,
-    /// Namespace, empty for cluster-wide objects and for lists over all namespaces.
+    /// The namespace; empty for cluster-scoped objects and for lists across all namespaces.
     pub namespace: String,
     /// Name, empty for collections.
     pub name: String,
@@ -24,12 +24,12 @@ pub struct ResourcePath {
 }
 
 impl ResourcePath {
-    /// Reads a path; `None` where it names nothing in the table.
+    /// Parses a path; `None` if it names no built-in resource.
     pub fn parse(path: &str) -> Option<Self> {
         Self::parse_with(path, |_, _, _| None)
     }
 
-    /// Reads a path; `custom` finds the row of what is not in the table by its group, version and plural.
+    /// Parses a path. `custom` looks up a custom resource by group, version and plural.
     pub fn parse_with(path: &str, custom: impl FnOnce(&str, &str, &str) -> Option<&'static KindRow>) -> Option<Self> {
         let mut parts = path.trim_matches('/').split('/').map(decode);
         let (group, version) = match parts.next()?.as_str() {
@@ -60,18 +60,18 @@ impl ResourcePath {
         Some(Self { row, version, served, namespace, name: at(1), subresource: at(2) })
     }
 
-    /// Group the client speaks of, which is the one that rights are given on.
+    /// The requested API group, which authorization checks.
     pub fn group(&self) -> &'static str {
         self.served.map_or(self.row.group, |served| served.group)
     }
 
-    /// Group and version the client speaks, `apps/v1`.
+    /// The requested group and version, such as `apps/v1`.
     pub fn api_version(&self) -> String {
         let group = self.group();
         if group.is_empty() { self.version.clone() } else { format!("{group}/{}", self.version) }
     }
 
-    /// A field selector of the client, in the words of the stored version.
+    /// Translates a field selector to the storage version's field names.
     pub fn stored_fields(&self, selector: FieldSelector) -> FieldSelector {
         match self.served {
             Some(served) => selector.renamed(served.conversion.field_labels),
@@ -79,14 +79,14 @@ impl ResourcePath {
         }
     }
 
-    /// Makes a stored object of a whole one that the client sent.
+    /// Converts an object that the client sent to the storage version.
     pub fn accept(&self, object: &mut Value) {
         if let Some(served) = self.served {
             served.accept(object);
         }
     }
 
-    /// A stored object as the client speaks of it.
+    /// Converts a stored object to the requested version.
     pub fn shown<'a>(&self, stored: &'a Value) -> Cow<'a, Value> {
         let mut shown = Cow::Borrowed(stored);
         if let Some(served) = self.served {
@@ -100,7 +100,7 @@ impl ResourcePath {
         Self::at(&row.api_version(), row, namespace, name, subresource)
     }
 
-    /// The same at any version that is served, such as that of a manifest.
+    /// Like [`Self::of`], at any served version.
     pub fn at(api_version: &str, row: &KindRow, namespace: &str, name: &str, subresource: &str) -> String {
         let mut path =
             if api_version.contains('/') { format!("/apis/{api_version}") } else { format!("/api/{api_version}") };
@@ -122,7 +122,7 @@ fn is_namespace_subresource(tail: &[String]) -> bool {
     matches!(tail, [one] if one == "status" || one == "finalize")
 }
 
-/// Undoes percent-encoding; bytes that are no UTF-8 become replacement characters.
+/// Percent-decodes a string. Invalid UTF-8 becomes replacement characters.
 pub fn decode(part: &str) -> String {
     let bytes = part.as_bytes();
     let (mut out, mut i) = (Vec::with_capacity(bytes.len()), 0);
@@ -142,7 +142,7 @@ pub fn decode(part: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// Percent-encodes what may not stand in a path segment or a query value.
+/// Percent-encodes a path segment or query value.
 pub fn encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -166,8 +166,7 @@ pub fn query_pairs(query: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-/// Whether a flag of a query is on: given as anything but `0` and `false`, as Kubernetes reads it. Python's client writes
-/// `False`.
+/// Whether a query flag is true. As in Kubernetes, anything but `0` and `false` is; the Python client sends `False`.
 pub fn is_on(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }

@@ -1,4 +1,4 @@
-//! Defaults of a pod's or a template's spec. Values are edited in place, so that fields this version does not know stay.
+//! Defaults of pod specs and templates. They are set in place, so that unknown fields are preserved.
 
 use crate::defaulting::{items, object, put, put_empty, put_filled};
 use serde_json::{Map, Value, json};
@@ -9,7 +9,7 @@ const TOKEN_SECONDS: i64 = 3600;
 
 type Fields = Map<String, Value>;
 
-/// What templates and pods have in common.
+/// Sets the defaults that templates and pods share.
 pub fn default_pod_spec(spec: &mut Value) {
     let Some(spec) = spec.as_object_mut() else { return };
     put_filled(spec, "dnsPolicy", "ClusterFirst");
@@ -17,7 +17,7 @@ pub fn default_pod_spec(spec: &mut Value) {
     put_filled(spec, "schedulerName", "default-scheduler");
     put(spec, "terminationGracePeriodSeconds", 30);
     put_empty(spec, "securityContext");
-    // The older name of the service account is kept in step with the newer.
+    // Keep the deprecated `serviceAccount` in sync with `serviceAccountName`.
     let account = ["serviceAccountName", "serviceAccount"]
         .into_iter()
         .find_map(|key| spec.get(key)?.as_str().filter(|n| !n.is_empty()));
@@ -31,7 +31,7 @@ pub fn default_pod_spec(spec: &mut Value) {
     items(spec, "volumes").for_each(default_volume);
 }
 
-/// What pods have but templates have not.
+/// Sets the defaults that apply to pods but not to templates.
 pub fn default_pod_only(spec: &mut Value) {
     let Some(spec) = spec.as_object_mut() else { return };
     put(spec, "enableServiceLinks", true);
@@ -51,7 +51,7 @@ pub fn default_pod_only(spec: &mut Value) {
     }
 }
 
-/// What is limited but not asked for is asked for in full.
+/// A missing request defaults to the limit.
 fn requests_from_limits(container: &mut Fields) {
     let Some(resources) = object(container, "resources") else { return };
     let Some(limits) = resources.get("limits").and_then(Value::as_object).filter(|l| !l.is_empty()).cloned() else {
@@ -175,7 +175,7 @@ fn default_volume(volume: &mut Fields) {
     }
 }
 
-/// Whether an image names the tag `latest`, by leaving its tag and digest out or in so many words.
+/// Whether an image has the tag `latest`, explicitly or by having neither tag nor digest.
 fn tag_is_latest(image: &str) -> bool {
     if image.trim().is_empty() || image.contains('@') {
         let before = image.split('@').next().unwrap_or_default();

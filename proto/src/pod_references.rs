@@ -1,8 +1,8 @@
-//! Which other objects a pod refers to: what its node may read, and what a pod must not do that the API did not ask for.
+//! The objects that a pod references. Its node may read them, and a static pod must have none.
 
 use serde_json::Value;
 
-/// Where a pod's spec names an object: plural of its kind, the field that holds the reference, the name's key in it.
+/// References by name: the resource, the field that holds the reference, and the key of the name in it.
 const REFERENCES: &[(&str, &str, &str)] = &[
     ("secrets", "secret", "secretName"),
     ("secrets", "secret", "name"),
@@ -15,7 +15,7 @@ const REFERENCES: &[(&str, &str, &str)] = &[
     ("configmaps", "configMapKeyRef", "name"),
     ("persistentvolumeclaims", "persistentVolumeClaim", "claimName"),
 ];
-/// Fields that need something of the API without a name of it: plural of the kind, the field.
+/// Fields that use a resource without naming an object: the resource and the field.
 const NEEDS: &[(&str, &str)] = &[
     ("persistentvolumeclaims", "ephemeral"),
     ("resourceclaims", "resourceClaims"),
@@ -33,7 +33,7 @@ pub fn refers(spec: &Value, resource: &str, name: &str) -> bool {
     holds(spec, "", &|field, value| rows.iter().any(|(_, holder, key)| *holder == field && value[*key] == name))
 }
 
-/// A kind (its plural) that a pod's spec refers to, if there is any.
+/// The first resource that a pod spec references, if any.
 pub fn any(spec: &Value) -> Option<&'static str> {
     if spec["serviceAccountName"].as_str().is_some_and(|name| !name.is_empty()) {
         return Some("serviceaccounts");
@@ -46,7 +46,8 @@ pub fn any(spec: &Value) -> Option<&'static str> {
     found.or_else(|| NEEDS.iter().find(needed).map(|(plural, _)| *plural))
 }
 
-/// Whether `test` is true of any map in `value`, which stands in `field`; items of a list stand in the list's field.
+/// Whether `test` holds for any object nested in `value`, the value of `field`. List items count as values of the
+/// list's field.
 fn holds(value: &Value, field: &str, test: &dyn Fn(&str, &Value) -> bool) -> bool {
     match value {
         Value::Object(map) => test(field, value) || map.iter().any(|(key, inner)| holds(inner, key, test)),

@@ -1,11 +1,11 @@
-//! One rule of a role: how it is stored and written, and which rules cover which.
+//! RBAC policy rules: their stored and printed forms, and which rules cover which.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#role-and-clusterrole>
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A rule as it is stored. All lists are empty where the rule does not speak of them.
+/// A stored rule. Omitted lists are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyRule {
@@ -21,7 +21,7 @@ pub struct PolicyRule {
     /// Names; none means every name.
     #[serde(deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub resource_names: Vec<String>,
-    /// Paths, with `*` at their end for whatever follows.
+    /// Paths; a trailing `*` matches any suffix.
     #[serde(rename = "nonResourceURLs", deserialize_with = "nullable", skip_serializing_if = "Vec::is_empty")]
     pub non_resource_urls: Vec<String>,
 }
@@ -30,7 +30,7 @@ fn nullable<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D
     Ok(Option::<Vec<String>>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// As Go prints a list of quoted texts.
+/// Formats strings like Go's `%q` on a slice.
 pub fn quoted(list: &[String]) -> String {
     let quoted: Vec<String> = list.iter().map(|text| format!("{text:?}")).collect();
     format!("[{}]", quoted.join(" "))
@@ -51,13 +51,13 @@ impl fmt::Display for PolicyRule {
     }
 }
 
-/// Parts of `granted` that `held` does not cover, each about one verb, group, resource and name.
+/// The parts of `granted` that `held` does not cover, each with one verb, group, resource and name.
 pub fn missing(held: &[&PolicyRule], granted: &[PolicyRule]) -> Vec<PolicyRule> {
     let parts = granted.iter().flat_map(break_down);
     parts.filter(|part| !held.iter().any(|rule| covers(rule, part))).collect()
 }
 
-/// A rule as rules with one value in each list.
+/// Splits a rule into rules with one value in each list.
 pub fn break_down(rule: &PolicyRule) -> Vec<PolicyRule> {
     let one = |text: &String| vec![text.clone()];
     let mut parts = Vec::new();
@@ -90,7 +90,7 @@ pub fn break_down(rule: &PolicyRule) -> Vec<PolicyRule> {
     parts
 }
 
-/// Whether `held` lets its holder do all that `part` does.
+/// Whether `held` allows everything that `part` does.
 fn covers(held: &PolicyRule, part: &PolicyRule) -> bool {
     let all = |own: &[String], wanted: &[String]| {
         own.iter().any(|text| text == "*") || wanted.iter().all(|text| own.contains(text))
@@ -118,7 +118,7 @@ fn covers(held: &PolicyRule, part: &PolicyRule) -> bool {
 /// Groups, resources and names of a rule.
 type Simple = (Vec<String>, Vec<String>, Vec<String>);
 
-/// Joins rules that differ in their verbs alone, where each is about one resource of one group.
+/// Merges resource rules that differ only in their verbs.
 pub fn compact(rules: Vec<PolicyRule>) -> Vec<PolicyRule> {
     let mut simple: BTreeMap<Simple, PolicyRule> = BTreeMap::new();
     let mut others = Vec::new();

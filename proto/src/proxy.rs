@@ -1,4 +1,4 @@
-//! Paths of the `proxy` subresource: which object, through which port, and what is asked of whoever listens there.
+//! Parses paths of the `proxy` subresource into the target object, its port and the forwarded path.
 //! <https://kubernetes.io/docs/tasks/access-application-cluster/access-cluster-services/>
 
 use crate::path::decode;
@@ -13,20 +13,19 @@ pub const KUBELET_PORT: u16 = 10_250;
 /// The paths that a node agent serves on a stream to that port, because they grow with the number of pods.
 pub const USAGE_PATHS: [&str; 3] = ["/metrics/cadvisor", "/metrics/resource", "/stats/summary"];
 
-/// A path cut where the proxy begins.
+/// A path split after its `proxy` segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyPath<'a> {
-    /// Up to `…/proxy`, what the apiserver is asked for.
+    /// The path up to `…/proxy`, which is sent to the API server.
     pub resource: &'a str,
-    /// Behind it, with its leading slash, as it was encoded; empty where even the slash is missing.
+    /// The rest, still encoded and with its leading slash; empty if there is no slash.
     pub rest: &'a str,
-    /// Name of the object as it stands in the path, decoded.
+    /// The decoded name segment.
     pub name: String,
 }
 
 impl<'a> ProxyPath<'a> {
-    /// Cuts a path; `None` where it is no proxy's. Only kinds of the core group have one; elsewhere it is the name of
-    /// something.
+    /// Splits a path; `None` if it is not a proxy path. Only the core group has this subresource.
     pub fn cut(path: &'a str) -> Option<Self> {
         if !path.starts_with("/api/") {
             return None;
@@ -48,10 +47,10 @@ impl<'a> ProxyPath<'a> {
     }
 }
 
-/// What a proxy is to speak to, from a name such as `https:web:443`.
+/// A proxy target, parsed from a name such as `https:web:443`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyTarget<'a> {
-    /// Through TLS.
+    /// Whether to use TLS.
     pub https: bool,
     /// Name of the pod, service or node.
     pub name: &'a str,

@@ -25,7 +25,7 @@ pub struct Quantity {
 pub struct QuantityError;
 
 const NANO: i128 = 1_000_000_000;
-/// The largest amount there is.
+/// The maximum amount.
 const LARGEST: i128 = i64::MAX as i128 * NANO;
 const BINARY: [(&str, u32); 6] = [("Ei", 60), ("Pi", 50), ("Ti", 40), ("Gi", 30), ("Mi", 20), ("Ki", 10)];
 /// Suffix and power of ten, largest first.
@@ -36,7 +36,7 @@ impl Quantity {
     /// Zero, in decimal form.
     pub const ZERO: Quantity = Quantity { nano: 0, format: Format::Decimal };
 
-    /// Reads a quantity. What is smaller than 10⁻⁹ is rounded up, and what is larger than 2⁶³-1 is that, as in Kubernetes.
+    /// Parses a quantity. As in Kubernetes, it is rounded up to 10⁻⁹ and capped at 2⁶³-1.
     pub fn parse(text: &str) -> Result<Self, QuantityError> {
         let end = text
             .char_indices()

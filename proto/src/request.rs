@@ -1,4 +1,4 @@
-//! One API request and its answer as they travel on the bus: Kubernetes' REST semantics in MessagePack.
+//! API requests and responses on the bus: Kubernetes REST semantics in MessagePack.
 
 use crate::codec::{self, CodecError};
 use crate::user::OnBehalf;
@@ -22,12 +22,12 @@ pub enum Method {
 }
 
 impl Method {
-    /// Whether the request changes state and so belongs to the leader.
+    /// Whether the request changes state and must go to the leader.
     pub fn is_write(self) -> bool {
         !matches!(self, Method::Get)
     }
 
-    /// As rules about paths that are no resources name it.
+    /// The RBAC verb for non-resource URLs.
     pub fn verb(self) -> &'static str {
         match self {
             Method::Get => "get",
@@ -39,59 +39,59 @@ impl Method {
     }
 }
 
-/// How long an apiserver may take for one attempt before the client asks again, in milliseconds.
+/// The timeout of one attempt, in milliseconds.
 pub const ATTEMPT_TIMEOUT_MS: u64 = 1_500;
-/// How long a client keeps trying before it gives up, in milliseconds.
+/// The timeout of a request including retries, in milliseconds.
 pub const REQUEST_TIMEOUT_MS: u64 = 30_000;
 /// The largest stored object in bytes: as with Kubernetes over etcd, about 1.5 MiB.
 pub const OBJECT_LIMIT_BYTES: usize = 1_536 * 1024;
-/// The largest message put on the bus at once in bytes; everything larger is sent in chunks.
+/// The maximum chunk size in bytes. Larger payloads are split.
 pub const CHUNK_BYTES: usize = 512 * 1024;
 
-/// The Lease that a request relies on: where another has it meanwhile, the request is refused and changes nothing.
+/// Ties a write to a Lease: the API server rejects the write if the Lease has another holder.
 /// <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holding {
     /// Name of the Lease in `kube-system`.
     pub lease: String,
-    /// Who must have it.
+    /// The expected holder identity.
     pub holder: String,
 }
 
-/// A request: published on [`crate::subject::api`]; who asks is in the subject and never in here.
+/// A request, published on [`crate::subject::api`]. The subject identifies the sender; the message never does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ApiRequest {
-    /// Identifies the request over all its retries: a retried write is answered, not repeated.
+    /// The same for all retries, so that a write is applied only once.
     pub id: uuid::Uuid,
-    /// What is asked for, with `path` and `query`, in Kubernetes' REST terms.
+    /// The HTTP method.
     pub method: Method,
     /// Path such as `/api/v1/namespaces/default/pods/web-1/status`.
     pub path: String,
     /// Query string without `?`, percent-encoded.
     #[serde(default)]
     pub query: String,
-    /// What the body is (`application/merge-patch+json`, …). Its bytes are MessagePack in any case.
+    /// The body's media type (`application/merge-patch+json`, …). The body itself is always MessagePack.
     #[serde(default)]
     pub content_type: String,
-    /// What the client wants back, as in HTTP (`application/json;as=Table;v=v1;g=meta.k8s.io`). Answers are MessagePack.
+    /// The HTTP `Accept` value (`application/json;as=Table;v=v1;g=meta.k8s.io`). Responses are still MessagePack.
     #[serde(default)]
     pub accept: String,
     /// Client's name, for field managers and audit.
     #[serde(default)]
     pub user_agent: String,
-    /// Joins the log lines of one request over all processes.
+    /// Correlates the log lines of one request across processes.
     #[serde(default)]
     pub trace_id: u64,
-    /// Joins the request with its lines in the audit log; where it is empty `id` does.
+    /// The id in the audit log; `id` is used if it is empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub audit_id: String,
-    /// The user a gateway speaks for; none where the sender speaks for itself.
+    /// The user on whose behalf a gateway sends the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf: Option<OnBehalf>,
-    /// The Lease without which a write of the sender is void.
+    /// The fencing token of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
-    /// Paths of fields that the client gave twice, which nobody can see in the body any more.
+    /// Paths of duplicate fields in the client's original body, which decoding has merged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub duplicate_fields: Vec<String>,
     /// MessagePack, empty where there is none.
@@ -119,7 +119,7 @@ impl ApiRequest {
         }
     }
 
-    /// Decodes a request; its body stays a part of `message` and is not copied.
+    /// Decodes a request without copying its body out of `message`.
     pub fn decode(message: &Bytes) -> Result<Self, CodecError> {
         #[derive(Deserialize)]
         struct Borrowed<'a> {
@@ -166,7 +166,7 @@ impl ApiRequest {
     }
 }
 
-/// An answer: an object, a list, a Table, a [`crate::event::Changes`] or a `Status`, in MessagePack.
+/// A response: an object, a list, a Table, a [`crate::event::Changes`] or a `Status`, in MessagePack.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ApiResponse {
     /// HTTP status code.
@@ -174,7 +174,7 @@ pub struct ApiResponse {
     /// Texts for `Warning:` headers.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// What the body is where it is not MessagePack (an OpenAPI document in protobuf, say); empty where it is.
+    /// The body's media type if it is not MessagePack, such as protobuf for OpenAPI; otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub content_type: String,
     /// MessagePack, unless `content_type` says otherwise. A large body comes in several messages, see [`Chunk`].
@@ -182,7 +182,7 @@ pub struct ApiResponse {
 }
 
 impl ApiResponse {
-    /// Decodes an answer; its body stays a part of `payload` and is not copied.
+    /// Decodes a response without copying its body out of `payload`.
     pub fn decode(payload: &Bytes) -> Result<Self, CodecError> {
         #[derive(Deserialize)]
         struct Borrowed<'a> {
@@ -204,12 +204,12 @@ impl ApiResponse {
     }
 }
 
-/// One message of an answer or of any large payload: `index` of `count`, glued together by the receiver.
+/// One part of a response or other large payload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Chunk {
-    /// Position, from 0.
+    /// Its index, from 0.
     pub index: u32,
-    /// How many there are in all.
+    /// The total number of chunks.
     pub count: u32,
     /// This part of the payload.
     pub data: Bytes,

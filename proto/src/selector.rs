@@ -27,7 +27,7 @@ pub enum Operator {
     NotIn,
     /// Has the label.
     Exists,
-    /// Has not.
+    /// Does not have the label.
     DoesNotExist,
     /// A larger integer.
     Gt,
@@ -35,7 +35,7 @@ pub enum Operator {
     Lt,
 }
 
-/// The selector cannot be understood.
+/// The selector is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unable to parse requirement: {0}")]
 pub struct SelectorError(pub String);
@@ -210,7 +210,7 @@ impl FieldSelector {
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
         let mut terms = Vec::new();
         for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
-            // The first sign counts; what comes behind it is the value.
+            // Split at the first `=`; the value may contain more.
             let Some((path, value)) = part.split_once('=') else {
                 return Err(SelectorError(format!("invalid selector: {part:?}; can't understand {part:?}")));
             };
@@ -226,7 +226,7 @@ impl FieldSelector {
         self.terms.is_empty()
     }
 
-    /// The same with other names for some paths: `names` has them in pairs, old and new.
+    /// Renames field paths by the `(old, new)` pairs in `names`.
     pub fn renamed(mut self, names: &[(&str, &str)]) -> Self {
         for (path, ..) in &mut self.terms {
             if let Some((_, name)) = names.iter().find(|(old, _)| old == path) {
@@ -241,7 +241,7 @@ impl FieldSelector {
         self.terms.iter().map(|(path, ..)| path.as_str())
     }
 
-    /// The value that `path` must be equal to, if it must.
+    /// The value that `path` must equal, if any.
     pub fn required(&self, path: &str) -> Option<&str> {
         self.terms.iter().find(|(p, equal, _)| *equal && p == path).map(|(.., value)| value.as_str())
     }
@@ -252,7 +252,7 @@ impl FieldSelector {
     }
 }
 
-/// As it is parsed.
+/// The format that [`FieldSelector::parse`] accepts.
 impl std::fmt::Display for FieldSelector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (i, (path, equal, value)) in self.terms.iter().enumerate() {

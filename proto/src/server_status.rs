@@ -1,16 +1,16 @@
-//! What an apiserver says of itself and of its Raft group (`GET /kubus/status`).
+//! The status of an API server and of its Raft cluster (`GET /kubus/status`).
 
 use serde::{Deserialize, Serialize};
 
-/// Path of the answer.
+/// The path of the [`ServerStatus`].
 pub const STATUS_PATH: &str = "/kubus/status";
 /// Path that tells whether a cluster has its default roles, named as in Kubernetes.
 pub const BOOTSTRAP_ROLES_PATH: &str = "/readyz/poststarthook/rbac/bootstrap-roles";
 
-/// One apiserver's view.
+/// One API server's view.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServerStatus {
-    /// Raft id of the apiserver that answers.
+    /// The Raft id of the responding API server.
     pub id: u64,
     /// Raft id of the leader it knows.
     pub leader: Option<u64>,
@@ -22,7 +22,7 @@ pub struct ServerStatus {
     pub last_applied: u64,
     /// Store revision.
     pub revision: u64,
-    /// Why it takes no writes (disk full), empty if it does.
+    /// Why it rejects writes (disk full); empty if it accepts them.
     #[serde(default)]
     pub read_only: String,
     /// Resident memory in bytes.
@@ -31,7 +31,7 @@ pub struct ServerStatus {
     /// CPU time used since its start, in microseconds.
     #[serde(default)]
     pub cpu_us: u64,
-    /// Version of the program.
+    /// The version of the binary.
     pub version: String,
 }
 

@@ -29,7 +29,7 @@ pub enum Reason {
     ServiceUnavailable,
     Timeout,
     InsufficientStorage,
-    /// A fault that has no reason of its own.
+    /// A `Status` without a reason.
     Unknown,
 }
 
@@ -56,7 +56,7 @@ impl Reason {
         }
     }
 
-    /// Whether the same request may succeed later without a change, and was not carried out.
+    /// Whether the same request may succeed if it is retried.
     pub fn retryable(self) -> bool {
         match self {
             Reason::TooManyRequests | Reason::ServiceUnavailable | Reason::Timeout => true,
@@ -114,13 +114,13 @@ pub struct ApiError {
     /// When to try again.
     #[serde(default)]
     pub retry_after_seconds: Option<u32>,
-    /// A `Status` that somebody else made, sent as it is.
+    /// A `Status` from another server, such as a webhook, to be forwarded unchanged.
     #[serde(default)]
     pub verbatim: Option<Box<Value>>,
 }
 
 impl ApiError {
-    /// An error that is about no object.
+    /// An error without object details.
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         Self {
             reason,
@@ -134,7 +134,7 @@ impl ApiError {
         }
     }
 
-    /// A `Status` that somebody else made, with a code and a message of its own.
+    /// Wraps a `Status` from another server, keeping its code and message.
     pub fn verbatim(status: Value) -> Self {
         let reason = serde_json::from_value(status["reason"].clone()).unwrap_or(Reason::InternalError);
         let message = status["message"].as_str().unwrap_or_default().to_owned();
@@ -151,7 +151,7 @@ impl ApiError {
         Self { name: name.to_owned(), group: group.to_owned(), kind: plural.to_owned(), ..Self::new(reason, message) }
     }
 
-    /// 404 for an object that is not there.
+    /// 404 for a missing object.
     pub fn not_found(group: &str, plural: &str, name: &str) -> Self {
         let message = format!("{} {name:?} not found", qualified(plural, group));
         Self::about(Reason::NotFound, group, plural, name, message)
@@ -163,27 +163,27 @@ impl ApiError {
         Self::about(Reason::AlreadyExists, group, plural, name, message)
     }
 
-    /// 409 where every name that was made for an object is taken; another attempt may find a free one.
+    /// 409 when every name generated from `generateName` was taken. A retry may succeed.
     pub fn no_free_name(group: &str, plural: &str, name: &str) -> Self {
         let taken = Self::already_exists(group, plural, name);
         let message = format!("{}, the server was not able to generate a unique name for the object", taken.message);
         Self { message, retry_after_seconds: Some(1), ..taken }
     }
 
-    /// 409 for a precondition that does not hold.
+    /// 409 for a failed precondition.
     pub fn conflict(group: &str, plural: &str, name: &str, why: &str) -> Self {
         let message = format!("Operation cannot be fulfilled on {} {name:?}: {why}", qualified(plural, group));
         Self::about(Reason::Conflict, group, plural, name, message)
     }
 
-    /// 403 for a request that policy or authorization refuses; `name` is empty for collections.
+    /// 403 for a request that admission or authorization denies. `name` is empty for collections.
     pub fn forbidden(group: &str, plural: &str, name: &str, why: &str) -> Self {
         let subject = if name.is_empty() { String::new() } else { format!(" {name:?}") };
         let message = format!("{}{subject} is forbidden: {why}", qualified(plural, group));
         Self::about(Reason::Forbidden, group, plural, name, message)
     }
 
-    /// 422 with every wrong field; `kind` is the object's kind.
+    /// 422 with a cause for each invalid field.
     pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
         let texts: Vec<String> = causes.iter().map(|c| format!("{}: {}", c.field, c.message)).collect();
         let list = match texts.as_slice() {

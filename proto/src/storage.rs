@@ -1,21 +1,21 @@
-//! What the parts agree on about storage: how claims and volumes name their class, and volumes on nodes' own disks.
+//! Shared storage rules: the class of claims and volumes, local-path volumes and CSI names.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use sha2::{Digest, Sha256};
 
-/// Annotation that names the class of a claim or a volume where there was no field for it yet. It wins over the field.
+/// The legacy annotation for the class of a claim or volume. It overrides `storageClassName`.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-/// The provisioner of volumes on nodes' own disks, as classes have it.
+/// The provisioner of volumes on a node's local disk.
 pub const LOCAL_PROVISIONER: &str = "kubus.io/local-path";
-/// Annotation of a node that says where the folders of such volumes go.
+/// The node annotation with the parent directory of its local volumes.
 pub const LOCAL_FOLDER: &str = "kubus.io/local-volumes";
-/// Finalizer that holds such a volume in the API until its node has removed the folder.
+/// The finalizer that keeps a local volume until its node has removed the directory.
 pub const LOCAL_FINALIZER: &str = "kubus.io/local-volume";
-/// Finalizer that holds every volume in the API while a claim has it.
+/// The finalizer that keeps a volume while it is bound to a claim.
 pub const VOLUME_PROTECTION: &str = "kubernetes.io/pv-protection";
-/// Label of a node that such volumes are tied to.
+/// The node label that a local volume's node affinity uses.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Annotation of a local volume: the directory that its node copies into it before its first use.

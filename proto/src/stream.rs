@@ -1,15 +1,16 @@
-//! Logs, exec, attach and port-forward between a client and a node: opened through the apiserver, carried by the bus,
-//! paced by the reader's credit.
+//! The stream protocol for logs, exec, attach and port-forward. The API server opens a stream, NATS carries it between
+//! client and node, and the reader's credit controls the flow.
 //!
-//! 1. The client asks the apiserver (`GET …/pods/p/log?…`, `POST …/pods/p/exec?…`) with [`STREAM_ACCEPT`]. The apiserver
-//!    authorizes, finds the node, publishes [`OpenStream`] on `kubus.node.<node>.open` and answers with [`StreamTicket`].
-//! 2. The client subscribes to `down` and publishes [`Frame::Credit`] on `up`, again and again until it hears from the
-//!    node; the node sends nothing before that.
-//! 3. The node begins what was asked for and says [`Frame::Ready`], or ends with the reason why it cannot.
-//! 4. `Ready`, `Data` and `Close` frames are numbered per direction. A missing number ends the stream with an error.
-//!    Credit is a total and keep-alives repeat it and name the next number, so that neither a lost credit nor a lost
-//!    tail hangs the stream.
-//! 5. Either side ends with [`Frame::End`].
+//! 1. The client sends a request (`GET …/pods/p/log?…`, `POST …/pods/p/exec?…`) with [`STREAM_ACCEPT`]. The API server
+//!    authorizes it, finds the node, publishes [`OpenStream`] on `kubus.node.<node>.open` and returns a
+//!    [`StreamTicket`].
+//! 2. The client subscribes to `down` and repeatedly publishes its [`Frame::Credit`] on `up` until the node responds.
+//!    The node sends nothing before it has credit.
+//! 3. The node starts the operation and sends [`Frame::Ready`], or ends the stream with an error.
+//! 4. `Ready`, `Data` and `Close` frames are numbered per direction, and a gap ends the stream with an error. Credit is
+//!    cumulative. Keep-alives repeat it with the next sequence number, so that neither lost credit nor a lost last
+//!    frame hangs the stream.
+//! 5. Either side ends the stream with [`Frame::End`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ pub const WINDOW_FRAMES: u32 = 64;
 pub const FRAME_BYTES: usize = 32 * 1024;
 /// How long an opened stream waits for its client's first credit, in milliseconds.
 pub const OPEN_TIMEOUT_MS: u64 = 10_000;
-/// How often each side says that it is there, in milliseconds; silence of three times that ends the stream.
+/// The keep-alive interval in milliseconds. A stream times out after three intervals without a frame.
 pub const KEEPALIVE_MS: u64 = 5_000;
 
 /// Channels of exec and attach, numbered as in Kubernetes' channel protocol.
@@ -44,11 +45,11 @@ pub struct StreamTicket {
     pub node: String,
     /// Identity it is for.
     pub identity: String,
-    /// Unguessable; empty where a request only asked whether it may (a port-forward that names no port yet).
+    /// An unguessable id; empty if the request only checked authorization, as a port-forward without a port does.
     pub session: String,
 }
 
-/// From the apiserver to the node.
+/// Tells a node to open a stream. The API server sends it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OpenStream {
     /// Names both subjects of the session.
@@ -57,39 +58,39 @@ pub struct OpenStream {
     pub namespace: String,
     /// Pod's name.
     pub pod: String,
-    /// Pod's uid, so that a namesake is not taken for it.
+    /// The pod's uid, which rules out a recreated pod of the same name.
     pub uid: String,
-    /// What is wanted.
+    /// The requested operation.
     pub operation: Operation,
 }
 
 /// What a stream does.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Operation {
-    /// Text of a container's output.
+    /// A container's log.
     Logs {
         /// Container's name; empty for the only one.
         container: String,
-        /// Keep sending what is written later.
+        /// Keep streaming new output.
         follow: bool,
-        /// Of the container before the last restart.
+        /// Read the log of the previous container instance.
         previous: bool,
         /// Only the last lines.
         tail_lines: Option<i64>,
-        /// Only what is younger, in seconds.
+        /// Only lines newer than this many seconds.
         since_seconds: Option<i64>,
-        /// RFC 3339 time, only what is younger.
+        /// Only lines newer than this RFC 3339 time.
         since_time: Option<String>,
         /// Put an RFC 3339 time before each line.
         timestamps: bool,
-        /// Stop after as many bytes.
+        /// Stop after this many bytes.
         limit_bytes: Option<i64>,
     },
     /// A new process in a container.
     Exec {
         /// Container's name; empty for the first one.
         container: String,
-        /// Program and arguments.
+        /// The command and its arguments.
         command: Vec<String>,
         /// Client sends input.
         stdin: bool,
@@ -97,7 +98,7 @@ pub enum Operation {
         stdout: bool,
         /// Client reads errors.
         stderr: bool,
-        /// Through a terminal.
+        /// Allocate a terminal.
         tty: bool,
     },
     /// A container's main process.
@@ -110,7 +111,7 @@ pub enum Operation {
         stdout: bool,
         /// Client reads errors.
         stderr: bool,
-        /// Through a terminal.
+        /// The container has a terminal.
         tty: bool,
     },
     /// One TCP connection into the pod's network.
@@ -123,7 +124,7 @@ pub enum Operation {
 /// One message of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Frame {
-    /// From the node, its first: the process runs, the log is open, the connection stands.
+    /// The node's first frame: the process has started, the log is open or the port is connected.
     Ready {
         /// As in `Data`.
         sequence: u64,
@@ -137,32 +138,32 @@ pub enum Frame {
         /// At most [`FRAME_BYTES`].
         data: Bytes,
     },
-    /// One channel is at its end (stdin).
+    /// End of file on one channel (stdin).
     Close {
         /// As in `Data`.
         sequence: u64,
         /// See [`channel`].
         channel: u8,
     },
-    /// The receiver of this may send frames with numbers below `up_to`; never less than said before.
+    /// Allows the peer to send sequence numbers below `up_to`, which never decreases.
     Credit {
         /// First number that must not be sent yet.
         up_to: u64,
     },
-    /// Still there.
+    /// Shows that the sender is alive.
     KeepAlive {
         /// Number the sender's next frame will have.
         sequence: u64,
         /// As in `Credit`.
         up_to: u64,
     },
-    /// Everything is said.
+    /// Ends the stream.
     End {
         /// Number the next frame would have had: everything below was sent.
         sequence: u64,
         /// Exit code of the process, where there was one.
         exit_code: Option<i32>,
-        /// What went wrong, empty if nothing.
+        /// The error; empty on success.
         error: String,
     },
 }

@@ -1,27 +1,27 @@
-//! NATS subjects: who may say what where. Every subject the system uses is built here.
+//! The NATS subjects that Kubus uses.
 //!
-//! | subject | published by | heard by |
+//! | subject | published by | received by |
 //! |---|---|---|
-//! | `kubus.api.<identity>.read`, `.write` | that identity | apiservers (queue group), the leader alone for `write` |
+//! | `kubus.api.<identity>.read`, `.write` | that identity | API servers (queue group), the leader alone for `write` |
 //! | `kubus.ev.<group>.<resource>._.<scope>._` | leader | watchers |
-//! | `kubus.bm` | leader | watchers, and whoever waits for an answer while leaders change |
+//! | `kubus.bm` | leader | watchers, and pending requests, to detect a leader change |
 //! | `kubus.bm.<group>.<resource>.<scope>` | leader | watchers |
-//! | `kubus.raft.<id>.<rpc>` | apiservers | apiserver `id` |
+//! | `kubus.raft.<id>.<rpc>` | API servers | API server `id` |
 //! | `kubus.hb.<node>` | that node | controllers |
-//! | `kubus.ended` | bus servers | controllers |
-//! | `kubus.usage.<node>` | that node | apiservers |
+//! | `kubus.ended` | NATS servers | controllers |
+//! | `kubus.usage.<node>` | that node | API servers |
 //! | `kubus.touch.<uid>` | leader | nodes whose pods use that ConfigMap or Secret |
 //! | `kubus.metrics.<identity>.ask`, `.answer` | gateways, that identity | that identity, gateways |
-//! | `kubus.node.<node>.open` | apiservers | that node |
+//! | `kubus.node.<node>.open` | API servers | that node |
 //! | `kubus.stream.<node>.<identity>.<session>.up`, `.down` | client, node | node, client |
 
-/// Queue group of all apiservers.
+/// The queue group of all API servers.
 pub const APISERVER_QUEUE: &str = "apiserver";
 /// Bookmarks of all resources, published by the leader.
 pub const BOOKMARKS: &str = "kubus.bm";
-/// What identities of node agents begin with.
+/// The prefix of node agent identities.
 const NODE: &str = "node:";
-/// What an empty group, namespace or scope is written as.
+/// The token for an empty group, namespace or scope.
 pub const EMPTY: &str = "_";
 
 /// Escapes one subject token. `.` becomes `/`, which no Kubernetes name may contain; characters NATS gives a meaning
@@ -47,10 +47,10 @@ pub fn token(text: &str) -> String {
     out
 }
 
-/// Whether a request may be answered by any apiserver or only by the leader.
+/// Whether any API server may handle a request, or only the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// Reads: any apiserver, after a read index where the request asks for the newest state.
+    /// Reads go to any API server, which first gets a read index if the request needs the newest state.
     Read,
     /// Writes: only the leader subscribes, so that a write takes one hop.
     Write,
@@ -65,7 +65,7 @@ pub fn api(identity: &str, route: Route) -> String {
     format!("kubus.api.{}.{route}", token(identity))
 }
 
-/// What apiservers subscribe to for `route`, over all identities.
+/// The subject that API servers subscribe to for `route`, covering all identities.
 pub fn api_all(route: Route) -> &'static str {
     match route {
         Route::Read => "kubus.api.*.read",
@@ -101,14 +101,13 @@ pub fn untoken(token: &str) -> Option<String> {
     String::from_utf8(out).ok()
 }
 
-/// Where changes of one scope of a resource are published. Bus servers remember who hears a subject, which is of use where
-/// there are few: nobody asks for the objects of a namespace or for one of some name, so their tokens, which earlier releases
-/// filled in, are empty.
+/// The subject for changes of one scope of a resource. The namespace and name tokens are left empty: no watcher filters
+/// on them, and the NATS subscription cache works best with few distinct subjects. Earlier releases filled them in.
 pub fn event(group: &str, resource: &str, scope: &str) -> String {
     format!("kubus.ev.{}.{}.{EMPTY}.{}.{EMPTY}", token(group), token(resource), token(scope))
 }
 
-/// All changes of one resource, or only of `scope` (a node), those of earlier releases too.
+/// Matches all changes of a resource, or those of `scope` (a node), including the subjects of earlier releases.
 pub fn events_of(group: &str, resource: &str, scope: Option<&str>) -> String {
     let scope = scope.map_or_else(|| "*".to_owned(), token);
     format!("kubus.ev.{}.{}.*.{scope}.*", token(group), token(resource))
@@ -119,12 +118,12 @@ pub fn scope_bookmark(group: &str, resource: &str, scope: &str) -> String {
     format!("kubus.bm.{}.{}.{}", token(group), token(resource), token(scope))
 }
 
-/// Where apiserver `id` hears the Raft message `rpc`.
+/// The subject on which API server `id` receives the Raft RPC `rpc`.
 pub fn raft(id: u64, rpc: &str) -> String {
     format!("kubus.raft.{id}.{rpc}")
 }
 
-/// Where `node` says that it lives.
+/// The subject of `node`'s heartbeats.
 pub fn heartbeat(node: &str) -> String {
     format!("kubus.hb.{}", token(node))
 }
@@ -132,26 +131,26 @@ pub fn heartbeat(node: &str) -> String {
 /// All heartbeats.
 pub const HEARTBEATS: &str = "kubus.hb.*";
 
-/// Where bus servers say whose connection has ended.
+/// The subject on which NATS servers report client disconnects.
 pub const ENDED: &str = "kubus.ended";
 
-/// Where `node` says what it and its pods use.
+/// The subject of `node`'s usage reports.
 pub fn usage(node: &str) -> String {
     format!("kubus.usage.{}", token(node))
 }
 
-/// What all nodes use.
+/// All usage reports.
 pub const USAGES: &str = "kubus.usage.*";
 
-/// Where it is said that the ConfigMap or Secret with that uid has changed.
+/// The subject of invalidations for the ConfigMap or Secret with this uid.
 pub fn touch(uid: &str) -> String {
     format!("kubus.touch.{}", token(uid))
 }
 
-/// Word of every changed ConfigMap and Secret.
+/// All ConfigMap and Secret invalidations.
 pub const TOUCHES: &str = "kubus.touch.*";
 
-/// Where `node` is asked to open a stream.
+/// The subject of requests to open a stream on `node`.
 pub fn open_stream(node: &str) -> String {
     format!("kubus.node.{}.open", token(node))
 }
@@ -166,20 +165,20 @@ pub fn stream_down(node: &str, identity: &str, session: &str) -> String {
     format!("kubus.stream.{}.{}.{session}.down", token(node), token(identity))
 }
 
-/// Where the process of `identity` is asked for its metrics.
+/// The subject of requests for the metrics of `identity`.
 pub fn metrics_question(identity: &str) -> String {
     format!("kubus.metrics.{}.ask", token(identity))
 }
 
-/// Where the process of `identity` tells its metrics.
+/// The subject on which `identity` publishes its metrics.
 pub fn metrics_answer(identity: &str) -> String {
     format!("kubus.metrics.{}.answer", token(identity))
 }
 
-/// What all inboxes for replies begin with.
+/// The prefix of all reply inboxes.
 pub const INBOXES: &str = "_INBOX.";
 
-/// The prefix of an identity's reply inboxes; nobody else may listen there.
+/// The prefix of an identity's reply inboxes, which only that identity may subscribe to.
 pub fn inbox(identity: &str) -> String {
     format!("{INBOXES}{}", token(identity))
 }
@@ -189,7 +188,7 @@ pub fn node_identity(node: &str) -> String {
     format!("{NODE}{node}")
 }
 
-/// The node whose agent has that identity; `None` where it is nobody's agent.
+/// The node name of a node agent's identity; `None` for other identities.
 pub fn node_of(identity: &str) -> Option<&str> {
     identity.strip_prefix(NODE)
 }

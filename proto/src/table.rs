@@ -1,5 +1,5 @@
-//! Table: the server's printed form of objects, one row an object. Columns and cells of a kind stand in its row of the
-//! kinds table. <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>
+//! Server-side printing as a `Table`, with one row per object. The kinds table defines each kind's columns and cells.
+//! <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>
 
 use serde_json::{Value, json};
 
@@ -31,7 +31,7 @@ pub const fn integer(name: &'static str) -> Column {
     Column { name, kind: "integer", format: "", priority: 0 }
 }
 
-/// A true-or-false column.
+/// A boolean column.
 pub const fn boolean(name: &'static str) -> Column {
     Column { name, kind: "boolean", format: "", priority: 0 }
 }
@@ -40,7 +40,7 @@ pub const fn boolean(name: &'static str) -> Column {
 pub const NAME: Column = Column { name: "Name", kind: "string", format: "name", priority: 0 };
 /// The age column.
 pub const AGE: Column = text("Age");
-/// The time of creation, of kinds that have no columns of their own.
+/// The creation time column, for kinds without columns of their own.
 pub const CREATED: Column = Column { name: "Created At", kind: "date", format: "", priority: 0 };
 
 /// A `meta.k8s.io/v1` Table of `objects`, with the metadata of each in its row (`includeObject=Metadata`).

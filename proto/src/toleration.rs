@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1 as api;
 pub enum Effect {
     /// They are not scheduled here.
     NoSchedule,
-    /// Better not.
+    /// The scheduler avoids the node.
     PreferNoSchedule,
     /// They are not scheduled here, and evicted.
     NoExecute,
@@ -23,7 +23,7 @@ impl Effect {
         }
     }
 
-    /// Whether it keeps pods away altogether.
+    /// Whether it prevents scheduling.
     pub fn forbids(self) -> bool {
         self != Effect::PreferNoSchedule
     }

@@ -1,4 +1,4 @@
-//! What a node and its pods use: a bus message, never a consensus write.
+//! Resource usage of a node and its pods. Reports are NATS messages and never go through Raft.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ pub const USAGE_INTERVAL_MS: u64 = 10_000;
 pub struct NodeUsage {
     /// Name of the Node object.
     pub node: String,
-    /// End of the time that was measured, in milliseconds since 1970.
+    /// The end of the measurement window, in Unix milliseconds.
     pub at_ms: i64,
-    /// Length of that time in milliseconds.
+    /// The length of the window in milliseconds.
     pub window_ms: u64,
-    /// The node as a whole, what is no pod included.
+    /// The whole node, including processes outside pods.
     pub total: Usage,
     /// The disk that holds pods' files.
     #[serde(default)]
@@ -22,29 +22,29 @@ pub struct NodeUsage {
     /// The disk that holds images and containers.
     #[serde(default)]
     pub image_disk: DiskUsage,
-    /// Its pods that have run for the whole time.
+    /// The pods that ran for the whole window.
     pub pods: Vec<PodUsage>,
 }
 
 /// CPU and memory in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Billionths of a CPU, on average over the time measured.
+    /// Average CPU usage over the window, in nanocores.
     pub cpu_nano: u64,
-    /// Bytes that cannot be taken back without harm: all but file pages that were not used lately.
+    /// The working set in bytes: memory in use minus inactive file pages.
     pub memory_bytes: u64,
 }
 
-/// A disk.
+/// The capacity and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskUsage {
     /// Its size in bytes.
     pub capacity_bytes: u64,
     /// Bytes that can still be written.
     pub available_bytes: u64,
-    /// Files it can hold.
+    /// The total number of inodes.
     pub inodes: u64,
-    /// Files that can still be made.
+    /// The number of free inodes.
     pub inodes_free: u64,
 }
 
@@ -53,7 +53,7 @@ pub struct DiskUsage {
 pub struct PodUsage {
     /// Pod's uid.
     pub uid: String,
-    /// Its containers by name, those that run.
+    /// Its running containers.
     pub containers: Vec<ContainerUsage>,
 }
 
