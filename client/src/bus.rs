@@ -1,25 +1,28 @@
 //! A NATS connection under one identity, with request timeouts and retries that reuse the request id.
 
 mod dial;
+mod leader_change;
 mod link;
-pub mod medium;
 mod recent;
 mod replies;
 mod request;
 mod retry;
-mod succession;
+pub mod transport;
 mod trust;
 
 use crate::Credentials;
 use bytes::Bytes;
 use kubus_proto::binding::{BINDINGS_PATH, BindingBatch, BindingResults};
-use kubus_proto::request::{Holding, Method, REQUEST_TIMEOUT_MS};
+use kubus_proto::request::{FencingToken, Method, REQUEST_TIMEOUT_MS};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, codec};
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use link::Link;
-use medium::{Medium, Subscription};
+use transport::{Subscription, Transport};
+
+#[doc(hidden)]
+pub use crate::compat::bus::*;
 
 /// A connection or request failed.
 #[derive(Debug, thiserror::Error)]
@@ -57,7 +60,7 @@ pub enum BusError {
 pub struct Bus {
     inner: Arc<dial::Connection>,
     deadline: Duration,
-    holding: Option<Arc<Holding>>,
+    holding: Option<Arc<FencingToken>>,
 }
 
 impl Bus {
@@ -67,13 +70,13 @@ impl Bus {
     }
 
     /// Retries until connected. Daemons use it because they may start before the NATS servers.
-    pub async fn connect_patiently(credentials: &Credentials) -> Self {
-        Self::over(dial::connect_patiently(credentials, None).await)
+    pub async fn connect_retrying(credentials: &Credentials) -> Self {
+        Self::over(dial::connect_retrying(credentials, None).await)
     }
 
     /// Like [`Bus::connect_retrying`], but every reconnect reads `file` again and so picks up a renewed token.
     pub async fn connect_renewing(credentials: &Credentials, file: &std::path::Path) -> Self {
-        Self::over(dial::connect_patiently(credentials, Some(file)).await)
+        Self::over(dial::connect_retrying(credentials, Some(file)).await)
     }
 
     fn over(connection: dial::Connection) -> Self {
@@ -81,8 +84,8 @@ impl Bus {
     }
 
     /// Connects as `identity` over a custom transport with NATS semantics.
-    pub async fn on(medium: Arc<dyn Medium>, identity: &str) -> Result<Self, BusError> {
-        Ok(Self::over(dial::join(medium, identity).await?))
+    pub async fn on(transport: Arc<dyn Transport>, identity: &str) -> Result<Self, BusError> {
+        Ok(Self::over(dial::join(transport, identity).await?))
     }
 
     /// Returns a handle with another timeout for whole requests, including retries. The default is
@@ -93,7 +96,7 @@ impl Bus {
 
     /// Returns a handle whose writes are rejected once another replica holds the Lease. This fences a leader that was
     /// paused and does not yet know that it lost the Lease.
-    pub fn while_holding(&self, holding: Holding) -> Self {
+    pub fn with_fencing_token(&self, holding: FencingToken) -> Self {
         Self { holding: Some(Arc::new(holding)), ..self.clone() }
     }
 
@@ -114,7 +117,7 @@ impl Bus {
 
     /// Waits until all published messages have been sent.
     pub(crate) async fn flush(&self) -> Result<(), BusError> {
-        self.inner.medium.flush().await.map_err(|reason| self.closed(reason))
+        self.inner.transport.flush().await.map_err(|reason| self.closed(reason))
     }
 
     /// Whether the connection is up.
@@ -139,12 +142,12 @@ impl Bus {
 
     /// Publishes a message. While disconnected, it is buffered until the reconnect.
     pub(crate) async fn publish(&self, subject: String, payload: Bytes) -> Result<(), BusError> {
-        self.inner.medium.publish(subject.into(), None, payload).await.map_err(|reason| self.closed(reason))
+        self.inner.transport.publish(subject.into(), None, payload).await.map_err(|reason| self.closed(reason))
     }
 
     /// Subscribes to `subject`. The subscription survives reconnects.
     pub(crate) async fn subscribe(&self, subject: String) -> Result<Subscription, BusError> {
-        self.inner.medium.subscribe(subject.into()).await.map_err(|reason| self.closed(reason))
+        self.inner.transport.subscribe(subject.into()).await.map_err(|reason| self.closed(reason))
     }
 
     pub(crate) fn closed(&self, reason: String) -> BusError {

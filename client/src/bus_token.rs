@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+#[doc(hidden)]
+pub use crate::compat::bus_token::*;
+
 /// The JWT header.
 const HEADER: &str = r#"{"typ":"JWT","alg":"ed25519-nkey"}"#;
 /// Version of the claims.
@@ -20,11 +23,11 @@ const VERSION: u8 = 2;
 /// The value that disables a limit.
 const UNLIMITED: i64 = -1;
 /// Revokes tokens issued before this Unix time: the year 2100.
-const FOR_GOOD_S: u64 = 4_102_444_800;
+const REVOKED_BEFORE_S: u64 = 4_102_444_800;
 
 /// The NATS operator and account keys, which sign all tokens. Every control plane host has them.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Authority {
+pub struct OperatorKeys {
     /// Seed of the operator's nkey; secret.
     operator: String,
     /// Seed of the account's nkey; secret.
@@ -51,10 +54,10 @@ pub struct Trust {
     pub password: String,
 }
 
-impl Authority {
+impl OperatorKeys {
     /// Generates new keys.
     pub fn new() -> Result<Self, nkeys::error::Error> {
-        let made_at_s = since_1970(SystemTime::now()).as_secs();
+        let made_at_s = unix_time(SystemTime::now()).as_secs();
         Ok(Self { operator: KeyPair::new_operator().seed()?, account: KeyPair::new_account().seed()?, made_at_s })
     }
 
@@ -62,27 +65,26 @@ impl Authority {
     pub fn trust(&self, cluster: &str, revoked: &[String]) -> Result<Trust, nkeys::error::Error> {
         let (operator, account) = (KeyPair::from_seed(&self.operator)?, KeyPair::from_seed(&self.account)?);
         let revocations: serde_json::Map<String, Value> =
-            revoked.iter().map(|key| (key.clone(), json!(FOR_GOOD_S))).collect();
+            revoked.iter().map(|key| (key.clone(), json!(REVOKED_BEFORE_S))).collect();
         let limits = json!({"subs": UNLIMITED, "data": UNLIMITED, "payload": UNLIMITED, "imports": UNLIMITED,
             "exports": UNLIMITED, "wildcards": true, "conn": UNLIMITED, "leaf": UNLIMITED});
         let servers = KeyPair::new_from_raw(KeyPairType::Account, Sha256::digest(&self.account).into())?;
-        let rights = |more: Value| {
-            let mut rights =
-                json!({"type": "account", "limits": limits, "default_permissions": {"pub": {}, "sub": {}}});
-            more.as_object().into_iter().flatten().for_each(|(key, value)| rights[key] = value.clone());
-            rights
+        let nats = |more: Value| {
+            let mut nats = json!({"type": "account", "limits": limits, "default_permissions": {"pub": {}, "sub": {}}});
+            more.as_object().into_iter().flatten().for_each(|(key, value)| nats[key] = value.clone());
+            nats
         };
         // An account may import only its own events.
         let exports = json!([{"name": "ends", "subject": "$SYS.ACCOUNT.*.DISCONNECT", "type": "stream",
             "account_token_position": 3}]);
         let imports = json!([{"name": "ends", "subject": format!("$SYS.ACCOUNT.{}.DISCONNECT", account.public_key()),
-            "type": "stream", "account": servers.public_key(), "local_subject": subject::ENDED}]);
-        let claims = |subject: &KeyPair, rights| Claims {
+            "type": "stream", "account": servers.public_key(), "local_subject": subject::DISCONNECTS}]);
+        let claims = |subject: &KeyPair, nats| Claims {
             name: cluster,
             subject: subject.public_key(),
             made_at_s: self.made_at_s,
             life: None,
-            rights,
+            nats,
         };
         let system = json!({"type": "operator", "system_account": servers.public_key()});
         let password = URL_SAFE_NO_PAD.encode(Sha256::digest(format!("password of bus servers: {}", self.account)));
@@ -91,10 +93,10 @@ impl Authority {
             account: account.public_key(),
             account_token: sign(
                 &operator,
-                claims(&account, rights(json!({"revocations": revocations, "imports": imports}))),
+                claims(&account, nats(json!({"revocations": revocations, "imports": imports}))),
             )?,
             servers: servers.public_key(),
-            servers_token: sign(&operator, claims(&servers, rights(json!({"exports": exports}))))?,
+            servers_token: sign(&operator, claims(&servers, nats(json!({"exports": exports}))))?,
             password,
         })
     }
@@ -110,7 +112,7 @@ impl Authority {
     }
 
     /// Issues a user token for `public_key` that expires after `life`, or never.
-    pub fn vouch(
+    pub fn issue_token(
         &self,
         name: &str,
         role: &Role,
@@ -118,12 +120,12 @@ impl Authority {
         life: Option<Duration>,
     ) -> Result<String, nkeys::error::Error> {
         let identity::Permissions { publish, subscribe, deny_subscribe } = identity::permissions(name, role);
-        let rights = json!({"type": "user", "subs": UNLIMITED, "data": UNLIMITED, "payload": UNLIMITED,
+        let nats = json!({"type": "user", "subs": UNLIMITED, "data": UNLIMITED, "payload": UNLIMITED,
             "pub": {"allow": publish}, "sub": {"allow": subscribe, "deny": deny_subscribe}});
-        let made_at_s = since_1970(SystemTime::now()).as_secs();
+        let made_at_s = unix_time(SystemTime::now()).as_secs();
         sign(
             &KeyPair::from_seed(&self.account)?,
-            Claims { name, subject: public_key.to_owned(), made_at_s, life, rights },
+            Claims { name, subject: public_key.to_owned(), made_at_s, life, nats },
         )
     }
 }
@@ -147,7 +149,7 @@ fn claims(token: &str) -> Option<Value> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?).ok()
 }
 
-fn since_1970(time: SystemTime) -> Duration {
+fn unix_time(time: SystemTime) -> Duration {
     time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
@@ -156,14 +158,14 @@ struct Claims<'a> {
     subject: String,
     made_at_s: u64,
     life: Option<Duration>,
-    rights: Value,
+    nats: Value,
 }
 
 fn sign(issuer: &KeyPair, claims: Claims<'_>) -> Result<String, nkeys::error::Error> {
-    let Claims { name, subject, made_at_s, life, mut rights } = claims;
-    rights["version"] = json!(VERSION);
+    let Claims { name, subject, made_at_s, life, mut nats } = claims;
+    nats["version"] = json!(VERSION);
     let mut claims = json!({"jti": subject, "iat": made_at_s, "iss": issuer.public_key(), "name": name, "sub": subject,
-        "nats": rights});
+        "nats": nats});
     if let Some(life) = life {
         claims["exp"] = json!(made_at_s + life.as_secs());
     }
@@ -183,10 +185,10 @@ mod tests {
 
     #[test]
     fn a_chain_leads_from_the_operator_to_each_identity() {
-        let authority = Authority::new().expect("keys");
-        let trust = authority.trust("c1", &["UGONE".to_owned()]).expect("tokens");
+        let keys = OperatorKeys::new().expect("keys");
+        let trust = keys.trust("c1", &["UGONE".to_owned()]).expect("tokens");
         let user = KeyPair::new_user();
-        let token = authority.vouch("scheduler-1", &Role::Scheduler, &user.public_key(), None).expect("token");
+        let token = keys.issue_token("scheduler-1", &Role::Scheduler, &user.public_key(), None).expect("token");
         let (operator, account, own) = (claims(&trust.operator), claims(&trust.account_token), claims(&token));
         assert_eq!((&operator["iss"], &account["iss"]), (&operator["sub"], &operator["sub"]));
         assert_eq!((&own["iss"], account["sub"].as_str()), (&account["sub"], Some(trust.account.as_str())));
@@ -194,8 +196,8 @@ mod tests {
         assert_eq!(own["nats"]["pub"]["allow"][0], "kubus.api.scheduler-1.*");
         assert_eq!(operator["nats"]["system_account"], json!(trust.servers));
         assert_eq!(account["nats"]["imports"][0]["account"], claims(&trust.servers_token)["sub"]);
-        assert_eq!(authority.trust("c1", &["UGONE".to_owned()]).expect("tokens"), trust, "a bus server sees no change");
-        let other = Authority::new().expect("keys").trust("c1", &[]).expect("tokens");
+        assert_eq!(keys.trust("c1", &["UGONE".to_owned()]).expect("tokens"), trust, "a bus server sees no change");
+        let other = OperatorKeys::new().expect("keys").trust("c1", &[]).expect("tokens");
         assert!(
             trust.password.len() == 43 && trust.password != other.password,
             "each cluster has a password of its own"
@@ -207,8 +209,8 @@ mod tests {
 
     #[test]
     fn a_joining_host_may_only_ask() {
-        let authority = Authority::new().expect("keys");
-        let token = authority.vouch("join-node-1", &Role::Joining, "U", Some(Duration::from_secs(60))).expect("token");
+        let keys = OperatorKeys::new().expect("keys");
+        let token = keys.issue_token("join-node-1", &Role::Joining, "U", Some(Duration::from_secs(60))).expect("token");
         let claims = claims(&token);
         assert_eq!(claims["nats"]["pub"]["allow"], json!(["kubus.api.join-node-1.write"]));
         assert_eq!(claims["exp"].as_u64(), claims["iat"].as_u64().map(|at| at + 60));

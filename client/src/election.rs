@@ -4,14 +4,14 @@ mod decision;
 
 use crate::Bus;
 use crate::watch::Progress;
-use decision::{Action, LONGEST_LEASE, Memory, Record, next_lease, valid_until};
+use decision::{Action, MAX_LEASE, Observed, Record, next_lease, valid_until};
 use futures::future::join_all;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
-use kubus_proto::chance;
-use kubus_proto::request::Holding;
+use kubus_proto::request::FencingToken;
+use kubus_proto::{clock, rng};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub const RENEW_MS: u64 = 1_000;
 /// Namespace of the Leases.
 const NAMESPACE: &str = "kube-system";
 /// How long a new leader waits for its watches to catch up. One resource that cannot be watched must not block it.
-const INFORMED_TIMEOUT: Duration = Duration::from_secs(5);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for releasing the Lease at shutdown, in milliseconds.
 const RELEASE_TIMEOUT_MS: u64 = 1_000;
 
@@ -56,7 +56,7 @@ pub struct Election {
     leads: watch::Receiver<bool>,
     /// The revision at which this replica last acquired the Lease.
     since: Arc<AtomicU64>,
-    holding: Holding,
+    holding: FencingToken,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -83,7 +83,7 @@ impl Election {
                     biased;
                     // React to any change: leadership may have been lost and regained before this runs.
                     changed = leads.changed() => if changed.is_ok() { continue } else { return },
-                    seen = tokio::time::timeout(INFORMED_TIMEOUT, all) => if seen.is_err() {
+                    seen = tokio::time::timeout(SYNC_TIMEOUT, all) => if seen.is_err() {
                         tracing::warn!(revision, "timed out waiting for watches to catch up; leading anyway");
                     }
                 }
@@ -98,7 +98,7 @@ impl Election {
     }
 
     /// This replica's token for [`Bus::with_fencing_token`].
-    pub fn holding(&self) -> Holding {
+    pub fn fencing_token(&self) -> FencingToken {
         self.holding.clone()
     }
 
@@ -123,7 +123,7 @@ pub fn start_after(bus: &Bus, config: ElectionConfig, ready: impl Future<Output 
     let (sender, leads) = watch::channel(false);
     let candidate = Candidate::new(bus, config, sender);
     let since = candidate.since.clone();
-    let holding = Holding { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
+    let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
     let task = tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -147,7 +147,7 @@ struct Candidate {
     config: ElectionConfig,
     me: String,
     lease: Duration,
-    memory: Memory,
+    observed: Observed,
     /// The Lease as it was last read or written.
     object: Option<Lease>,
     clock: Instant,
@@ -162,13 +162,13 @@ impl Candidate {
         Self {
             // A request that outlives the lease is useless.
             leases: Api::namespaced(
-                bus.with_deadline(if config.lease_ms == LEASE_MS { LONGEST_LEASE } else { lease }).kube(),
+                bus.with_deadline(if config.lease_ms == LEASE_MS { MAX_LEASE } else { lease }).kube(),
                 NAMESPACE,
             ),
-            me: format!("{}_{}", config.holder, chance::uuid().simple()),
+            me: format!("{}_{}", config.holder, rng::uuid().simple()),
             lease,
             config,
-            memory: Memory::default(),
+            observed: Observed::default(),
             object: None,
             clock: Instant::now(),
             valid_until: None,
@@ -196,7 +196,7 @@ impl Candidate {
                 let shortest = if self.valid_until == before { self.lease } else { Duration::from_millis(LEASE_MS) };
                 self.lease = next_lease(shortest, self.lease, self.now() - began);
             }
-            self.tell();
+            self.publish_state();
             let wake = match self.valid_until {
                 Some(until) => (self.now() + pause).min(until),
                 None => self.now() + pause,
@@ -207,18 +207,18 @@ impl Candidate {
                 () = tokio::time::sleep_until(wake) => {}
                 () = self.leads.closed() => break,
             }
-            self.tell();
+            self.publish_state();
         }
         self.release().await;
     }
 
     /// Publishes whether this replica currently leads.
-    fn tell(&mut self) {
+    fn publish_state(&mut self) {
         let leads = self.valid_until.is_some_and(|until| self.now() < until);
         if !leads {
             self.valid_until = None;
         }
-        let changed = self.leads.send_if_modified(|told| std::mem::replace(told, leads) != leads);
+        let changed = self.leads.send_if_modified(|published| std::mem::replace(published, leads) != leads);
         if changed {
             tracing::info!(lease = %self.config.lease, holder = %self.me, leads, "leadership changed");
         }
@@ -237,7 +237,7 @@ impl Candidate {
                 }
             }
         }
-        let action = self.memory.decide(&self.me, self.holders_lease(), self.now());
+        let action = self.observed.decide(&self.me, self.holders_lease(), self.now());
         if let Action::Wait(left) = action {
             // Another replica may hold it early, for example after the Lease was deleted.
             self.valid_until = None;
@@ -269,7 +269,7 @@ impl Candidate {
     fn holders_lease(&self) -> Duration {
         let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
         let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
-        Duration::from_secs(stated.into()).min(LONGEST_LEASE).max(Duration::from_millis(self.config.lease_ms))
+        Duration::from_secs(stated.into()).min(MAX_LEASE).max(Duration::from_millis(self.config.lease_ms))
     }
 
     fn remember(&mut self, object: Option<Lease>) {
@@ -282,14 +282,14 @@ impl Candidate {
             }
         });
         let now = self.now();
-        self.memory.observe(record, now);
+        self.observed.observe(record, now);
         self.object = object;
     }
 
     async fn write(&self, action: Action) -> Result<Lease, kube::Error> {
-        let now = MicroTime(chance::now());
+        let now = MicroTime(clock::now());
         let before = self.object.as_ref().and_then(|lease| lease.spec.clone()).unwrap_or_default();
-        let transitions = self.memory.record().map_or(0, |record| record.transitions);
+        let transitions = self.observed.record().map_or(0, |record| record.transitions);
         let spec = LeaseSpec {
             holder_identity: Some(self.me.clone()),
             lease_duration_seconds: i32::try_from(self.lease.as_millis().div_ceil(1_000)).ok(),
@@ -334,5 +334,5 @@ impl Candidate {
 
 /// Adds ±20% jitter, so that candidates do not act in step.
 fn jittered(pause: Duration) -> Duration {
-    pause.mul_f64(0.8 + 0.4 * chance::fraction())
+    pause.mul_f64(0.8 + 0.4 * rng::fraction())
 }

@@ -6,9 +6,12 @@ use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::{codec, subject};
 use serde::Deserialize;
 
+#[doc(hidden)]
+pub use crate::compat::heartbeat::*;
+
 /// Disconnect reasons that mean the client's process or host is gone. Other reasons are the server's own, or timeouts
 /// that the network may have caused.
-const ENDS: [&str; 2] = ["Client Closed", "Read Error"];
+const CLIENT_GONE_REASONS: [&str; 2] = ["Client Closed", "Read Error"];
 
 /// Publishes one heartbeat. `Ok` does not mean that it was delivered.
 pub async fn publish(bus: &Bus, heartbeat: &Heartbeat) -> Result<(), BusError> {
@@ -23,9 +26,9 @@ pub async fn subscribe(bus: &Bus) -> Result<impl futures::Stream<Item = Heartbea
 }
 
 /// Subscribes to the names of nodes whose agents disconnect. An agent may reconnect right away.
-pub async fn ends(bus: &Bus) -> Result<impl futures::Stream<Item = String> + Send + Unpin + use<>, BusError> {
-    let messages = bus.subscribe(subject::ENDED.to_owned()).await?;
-    Ok(messages.filter_map(|message| std::future::ready(ended(&message.payload))))
+pub async fn disconnects(bus: &Bus) -> Result<impl futures::Stream<Item = String> + Send + Unpin + use<>, BusError> {
+    let messages = bus.subscribe(subject::DISCONNECTS.to_owned()).await?;
+    Ok(messages.filter_map(|message| std::future::ready(disconnected_node(&message.payload))))
 }
 
 /// The relevant part of a NATS disconnect event.
@@ -43,12 +46,12 @@ struct Client {
     jwt: String,
 }
 
-fn ended(payload: &[u8]) -> Option<String> {
-    let told: Disconnect = serde_json::from_slice(payload)
+fn disconnected_node(payload: &[u8]) -> Option<String> {
+    let event: Disconnect = serde_json::from_slice(payload)
         .inspect_err(|error| tracing::warn!(%error, "failed to decode a NATS disconnect event"))
         .ok()?;
-    let identity = bus_token::identity(&told.client.jwt)?;
-    subject::node_of(&identity).filter(|_| ENDS.contains(&told.reason.as_str())).map(str::to_owned)
+    let identity = bus_token::identity(&event.client.jwt)?;
+    subject::node_of(&identity).filter(|_| CLIENT_GONE_REASONS.contains(&event.reason.as_str())).map(str::to_owned)
 }
 
 /// Only the subject authenticates the sender, so a heartbeat for another node is dropped.
@@ -89,15 +92,15 @@ mod tests {
 
     #[test]
     fn only_the_end_of_an_agent_is_one() {
-        let authority = bus_token::Authority::new().expect("keys");
-        let told = |identity: &str, reason: &str| {
-            let token = authority.vouch(identity, &Role::Scheduler, "U", None).expect("a token");
+        let authority = bus_token::OperatorKeys::new().expect("keys");
+        let event = |identity: &str, reason: &str| {
+            let token = authority.issue_token(identity, &Role::Scheduler, "U", None).expect("a token");
             let client = serde_json::json!({"id": 7, "name": "node:other", "jwt": token});
-            ended(serde_json::json!({"client": client, "reason": reason}).to_string().as_bytes())
+            disconnected_node(serde_json::json!({"client": client, "reason": reason}).to_string().as_bytes())
         };
-        assert_eq!(told("node:n1", "Client Closed").as_deref(), Some("n1"));
-        assert_eq!(told("node:n1", "Stale Connection"), None, "its cable may be cut");
-        assert_eq!(told("admin", "Client Closed"), None);
-        assert_eq!(ended(b"x"), None);
+        assert_eq!(event("node:n1", "Client Closed").as_deref(), Some("n1"));
+        assert_eq!(event("node:n1", "Stale Connection"), None, "its cable may be cut");
+        assert_eq!(event("admin", "Client Closed"), None);
+        assert_eq!(disconnected_node(b"x"), None);
     }
 }

@@ -66,7 +66,7 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
         }
         Role::Controllers => {
             subscribe.extend(
-                ["kubus.ev.>", "kubus.bm", "kubus.bm.>", subject::HEARTBEATS, subject::ENDED].map(str::to_owned),
+                ["kubus.ev.>", "kubus.bm", "kubus.bm.>", subject::HEARTBEATS, subject::DISCONNECTS].map(str::to_owned),
             );
         }
         Role::Admin | Role::Gateway => {
@@ -111,8 +111,8 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             }
         }
     }
-    publish.push(subject::metrics_answer(identity));
-    subscribe.push(subject::metrics_question(identity));
+    publish.push(subject::metrics_response(identity));
+    subscribe.push(subject::metrics_request(identity));
     // `kubus proxy` runs a gateway under the admin's identity.
     if matches!(role, Role::Gateway | Role::Admin) {
         publish.push("kubus.metrics.*.ask".to_owned());
@@ -148,7 +148,7 @@ mod tests {
         let events: Vec<_> = all.subscribe.iter().filter(|subject| subject.starts_with("kubus.ev")).collect();
         assert_eq!(events.len(), SEEN_BY_INGRESS.len());
         assert!(!events.iter().any(|subject| subject.contains("secrets") || subject.contains("pods")), "{events:?}");
-        assert_eq!(all.publish, ["kubus.api.ingress-1.*", &subject::metrics_answer("ingress-1")]);
+        assert_eq!(all.publish, ["kubus.api.ingress-1.*", &subject::metrics_response("ingress-1")]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 use tower::BoxError;
 
 /// A complete body, or a streamed one for watches and logs.
-type AnswerBody = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, BoxError>>>>;
+type ResponseBody = Either<Full<Bytes>, StreamBody<BoxStream<'static, Result<Frame<Bytes>, BoxError>>>>;
 
 /// A tower service over the bus.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ impl KubeService {
 }
 
 impl tower::Service<Request<Body>> for KubeService {
-    type Response = Response<AnswerBody>;
+    type Response = Response<ResponseBody>;
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
@@ -46,22 +46,22 @@ impl tower::Service<Request<Body>> for KubeService {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let bus = self.bus.clone();
         Box::pin(async move {
-            match carry(&bus, request).await {
+            match forward(&bus, request).await {
                 Ok(response) => Ok(response),
-                Err(BusError::Api(error)) => refusal(&error),
+                Err(BusError::Api(error)) => error_response(&error),
                 Err(error) => Err(error.into()),
             }
         })
     }
 }
 
-async fn carry(bus: &Bus, request: Request<Body>) -> Result<Response<AnswerBody>, BusError> {
+async fn forward(bus: &Bus, request: Request<Body>) -> Result<Response<ResponseBody>, BusError> {
     let (parts, body) = request.into_parts();
     let bad = |message: String| BusError::Api(ApiError::new(Reason::BadRequest, message));
     let path = parts.uri.path();
     let query = parts.uri.query().unwrap_or_default();
     if parts.method == http::Method::GET && asks_to_watch(query) {
-        return watch_answer(bus, path, query).await;
+        return watch_response(bus, path, query).await;
     }
     let mut request = ApiRequest::new(method(&parts.method)?, path);
     let is_log = request.method == Method::Get && ResourcePath::parse(path).is_some_and(|p| p.subresource == "log");
@@ -74,11 +74,11 @@ async fn carry(bus: &Bus, request: Request<Body>) -> Result<Response<AnswerBody>
         request.body = transcode::json_to_msgpack(&body)
             .map_err(|error| bad(format!("the object provided is unrecognized: {error}")))?;
     }
-    if is_log { log_answer(bus, request).await } else { answer(bus.request(request).await?) }
+    if is_log { log_response(bus, request).await } else { http_response(bus.request(request).await?) }
 }
 
 /// Streams a container's log as a plain-text body.
-async fn log_answer(bus: &Bus, request: ApiRequest) -> Result<Response<AnswerBody>, BusError> {
+async fn log_response(bus: &Bus, request: ApiRequest) -> Result<Response<ResponseBody>, BusError> {
     let (sender, receiver) = stream::open(bus, request).await.map_err(|error| match error {
         StreamError::Bus(error) => error,
         other => ApiError::new(Reason::InternalError, other.to_string()).into(),
@@ -97,7 +97,7 @@ async fn log_answer(bus: &Bus, request: ApiRequest) -> Result<Response<AnswerBod
     Ok(Response::new(Either::Right(StreamBody::new(text.boxed()))))
 }
 
-async fn watch_answer(bus: &Bus, path: &str, query: &str) -> Result<Response<AnswerBody>, BusError> {
+async fn watch_response(bus: &Bus, path: &str, query: &str) -> Result<Response<ResponseBody>, BusError> {
     let lines = crate::watch::lines(bus, path, query).await.map_err(|error| match error {
         WatchError::Expired(error) => BusError::Api(error),
         WatchError::Bus(error) => error,
@@ -123,7 +123,7 @@ fn text(headers: &HeaderMap, name: header::HeaderName) -> String {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }
 
-fn answer(response: ApiResponse) -> Result<Response<AnswerBody>, BusError> {
+fn http_response(response: ApiResponse) -> Result<Response<ResponseBody>, BusError> {
     let body = transcode::msgpack_to_json(&response.body)
         .map_err(|error| ApiError::new(Reason::InternalError, format!("cannot decode the response: {error}")))?;
     let mut out = Response::new(Either::Left(Full::new(body)));
@@ -139,7 +139,7 @@ fn answer(response: ApiResponse) -> Result<Response<AnswerBody>, BusError> {
     Ok(out)
 }
 
-fn refusal(error: &ApiError) -> Result<Response<AnswerBody>, BoxError> {
+fn error_response(error: &ApiError) -> Result<Response<ResponseBody>, BoxError> {
     let mut out = Response::new(Either::Left(Full::new(serde_json::to_vec(&error.to_status())?.into())));
     *out.status_mut() = StatusCode::from_u16(error.reason.code())?;
     out.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(JSON));

@@ -3,31 +3,35 @@
 //!
 //! The API server's own NATS traffic (serving requests, Raft, publishing changes) uses `async_nats` directly.
 
-pub mod anyone;
+pub mod backoff;
 pub mod backups;
 pub mod bus;
 pub mod bus_token;
 pub mod certificate;
+mod compat;
 pub mod credentials;
+pub mod download;
 pub mod election;
 pub mod etag;
 pub mod heartbeat;
 pub mod host;
 pub mod identity;
+pub mod insecure_tls;
+pub mod invalidation;
 pub mod kube_service;
 pub mod log_file;
 pub mod metrics;
 pub mod open_files;
-pub mod page;
 pub mod process;
+pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
-pub mod touch;
 pub mod transcode;
 pub mod usage;
-pub mod waits;
 pub mod watch;
-pub mod witness;
 
 pub use bus::{Bus, BusError};
 pub use credentials::Credentials;
+
+#[doc(hidden)]
+pub use compat::root::*;

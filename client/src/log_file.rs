@@ -74,7 +74,7 @@ impl LogFile {
         let limit = self.limits.size_bytes;
         let is_full = limit > 0 && self.written_bytes > 0 && self.written_bytes + lines.len() as u64 > limit;
         if is_full && self.file.is_some() {
-            self.turn_over(Timestamp::now())?;
+            self.rotate(Timestamp::now())?;
         }
         match &mut self.file {
             Some(file) => file.write_all(lines)?,
@@ -85,7 +85,7 @@ impl LogFile {
     }
 
     /// Renames the file, opens a new one and deletes rotated files beyond the limits.
-    fn turn_over(&mut self, now: Timestamp) -> io::Result<()> {
+    fn rotate(&mut self, now: Timestamp) -> io::Result<()> {
         let text = |part: Option<&OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
         let (start, extension) = (format!("{}-", text(self.path.file_stem())), text(self.path.extension()));
         let end = if extension.is_empty() { extension } else { format!(".{extension}") };
@@ -115,8 +115,8 @@ fn backups(path: &Path, start: &str, end: &str) -> io::Result<Vec<(Timestamp, Pa
         let time = path.file_name()?.to_str()?.strip_prefix(start)?.strip_suffix(end)?;
         DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned(TimeZone::UTC).ok().map(|time| time.timestamp())
     };
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let files = std::fs::read_dir(folder)?.filter_map(|file| file.ok().map(|file| file.path()));
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let files = std::fs::read_dir(directory)?.filter_map(|file| file.ok().map(|file| file.path()));
     let mut old: Vec<_> = files.filter_map(|path| Some((time_of(&path)?, path))).collect();
     old.sort_unstable_by(|one, other| other.cmp(one));
     Ok(old)
@@ -126,8 +126,8 @@ fn backups(path: &Path, start: &str, end: &str) -> io::Result<Vec<(Timestamp, Pa
 mod tests {
     use super::*;
 
-    fn files(folder: &Path) -> Vec<String> {
-        let files = std::fs::read_dir(folder).expect("folder").map(|file| file.expect("file").file_name());
+    fn files(directory: &Path) -> Vec<String> {
+        let files = std::fs::read_dir(directory).expect("folder").map(|file| file.expect("file").file_name());
         let mut files: Vec<String> = files.map(|name| name.into_string().expect("text")).collect();
         files.sort();
         files
@@ -135,26 +135,26 @@ mod tests {
 
     #[test]
     fn full_files_are_kept_up_to_a_number_and_an_age() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("logs/audit.log");
+        let directory = tempfile::tempdir().expect("folder");
+        let path = directory.path().join("logs/audit.log");
         let day = Duration::from_secs(86_400);
         let limits = FileLimits { size_bytes: 10, backup_count: 2, age: 30 * day };
         let mut file = LogFile::open(&path, limits).expect("opens");
         for i in 0..5 {
             file.write(format!("line {i}\n").as_bytes()).expect("writes");
         }
-        let folder = path.parent().expect("folder");
-        let names = files(folder);
+        let directory = path.parent().expect("folder");
+        let names = files(directory);
         assert_eq!((names.len(), names[2].as_str()), (3, "audit.log"));
         assert_eq!(std::fs::read_to_string(&path).expect("reads"), "line 4\n");
-        assert_eq!(std::fs::read_to_string(folder.join(&names[1])).expect("reads"), "line 3\n");
+        assert_eq!(std::fs::read_to_string(directory.join(&names[1])).expect("reads"), "line 3\n");
         // Old files go, others are not touched.
         for name in ["audit-2001-01-01T00-00-00.000.log", "audit-notes.log", "other.log"] {
-            std::fs::write(folder.join(name), "").expect("writes");
+            std::fs::write(directory.join(name), "").expect("writes");
         }
         let mut file = LogFile::open(&path, FileLimits { backup_count: 0, ..limits }).expect("opens again");
         file.write(b"line 5\n").expect("writes");
-        let names = files(folder);
+        let names = files(directory);
         assert_eq!(names.len(), 6, "{names:?}");
         assert!(!names.iter().any(|name| name.contains("2001")), "{names:?}");
         assert_eq!(std::fs::read_to_string(&path).expect("reads"), "line 5\n");

@@ -4,7 +4,7 @@
 mod process;
 mod requests;
 
-pub use requests::{InWork, RequestMetrics, Subject};
+pub use requests::{InFlight, RequestMetrics, Subject};
 
 use crate::{Bus, BusError};
 use futures::StreamExt;
@@ -18,10 +18,13 @@ pub use prometheus_client::registry::Registry;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::metrics::*;
+
 /// The content type of the exposition format.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Timeout of a metrics request in milliseconds.
-const ANSWER_MS: u64 = 2_000;
+const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The number of duration buckets, from 0.5 ms to 16 s.
 const DURATION_BUCKETS: u16 = 16;
 
@@ -78,19 +81,19 @@ pub fn text(registry: &Registry) -> String {
 }
 
 /// Serves the default [`registry`] in a new task, for components without metrics of their own.
-pub fn tell(bus: &Bus) {
+pub fn spawn_server(bus: &Bus) {
     tokio::spawn(serve(bus.clone(), Arc::new(registry())));
 }
 
 /// Responds to requests for this process's metrics until the connection closes.
 pub async fn serve(bus: Bus, registry: Arc<Registry>) {
     let identity = bus.identity().to_owned();
-    let mut questions = match bus.subscribe(subject::metrics_question(&identity)).await {
-        Ok(questions) => questions,
+    let mut requests = match bus.subscribe(subject::metrics_request(&identity)).await {
+        Ok(requests) => requests,
         Err(error) => return tracing::warn!(%error, "failed to subscribe to metrics requests"),
     };
-    while questions.next().await.is_some() {
-        if let Err(error) = bus.publish(subject::metrics_answer(&identity), text(&registry).into()).await {
+    while requests.next().await.is_some() {
+        if let Err(error) = bus.publish(subject::metrics_response(&identity), text(&registry).into()).await {
             tracing::warn!(%error, "failed to send metrics");
         }
     }
@@ -98,10 +101,10 @@ pub async fn serve(bus: Bus, registry: Arc<Registry>) {
 
 /// Requests the metrics of the process with `identity`; `None` on timeout.
 pub async fn of(bus: &Bus, identity: &str) -> Result<Option<String>, BusError> {
-    let mut answers = bus.subscribe(subject::metrics_answer(identity)).await?;
-    bus.publish(subject::metrics_question(identity), bytes::Bytes::new()).await?;
-    let answer = tokio::time::timeout(Duration::from_millis(ANSWER_MS), answers.next()).await;
-    Ok(answer.ok().flatten().map(|message| String::from_utf8_lossy(&message.payload).into_owned()))
+    let mut responses = bus.subscribe(subject::metrics_response(identity)).await?;
+    bus.publish(subject::metrics_request(identity), bytes::Bytes::new()).await?;
+    let response = tokio::time::timeout(Duration::from_millis(REQUEST_TIMEOUT_MS), responses.next()).await;
+    Ok(response.ok().flatten().map(|message| String::from_utf8_lossy(&message.payload).into_owned()))
 }
 
 #[cfg(test)]

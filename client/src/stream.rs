@@ -8,14 +8,14 @@ mod pump;
 
 pub use connection::Connection;
 
-use crate::bus::medium::Subscription;
+use crate::bus::transport::Subscription;
 use crate::{Bus, BusError};
 use bytes::Bytes;
 use futures::StreamExt;
-use incoming::{Allowance, Heard, Order};
+use incoming::{CreditWindow, Incoming, Sequencer};
 use kubus_proto::stream::{Frame, KEEPALIVE_MS, OPEN_TIMEOUT_MS, OpenStream, STREAM_ACCEPT, StreamTicket};
 use kubus_proto::{ApiRequest, codec, subject};
-use pump::{Outlet, Pump, READY_LIMIT, Shared};
+use pump::{Pump, READY_LIMIT, SendState, Shared};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -68,7 +68,7 @@ pub enum Received {
 /// The sending half of a stream. It waits for credit from the peer, and must be used by one task at a time.
 pub struct StreamSender {
     shared: Arc<Shared>,
-    outlet: watch::Receiver<Outlet>,
+    send_state: watch::Receiver<SendState>,
     pacing: pacing::Pacing,
 }
 
@@ -104,19 +104,19 @@ impl StreamSender {
 
     /// Returns a handle that detects the end of the stream without reading it.
     pub fn watcher(&self) -> StreamWatcher {
-        StreamWatcher { outlet: self.outlet.clone() }
+        StreamWatcher { send_state: self.send_state.clone() }
     }
 
     async fn put(&mut self, frame: impl FnOnce(u64) -> Frame) -> Result<(), StreamError> {
         let sequence = self.shared.sequence.load(Ordering::Acquire);
-        let outlet = self
-            .outlet
-            .wait_for(|outlet| outlet.stopped.is_some() || sequence < outlet.up_to)
+        let send_state = self
+            .send_state
+            .wait_for(|send_state| send_state.stopped.is_some() || sequence < send_state.up_to)
             .await
             .map_err(|_| StreamError::Silent)?
             .stopped
             .clone();
-        if let Some(reason) = outlet {
+        if let Some(reason) = send_state {
             return Err(StreamError::Remote(reason));
         }
         self.shared.publish(&frame(sequence)).await?;
@@ -127,14 +127,14 @@ impl StreamSender {
 
 /// Detects the end of a stream whose halves are in use elsewhere.
 pub struct StreamWatcher {
-    outlet: watch::Receiver<Outlet>,
+    send_state: watch::Receiver<SendState>,
 }
 
 impl StreamWatcher {
     /// Completes when the stream has ended or failed. Buffered data can still be read.
     pub async fn over(&mut self) {
         // A closed channel also means that the stream is over.
-        let _ = self.outlet.wait_for(|outlet| outlet.stopped.is_some()).await;
+        let _ = self.send_state.wait_for(|send_state| send_state.stopped.is_some()).await;
     }
 }
 
@@ -142,7 +142,7 @@ impl StreamWatcher {
 pub struct StreamReceiver {
     shared: Arc<Shared>,
     ready: mpsc::Receiver<Result<Received, StreamError>>,
-    allowance: Allowance,
+    credit: CreditWindow,
 }
 
 impl StreamReceiver {
@@ -153,7 +153,7 @@ impl StreamReceiver {
         };
         let item = item?;
         if !matches!(item, Received::End { .. })
-            && let Some(up_to) = self.allowance.read()
+            && let Some(up_to) = self.credit.read()
         {
             self.shared.allowed.store(up_to, Ordering::Release);
             self.shared.publish(&Frame::Credit { up_to }).await?;
@@ -181,14 +181,14 @@ pub async fn check(bus: &Bus, mut request: ApiRequest) -> Result<(), BusError> {
 pub async fn connect(bus: &Bus, ticket: &StreamTicket) -> Result<(StreamSender, StreamReceiver), StreamError> {
     let (up, down) = subjects(ticket);
     let frames = bus.subscribe(down).await?;
-    let (shared, outlet) = (shared(bus, up), Outlet::default());
+    let (shared, send_state) = (shared(bus, up), SendState::default());
     shared.publish(&Frame::Credit { up_to: shared.allowed.load(Ordering::Acquire) }).await?;
     let keepalive = Duration::from_millis(KEEPALIVE_MS);
-    let (mut sender, mut receiver) = halves(shared, frames, Order::default(), outlet, false, keepalive);
-    let begun = sender.outlet.wait_for(|outlet| outlet.ready || outlet.stopped.is_some()).await;
-    if begun.is_ok_and(|outlet| outlet.ready) {
+    let (mut sender, mut receiver) = halves(shared, frames, Sequencer::default(), send_state, false, keepalive);
+    let begun = sender.send_state.wait_for(|send_state| send_state.ready || send_state.stopped.is_some()).await;
+    if begun.is_ok_and(|send_state| send_state.ready) {
         // The `Ready` frame used a sequence number too.
-        receiver.allowance.read();
+        receiver.credit.read();
         return Ok((sender, receiver));
     }
     match receiver.next().await {
@@ -216,18 +216,18 @@ pub async fn listen(
 pub async fn accept(bus: &Bus, open: &OpenStream) -> Result<(StreamSender, StreamReceiver), StreamError> {
     let (up, down) = subjects(&open.ticket);
     let mut frames = bus.subscribe(up).await?;
-    let (mut order, mut outlet) = (Order::default(), Outlet::default());
+    let (mut order, mut send_state) = (Sequencer::default(), SendState::default());
     let first = tokio::time::timeout(Duration::from_millis(OPEN_TIMEOUT_MS), frames.next()).await;
     let Ok(Some(message)) = first else { return Err(StreamError::Silent) };
     match order.take(codec::decode(&message.payload).map_err(BusError::from)?)? {
-        Heard::Credit(up_to) => outlet.up_to = up_to,
-        Heard::Item(Received::End { .. }) => return Err(StreamError::Remote("the client has gone away".to_owned())),
-        Heard::Item(_) | Heard::Ready | Heard::Nothing => {
+        Incoming::Credit(up_to) => send_state.up_to = up_to,
+        Incoming::Item(Received::End { .. }) => return Err(StreamError::Remote("the client has gone away".to_owned())),
+        Incoming::Item(_) | Incoming::Ready | Incoming::Nothing => {
             return Err(StreamError::Remote("the client sent data before it had credit".to_owned()));
         }
     }
     let keepalive = Duration::from_millis(KEEPALIVE_MS);
-    Ok(halves(shared(bus, down), frames, order, outlet, true, keepalive))
+    Ok(halves(shared(bus, down), frames, order, send_state, true, keepalive))
 }
 
 fn subjects(ticket: &StreamTicket) -> (String, String) {
@@ -242,7 +242,7 @@ fn shared(bus: &Bus, subject: String) -> Arc<Shared> {
         bus: bus.clone(),
         subject,
         sequence: AtomicU64::new(0),
-        allowed: AtomicU64::new(Allowance::new().up_to()),
+        allowed: AtomicU64::new(CreditWindow::new().up_to()),
         ended: AtomicBool::new(false),
     })
 }
@@ -250,16 +250,23 @@ fn shared(bus: &Bus, subject: String) -> Arc<Shared> {
 fn halves(
     shared: Arc<Shared>,
     frames: Subscription,
-    order: Order,
-    outlet: Outlet,
-    heard: bool,
+    order: Sequencer,
+    send_state: SendState,
+    peer_seen: bool,
     keepalive: Duration,
 ) -> (StreamSender, StreamReceiver) {
     let (ready_sender, ready) = mpsc::channel(READY_LIMIT);
-    let (outlet_sender, outlet) = watch::channel(outlet);
-    let pump =
-        Pump { shared: shared.clone(), frames, ready: ready_sender, outlet: outlet_sender, order, heard, keepalive };
+    let (state_sender, send_state) = watch::channel(send_state);
+    let pump = Pump {
+        shared: shared.clone(),
+        frames,
+        ready: ready_sender,
+        send_state: state_sender,
+        order,
+        peer_seen,
+        keepalive,
+    };
     tokio::spawn(pump.run());
-    let sender = StreamSender { shared: shared.clone(), outlet, pacing: pacing::Pacing::new() };
-    (sender, StreamReceiver { shared, ready, allowance: Allowance::new() })
+    let sender = StreamSender { shared: shared.clone(), send_state, pacing: pacing::Pacing::new() };
+    (sender, StreamReceiver { shared, ready, credit: CreditWindow::new() })
 }

@@ -32,6 +32,9 @@ pub(crate) use lines::lines;
 pub use objects::objects;
 pub use progress::Progress;
 
+#[doc(hidden)]
+pub use crate::compat::watch::*;
+
 /// The type of a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
@@ -105,7 +108,7 @@ impl Raw {
 
 /// The user on whose behalf a watch sends its requests.
 #[derive(Clone, Debug, Default)]
-pub struct Asker {
+pub struct Requester {
     /// The user that a gateway authenticated.
     pub on_behalf: Option<OnBehalf>,
     /// The user agent of the user's client.
@@ -132,7 +135,7 @@ pub fn watch(
     };
     let (bus, path) = (bus.clone(), path.to_owned());
     let opening = async move {
-        match open(&bus, &path, &query, Asker::default()).await {
+        match open(&bus, &path, &query, Requester::default()).await {
             Ok(opened) => opened.events,
             Err(error) => Box::pin(futures::stream::once(std::future::ready(Err(error)))),
         }
@@ -154,15 +157,21 @@ pub struct Opened {
 
 /// Opens a watch as [`watch`] does. Fails if the API server rejects it or does not respond. An expired revision is
 /// reported as the first item instead.
-pub async fn open(bus: &Bus, path: &str, query: &str, asker: Asker) -> Result<Opened, WatchError> {
-    open_with(bus, path, query, asker, Progress::default()).await
+pub async fn open(bus: &Bus, path: &str, query: &str, requester: Requester) -> Result<Opened, WatchError> {
+    open_with(bus, path, query, requester, Progress::default()).await
 }
 
 /// Like [`open`], and reports the watch's position to `progress`.
-async fn open_with(bus: &Bus, path: &str, query: &str, asker: Asker, progress: Progress) -> Result<Opened, WatchError> {
+async fn open_with(
+    bus: &Bus,
+    path: &str,
+    query: &str,
+    requester: Requester,
+    progress: Progress,
+) -> Result<Opened, WatchError> {
     let target = target(bus, path).await?;
     let mut plan = plan::Plan::parse(target, query).map_err(BusError::from)?;
-    plan.asker = asker;
+    plan.requester = requester;
     let (row, served) = (plan.row, plan.served);
     let session = match session::Session::open(bus, plan, progress).await {
         Ok(session) => session,
@@ -179,7 +188,7 @@ async fn open_with(bus: &Bus, path: &str, query: &str, asker: Asker, progress: P
             |mut session| async move { session.next().await.map(|event| (event, session)) },
         );
     let events = match served {
-        Some(served) => events.map(|event| shown(served, event?)).boxed(),
+        Some(served) => events.map(|event| convert(served, event?)).boxed(),
         None => events.boxed(),
     };
     Ok(Opened { row, events })
@@ -196,15 +205,15 @@ async fn target(bus: &Bus, path: &str) -> Result<ResourcePath, WatchError> {
         asked = Some(format!("{DEFINITIONS_PATH}/{}/{}/{}", encode(group), encode(version), encode(plural)));
         None
     });
-    let question = ApiRequest::new(Method::Get, asked.ok_or_else(|| BusError::from(nothing()))?);
-    let definition: Definition = codec::decode(&bus.request_ok(question).await?).map_err(BusError::from)?;
+    let request = ApiRequest::new(Method::Get, asked.ok_or_else(|| BusError::from(nothing()))?);
+    let definition: Definition = codec::decode(&bus.request_ok(request).await?).map_err(BusError::from)?;
     let row = custom::intern(&definition)
         .map_err(|error| BusError::from(ApiError::new(Reason::InternalError, error.to_string())))?;
     Ok(ResourcePath::parse_with(path, |_, _, _| Some(row)).ok_or_else(|| BusError::from(nothing()))?)
 }
 
 /// Converts an event from the storage version to the requested version.
-fn shown(served: &ServedVersion, event: Raw) -> Result<Raw, WatchError> {
+fn convert(served: &ServedVersion, event: Raw) -> Result<Raw, WatchError> {
     let mut object: Value = codec::decode(&event.object).map_err(BusError::from)?;
     served.from_stored(&mut object);
     let object = codec::encode(&object).map_err(BusError::from)?.into();

@@ -136,7 +136,7 @@ async fn a_daemon_waits_for_its_bus() {
     let mut nats = Nats::start();
     nats.kill();
     let credentials = nats.credentials("scheduler-1");
-    let connecting = tokio::spawn(async move { Bus::connect_patiently(&credentials).await });
+    let connecting = tokio::spawn(async move { Bus::connect_retrying(&credentials).await });
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!connecting.is_finished());
     nats.restart();
@@ -151,7 +151,7 @@ struct Guarded {
 }
 
 fn guarded() -> Guarded {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -161,7 +161,7 @@ fn guarded() -> Guarded {
     let certificate =
         rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
     let user = nkeys::KeyPair::new_user();
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("cert.pem"), certificate.pem()).unwrap();
     std::fs::write(path("key.pem"), key.serialize_pem()).unwrap();
     let config = format!(
@@ -181,7 +181,7 @@ fn guarded() -> Guarded {
         seed: user.seed().unwrap(),
         token: String::new(),
     };
-    Guarded { nats, credentials, _folder: folder }
+    Guarded { nats, credentials, _folder: directory }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

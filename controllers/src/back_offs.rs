@@ -1,6 +1,6 @@
 //! How long a failed pod is left where it is before another takes its place: longer with each that fails on its node.
 
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ const FIRST: Duration = Duration::from_secs(1);
 const LAST: Duration = Duration::from_secs(15 * 60);
 
 /// A place pods fail at: a set's uid and a node's name.
-type Place = (String, String);
+type FailureKey = (String, String);
 
 /// The last pod that was given up at a place.
 #[derive(Debug)]
-struct GivenUp {
+struct LastFailure {
     pod: String,
     at: Duration,
     delay: Duration,
@@ -22,22 +22,22 @@ struct GivenUp {
 
 /// Failures of all sets. It holds one entry for each node a pod of a set has failed on lately.
 #[derive(Debug, Default)]
-pub struct BackOffs(Mutex<HashMap<Place, GivenUp>>);
+pub struct BackOffs(Mutex<HashMap<FailureKey, LastFailure>>);
 
 impl BackOffs {
     /// How long the failed pod with uid `pod` must still be left alone. The same answer however often it is asked, but
     /// for the time that passes.
     pub fn wait(&self, set: &str, node: &str, pod: &str, now: Duration) -> Duration {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        places.retain(|_, last| now < last.at + 2 * LAST);
-        let place = (set.to_owned(), node.to_owned());
-        let delay = match places.get(&place) {
+        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failures.retain(|_, last| now < last.at + 2 * LAST);
+        let key = (set.to_owned(), node.to_owned());
+        let delay = match failures.get(&key) {
             Some(last) if last.pod == pod => return Duration::ZERO,
             Some(last) if now < last.at + last.delay => return last.at + last.delay - now,
             Some(last) => (last.delay * 2).min(LAST),
             None => FIRST,
         };
-        places.insert(place, GivenUp { pod: pod.to_owned(), at: now, delay });
+        failures.insert(key, LastFailure { pod: pod.to_owned(), at: now, delay });
         Duration::ZERO
     }
 }

@@ -1,7 +1,7 @@
 //! `kubus-controllers`: deployments, replica sets, nodes, namespaces and what is left over, over the bus.
 
 use crate::certificates::signer::Signer;
-use crate::node_ranges::PodRanges;
+use crate::node_ipam::PodCidrs;
 use crate::replica::{self, LEASE};
 use crate::settings::Settings;
 use anyhow::Context;
@@ -94,7 +94,7 @@ impl Arguments {
             }
             _ => None,
         };
-        let ranges = PodRanges {
+        let ranges = PodCidrs {
             cluster: self.cluster_cidr.trunc(),
             node_length: self.node_cidr_mask_size,
             cluster_ipv6: self.cluster_cidr_ipv6.trunc(),
@@ -128,7 +128,7 @@ async fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let credentials = Credentials::load(&arguments.credentials)?;
     let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
-    kubus_client::metrics::tell(&bus);
+    kubus_client::metrics::spawn_server(&bus);
     let config = ElectionConfig {
         lease_ms: arguments.lease_ms,
         renew_ms: arguments.renew_ms,

@@ -1,9 +1,9 @@
 //! What a controller is: a name, what it watches, how a change becomes work, and a function from what is seen to a plan.
 
-use crate::autoscaler::pace::Looks;
+use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change};
-use crate::ledger::InFlight;
 use crate::node_lifecycle::heartbeats::Heartbeats;
 use crate::object::Key;
 use crate::plan::{Failure, Live, Now, Plan};
@@ -30,7 +30,7 @@ pub struct Observation<'a> {
     /// Failures of pods that are bound to one node.
     pub back_offs: &'a BackOffs,
     /// What autoscalers have wanted lately.
-    pub looks: &'a Looks,
+    pub looks: &'a Recommendations,
     /// Flags.
     pub settings: &'a Settings,
     /// A random number for names.

@@ -182,18 +182,18 @@ fn scale(
 /// Writes what the budget allows. `wanted` is how many pods there should be.
 pub fn plan(now: Now, budget: &PodDisruptionBudget, pods: &[Arc<Pod>], wanted: &Result<i32, String>) -> Plan {
     let mut plan = Plan::nothing();
-    let say = |severity, reason, message: String| {
+    let new_event = |severity, reason, message: String| {
         EventDraft::new(COMPONENT, (&pod_disruption_budget::ROW, &budget.metadata), severity, reason, message)
     };
     let old = budget.status.clone().unwrap_or_default();
     let mut status = PodDisruptionBudgetStatus { observed_generation: budget.metadata.generation, ..old.clone() };
     if pods.is_empty() {
-        plan.events.push(say(Severity::Normal, "NoPods", "No matching pods found".to_owned()));
+        plan.events.push(new_event(Severity::Normal, "NoPods", "No matching pods found".to_owned()));
     }
     match expected(budget, pods, wanted) {
         Ok((expected, desired)) => {
             if needs_owners(budget) && pods.iter().any(|pod| object::controller(&pod.metadata).is_none()) {
-                plan.events.push(say(Severity::Warning, "UnmanagedPods", unmanaged(budget)));
+                plan.events.push(new_event(Severity::Warning, "UnmanagedPods", unmanaged(budget)));
             }
             let disrupted = still_disrupted(now, &old, pods, &mut plan);
             let is_healthy = |pod: &&Arc<Pod>| {
@@ -213,7 +213,7 @@ pub fn plan(now: Now, budget: &PodDisruptionBudget, pods: &[Arc<Pod>], wanted: &
         }
         Err(error) => {
             let message = format!("Failed to calculate the number of expected pods: {error}");
-            plan.events.push(say(Severity::Warning, "CalculateExpectedPodCountFailed", message));
+            plan.events.push(new_event(Severity::Warning, "CalculateExpectedPodCountFailed", message));
             plan.again_after(ASK_AGAIN);
             // Nobody may be evicted as long as it is not known what that would do.
             status.disruptions_allowed = Some(0);

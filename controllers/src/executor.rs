@@ -1,12 +1,12 @@
 //! The one place where plans become requests: in order, with preconditions, and only while this replica leads.
 
 use crate::api::{ApiServer, CallError};
-use crate::ledger::{Expected, InFlight, Ledger, Owner, View};
+use crate::expectations::{Expectations, Expected, InFlight, Owner, View};
 use crate::object::Key;
 use crate::plan::{Action, FailedVerb, Failure, Live, Lookup, Plan, Step};
 use crate::recorder::Recorder;
 use futures::StreamExt;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use kubus_proto::{KindRow, Reason};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,7 +38,7 @@ pub type Monotonic = Arc<dyn Fn() -> Duration + Send + Sync>;
 pub struct Executor<A> {
     api: A,
     leading: watch::Receiver<bool>,
-    ledger: Mutex<Ledger>,
+    expectations: Mutex<Expectations>,
     recorder: Recorder,
     monotonic: Monotonic,
 }
@@ -46,13 +46,13 @@ pub struct Executor<A> {
 impl<A: ApiServer> Executor<A> {
     /// Sends through `api` while `leading` holds true; `monotonic` is its clock.
     pub fn new(api: A, leading: watch::Receiver<bool>, recorder: Recorder, monotonic: Monotonic) -> Self {
-        Self { api, leading, ledger: Mutex::default(), recorder, monotonic }
+        Self { api, leading, expectations: Mutex::default(), recorder, monotonic }
     }
 
     /// Writes of `owner` that the caches do not show yet.
     pub fn in_flight(&self, owner: &Owner, view: &impl View) -> InFlight {
         let now = (self.monotonic)();
-        self.ledger().in_flight(owner, view, now)
+        self.expectations().in_flight(owner, view, now)
     }
 
     /// Whether this replica leads.
@@ -61,9 +61,9 @@ impl<A: ApiServer> Executor<A> {
     }
 
     /// This replica begins to lead: nobody waits for the answers to its former writes any more.
-    pub fn doubt_expectations(&self) {
+    pub fn mark_writes_uncertain(&self) {
         let now = (self.monotonic)();
-        self.ledger().doubt_all(now);
+        self.expectations().mark_all_uncertain(now);
     }
 
     /// Answers lookups; those that fail stay unanswered and end the reconciliation.
@@ -113,7 +113,7 @@ impl<A: ApiServer> Executor<A> {
     async fn carry_out_step<'s>(&self, owner: &Owner, step: &'s Step) -> (&'s Action, Result<Option<String>, Outcome>) {
         let (row, key, verb) = subject(&step.action);
         if let Some(expected) = expected(&step.action) {
-            self.ledger().expect(owner, row, key.clone(), expected, (self.monotonic)());
+            self.expectations().expect(owner, row, key.clone(), expected, (self.monotonic)());
         }
         let mut leading = self.leading.clone();
         let lost = async move {
@@ -128,7 +128,7 @@ impl<A: ApiServer> Executor<A> {
         let outcome = match result {
             Ok(version) => {
                 let revision = version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0);
-                self.ledger().confirm(owner, row, &key, revision, (self.monotonic)());
+                self.expectations().confirm(owner, row, &key, revision, (self.monotonic)());
                 if let Some(event) = &step.then {
                     self.recorder.record(event.clone());
                 }
@@ -136,8 +136,8 @@ impl<A: ApiServer> Executor<A> {
             }
             Err(error) => {
                 match error {
-                    CallError::Refused(_) => self.ledger().refuse(owner, row, &key),
-                    CallError::NoAnswer(_) => self.ledger().doubt(owner, row, &key, (self.monotonic)()),
+                    CallError::Refused(_) => self.expectations().refuse(owner, row, &key),
+                    CallError::NoAnswer(_) => self.expectations().mark_uncertain(owner, row, &key, (self.monotonic)()),
                 }
                 match (verb, error.reason()) {
                     (FailedVerb::Delete, Some(Reason::NotFound)) => Ok(None),
@@ -160,8 +160,8 @@ impl<A: ApiServer> Executor<A> {
         (&step.action, outcome)
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn expectations(&self) -> MutexGuard<'_, Expectations> {
+        self.expectations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Monotonic time since the start.

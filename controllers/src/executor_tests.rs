@@ -165,7 +165,7 @@ async fn only_a_leader_acts() {
 async fn unanswered_writes_are_expected_and_refused_ones_are_not() {
     struct Blind;
     impl View for Blind {
-        fn seen(&self, _: &KindRow, _: &Key) -> Option<crate::ledger::Seen> {
+        fn seen(&self, _: &KindRow, _: &Key) -> Option<crate::expectations::Seen> {
             None
         }
         fn revision(&self, _: &KindRow) -> u64 {
@@ -182,6 +182,6 @@ async fn unanswered_writes_are_expected_and_refused_ones_are_not() {
     s.api.0.lock().expect("lock").refusal = Some(Box::new(|_| Some(CallError::NoAnswer("late".into()))));
     assert!(matches!(s.run(vec![create("b")]).await, Outcome::Failed(f) if f.reason.is_none()));
     assert!(s.executor.in_flight(&owner(), &Blind).created.contains(&Key::new("ns", "b")));
-    s.executor.doubt_expectations();
+    s.executor.mark_writes_uncertain();
     assert!(!s.executor.in_flight(&owner(), &Blind).is_empty(), "it may show up yet, whoever led meanwhile");
 }

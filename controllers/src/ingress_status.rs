@@ -118,7 +118,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
             let about = (&ingress::ROW, &ingress.metadata);
             let message =
                 format!("a port of the Ingress controller is taken by the service {service}; it goes on having it");
-            plan.act_and_say(action, EventDraft::new(COMPONENT, about, Severity::Warning, "PortTaken", message));
+            plan.act_with_event(action, EventDraft::new(COMPONENT, about, Severity::Warning, "PortTaken", message));
         }
         None => plan.act(action),
     }

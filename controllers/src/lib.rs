@@ -6,6 +6,7 @@ pub mod back_offs;
 pub mod certificates;
 pub mod cluster_role_aggregation;
 mod command;
+mod compat;
 pub mod control_planes;
 pub mod controller;
 pub mod cron_job;
@@ -14,16 +15,16 @@ pub mod deployment;
 pub mod disruption;
 pub mod endpoints;
 pub mod executor;
+pub mod expectations;
 pub mod garbage;
 pub mod informer;
 pub mod ingress_status;
 pub mod job;
-pub mod ledger;
 pub mod load_balancer;
 pub mod namespace;
 pub mod network_policies;
+pub mod node_ipam;
 pub mod node_lifecycle;
-pub mod node_ranges;
 pub mod object;
 pub mod ownership;
 pub mod plan;
@@ -49,3 +50,6 @@ pub mod ttl_after_finished;
 pub mod volumes;
 
 pub use command::main;
+
+#[doc(hidden)]
+pub use compat::root::*;

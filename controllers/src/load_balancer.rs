@@ -235,7 +235,7 @@ fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
     if before.is_empty() {
         let about = (&service::ROW, &service.metadata);
         let then = EventDraft::new(COMPONENT, about, Severity::Normal, "EnsuredLoadBalancer", "Ensured load balancer");
-        plan.act_and_say(action, then);
+        plan.act_with_event(action, then);
     } else {
         plan.act(action);
     }

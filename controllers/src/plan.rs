@@ -4,9 +4,9 @@ use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::KindRow;
-use kubus_proto::chance::HashMap;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::path::ResourcePath;
+use kubus_proto::rng::HashMap;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -328,7 +328,7 @@ impl Plan {
     }
 
     /// Adds an action and what is said when it is done.
-    pub fn act_and_say(&mut self, action: Action, then: EventDraft) {
+    pub fn act_with_event(&mut self, action: Action, then: EventDraft) {
         self.steps.push(Step { action, then: Some(then), otherwise: None });
     }
 

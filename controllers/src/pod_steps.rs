@@ -21,7 +21,7 @@ pub struct PodOwner<'a> {
 
 impl PodOwner<'_> {
     /// An event about the owner.
-    pub fn say(&self, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
+    pub fn new_event(&self, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
         EventDraft::new(self.component, (self.row, self.metadata), severity, reason, message)
     }
 
@@ -62,8 +62,8 @@ impl PodOwner<'_> {
     /// Makes this pod, which [`PodOwner::pod`] began and the owner finished.
     pub fn create_object(&self, name: String, object: Value) -> Step {
         Step {
-            then: Some(self.say(Severity::Normal, "SuccessfulCreate", format!("Created pod: {name}"))),
-            otherwise: Some(self.say(Severity::Warning, "FailedCreate", "Error creating: ")),
+            then: Some(self.new_event(Severity::Normal, "SuccessfulCreate", format!("Created pod: {name}"))),
+            otherwise: Some(self.new_event(Severity::Warning, "FailedCreate", "Error creating: ")),
             action: Action::Create {
                 row: &pod::ROW,
                 namespace: object::namespace(self.metadata).to_owned(),
@@ -77,8 +77,8 @@ impl PodOwner<'_> {
     pub fn delete(&self, pod: &Pod) -> Step {
         let name = object::name(&pod.metadata);
         Step {
-            then: Some(self.say(Severity::Normal, "SuccessfulDelete", format!("Deleted pod: {name}"))),
-            otherwise: Some(self.say(Severity::Warning, "FailedDelete", "Error deleting: ")),
+            then: Some(self.new_event(Severity::Normal, "SuccessfulDelete", format!("Deleted pod: {name}"))),
+            otherwise: Some(self.new_event(Severity::Warning, "FailedDelete", "Error deleting: ")),
             action: Action::Delete {
                 target: Target::any_version(&pod::ROW, &pod.metadata),
                 grace_seconds: None,

@@ -2,7 +2,7 @@
 //! It holds at most one entry for each object there is, which is its bound.
 
 use crate::object::Key;
-use kubus_proto::chance::{HashMap, HashSet};
+use kubus_proto::rng::{HashMap, HashSet};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 

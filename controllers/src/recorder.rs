@@ -5,8 +5,9 @@ use crate::object::timestamp;
 use crate::plan::{Action, EventDraft, Severity, Target};
 use jiff::Timestamp;
 use kubus_proto::Reason;
-use kubus_proto::chance::{self, HashMap};
+use kubus_proto::clock;
 use kubus_proto::kinds::event;
+use kubus_proto::rng::HashMap;
 use serde_json::json;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Recorder {
 pub async fn write_events<A: ApiServer>(api: Arc<A>, mut queue: mpsc::Receiver<EventDraft>) {
     let mut correlator = Correlator::default();
     while let Some(draft) = queue.recv().await {
-        let now = chance::now();
+        let now = clock::now();
         let action = correlator.decide(now, &draft);
         let mut result = api.write(&action).await;
         if matches!(action, Action::Patch { .. })

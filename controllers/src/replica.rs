@@ -27,24 +27,24 @@ pub enum ReplicaError {
     ElectionEnded,
 }
 
-/// Runs a replica on `bus` until `stop`. `hears_ends`: whether it judges nodes by connections that end too, and not only by
+/// Runs a replica on `bus` until `stop`. `uses_disconnects`: whether it judges nodes by connections that end too, and not only by
 /// their silence.
 pub async fn run(
     bus: &Bus,
     election: ElectionConfig,
     settings: Settings,
-    hears_ends: bool,
+    uses_disconnects: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
     let started = Instant::now();
     // Heard from the beginning, so that a standby already knows the nodes when it takes over.
     let heartbeats = heartbeat::subscribe(bus).await?;
-    let ends = if hears_ends { Some(heartbeat::ends(bus).await?) } else { None };
+    let disconnects = if uses_disconnects { Some(heartbeat::disconnects(bus).await?) } else { None };
     let caches = Arc::new(Caches::default());
     let election = election::start_after(bus, election, synced(caches.clone()));
     let (recorder, events) = Recorder::new();
     let clock = Arc::new(move || started.elapsed());
-    let api = BusApi::new(bus.while_holding(election.holding()));
+    let api = BusApi::new(bus.with_fencing_token(election.fencing_token()));
     let (informed, leading) = channel(false);
     let executor = Executor::new(api, leading.clone(), recorder, clock);
     let runtime = Runtime::new(caches.clone(), executor, leading, settings);
@@ -52,9 +52,9 @@ pub async fn run(
     tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
     let progress = watch::spawn_all(&mut tasks, bus, &caches, &runtime);
     tasks.spawn(election.inform(progress, informed));
-    tasks.spawn(runtime.clone().hear(heartbeats));
-    if let Some(ends) = ends {
-        tasks.spawn(runtime.clone().hear_ends(ends));
+    tasks.spawn(runtime.clone().receive_heartbeats(heartbeats));
+    if let Some(disconnects) = disconnects {
+        tasks.spawn(runtime.clone().receive_disconnects(disconnects));
     }
     tracing::info!(identity = bus.identity(), "controllers are up");
     let ended = tokio::select! {

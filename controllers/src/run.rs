@@ -1,7 +1,7 @@
 //! The controllers at work: informers and heartbeats make keys, workers turn keys into plans, the executor acts.
 
 use crate::api::ApiServer;
-use crate::autoscaler::pace::Looks;
+use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
 use crate::controller::{Controller, Observation};
 use crate::executor::{Executor, Outcome};
@@ -15,8 +15,9 @@ use crate::queue::WorkQueue;
 use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use futures::{Stream, StreamExt};
-use kubus_proto::chance::{self, HashMap};
+use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
+use kubus_proto::rng::{self, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,7 +30,7 @@ const LOOKUP_ROUNDS: usize = 4;
 /// How often readiness of the caches is looked at while the first listings run.
 pub(crate) const READY_CHECK: Duration = Duration::from_millis(20);
 /// When it is said in the log what is still missing.
-const READY_COMPLAINT: Duration = Duration::from_secs(5);
+const READY_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Lane {
     controller: &'static Controller,
@@ -45,7 +46,7 @@ pub struct Runtime<A> {
     heartbeats: Heartbeats,
     absences: Absences,
     back_offs: BackOffs,
-    looks: Looks,
+    looks: Recommendations,
     settings: Settings,
     lanes: Vec<Lane>,
     leading: watch::Receiver<bool>,
@@ -77,7 +78,7 @@ impl<A: ApiServer> Runtime<A> {
             heartbeats: Heartbeats::new(settings.node_grace),
             absences: Absences::default(),
             back_offs: BackOffs::default(),
-            looks: Looks::default(),
+            looks: Recommendations::default(),
             settings,
             lanes: CONTROLLERS.iter().map(lane).collect(),
             leading,
@@ -115,11 +116,11 @@ impl<A: ApiServer> Runtime<A> {
 
     async fn await_caches(&self) {
         let started = Instant::now();
-        let mut complaints = 0;
+        let mut warnings = 0;
         while !self.caches.are_ready() {
             tokio::time::sleep(READY_CHECK).await;
-            if started.elapsed() > READY_COMPLAINT * (complaints + 1) {
-                complaints += 1;
+            if started.elapsed() > READY_WARNING_INTERVAL * (warnings + 1) {
+                warnings += 1;
                 tracing::warn!(missing = ?self.caches.missing(), "waiting for first listings");
             }
         }
@@ -129,7 +130,7 @@ impl<A: ApiServer> Runtime<A> {
     /// A new leader knows nothing of what the last one had in mind: it looks at everything once.
     fn begin(&self) {
         tracing::info!("leading");
-        self.executor.doubt_expectations();
+        self.executor.mark_writes_uncertain();
         self.looks.clear();
         self.heartbeats.begin(self.executor.monotonic());
         for lane in &self.lanes {
@@ -170,24 +171,24 @@ impl<A: ApiServer> Runtime<A> {
     }
 
     /// Takes in heartbeats until the stream ends.
-    pub async fn hear(self: Arc<Self>, mut heartbeats: impl Stream<Item = Heartbeat> + Unpin) {
+    pub async fn receive_heartbeats(self: Arc<Self>, mut heartbeats: impl Stream<Item = Heartbeat> + Unpin) {
         while let Some(heartbeat) = heartbeats.next().await {
             let node = heartbeat.node.clone();
-            if self.heartbeats.hear(heartbeat, self.executor.monotonic()) {
-                self.judge(&node);
+            if self.heartbeats.record(heartbeat, self.executor.monotonic()) {
+                self.enqueue_node(&node);
             }
         }
     }
 
     /// Takes in names of nodes whose agents have hung up until the stream ends.
-    pub async fn hear_ends(self: Arc<Self>, mut ends: impl Stream<Item = String> + Unpin) {
-        while let Some(node) = ends.next().await {
+    pub async fn receive_disconnects(self: Arc<Self>, mut disconnects: impl Stream<Item = String> + Unpin) {
+        while let Some(node) = disconnects.next().await {
             self.heartbeats.end(&node);
-            self.judge(&node);
+            self.enqueue_node(&node);
         }
     }
 
-    fn judge(&self, node: &str) {
+    fn enqueue_node(&self, node: &str) {
         let lane = self.lanes.iter().find(|l| l.controller.name == node_lifecycle::CONTROLLER.name);
         if let Some(lane) = lane.filter(|_| self.is_acting()) {
             lock(&lane.queue).add(Key::new("", node));
@@ -231,12 +232,12 @@ impl<A: ApiServer> Runtime<A> {
         let owner = (lane.controller.name, key.clone());
         let failure = lock(&lane.failures).get(key).cloned();
         let in_flight = self.executor.in_flight(&owner, self.caches.as_ref());
-        let seed = chance::random();
+        let seed = rng::random();
         let mut live = Live::default();
         for _ in 0..LOOKUP_ROUNDS {
             let monotonic = self.executor.monotonic();
             let observation = Observation {
-                now: Now { wall: chance::now(), monotonic },
+                now: Now { wall: clock::now(), monotonic },
                 caches: &self.caches,
                 in_flight: &in_flight,
                 live: &live,

@@ -1,7 +1,7 @@
 //! What can be set by flags, with Kubernetes' defaults where nothing speaks against them.
 
 use crate::certificates::signer::Signer;
-use crate::node_ranges::PodRanges;
+use crate::node_ipam::PodCidrs;
 use ipnet::Ipv4Net;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct Settings {
     /// Signs certificates; none where this replica has no key of the authority.
     pub signer: Option<Arc<Signer>>,
     /// Where the addresses of nodes' pods come from; none where pods have those of the engine's network.
-    pub pod_ranges: Option<PodRanges>,
+    pub pod_ranges: Option<PodCidrs>,
     /// Addresses for services of type LoadBalancer; empty to give them those of the nodes.
     pub load_balancer_pool: Vec<Ipv4Net>,
     /// Port of the control planes' gateways; none where each node knows by itself what the Service `kubernetes` leads to.

@@ -1,7 +1,7 @@
 //! For tests: an API server in memory, caches that lag behind it, and controllers stepped one plan at a time.
 
 use crate::api::{ApiServer, CallError};
-use crate::autoscaler::pace::Looks;
+use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
 use crate::controller::{Controller, Observation};
 use crate::daemon_set::placement::node_of;
@@ -19,8 +19,8 @@ use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use jiff::Timestamp;
 use kube::runtime::watcher::Event;
-use kubus_proto::chance::HashMap;
 use kubus_proto::kinds::{KIND_TABLE, custom, custom_resource_definition};
+use kubus_proto::rng::HashMap;
 use kubus_proto::{ApiError, KindRow, Reason};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -322,7 +322,7 @@ pub struct Simulation {
     events: mpsc::Receiver<crate::plan::EventDraft>,
     absences: Absences,
     back_offs: BackOffs,
-    looks: Looks,
+    looks: Recommendations,
     /// Kept so that the election does not end.
     _leading: watch::Sender<bool>,
     seed: u64,
@@ -354,7 +354,7 @@ impl Simulation {
             events,
             absences: Absences::default(),
             back_offs: BackOffs::default(),
-            looks: Looks::default(),
+            looks: Recommendations::default(),
             _leading: leading,
             seed: 1,
         }

@@ -3,7 +3,7 @@
 use crate::controller::Controller;
 use crate::{
     autoscaler, certificates, cluster_role_aggregation, control_planes, cron_job, daemon_set, deployment, disruption,
-    endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_lifecycle, node_ranges,
+    endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam, node_lifecycle,
     pod_gc, replicas, root_ca, service_account, stateful_set, taint_eviction, token_secrets, ttl_after_finished,
     volumes,
 };
@@ -43,7 +43,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &cluster_role_aggregation::CONTROLLER,
     &certificates::CONTROLLER,
     &node_lifecycle::CONTROLLER,
-    &node_ranges::CONTROLLER,
+    &node_ipam::CONTROLLER,
     &taint_eviction::CONTROLLER,
     &pod_gc::CONTROLLER,
 ];
@@ -51,11 +51,11 @@ pub static CONTROLLERS: &[&Controller] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::autoscaler::pace::Looks;
+    use crate::autoscaler::behavior::Recommendations;
     use crate::back_offs::BackOffs;
     use crate::controller::Observation;
+    use crate::expectations::InFlight;
     use crate::informer::{Caches, is_followed};
-    use crate::ledger::InFlight;
     use crate::node_lifecycle::heartbeats::Heartbeats;
     use crate::object::Key;
     use crate::plan::{Live, Now};
@@ -83,7 +83,7 @@ mod tests {
                 heartbeats: &Heartbeats::default(),
                 absences: &Absences::default(),
                 back_offs: &BackOffs::default(),
-                looks: &Looks::default(),
+                looks: &Recommendations::default(),
                 settings: &Settings::default(),
                 seed: 0,
             };

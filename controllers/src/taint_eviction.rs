@@ -121,7 +121,7 @@ pub fn plan(now: Now, pod: &Pod, node: &Node) -> Plan {
     let event =
         EventDraft::new(COMPONENT, (&pod::ROW, &pod.metadata), Severity::Normal, "TaintManagerEviction", message);
     let target = Target::any_version(&pod::ROW, &pod.metadata);
-    plan.act_and_say(Action::Delete { target, grace_seconds: None, propagation: None }, event);
+    plan.act_with_event(Action::Delete { target, grace_seconds: None, propagation: None }, event);
     plan
 }
 

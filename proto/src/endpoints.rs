@@ -53,7 +53,7 @@ impl<Address: FromStr + Ord> Endpoints<Address> {
 
     /// The ready endpoints or, if there are none, the terminating ones that still serve.
     /// <https://kubernetes.io/docs/reference/networking/virtual-ips/#traffic-to-terminating-endpoints>
-    pub fn answering(self) -> Vec<(Address, u16)> {
+    pub fn serving(self) -> Vec<(Address, u16)> {
         if self.ready.is_empty() { self.ending } else { self.ready }
     }
 }
@@ -96,7 +96,7 @@ mod tests {
             (json!([unready, gone]), vec![]),
         ] {
             let slice = slice("IPv4", endpoints);
-            let found = Endpoints::<Ipv4Addr>::find(&[&slice], None, None, |_| true).answering();
+            let found = Endpoints::<Ipv4Addr>::find(&[&slice], None, None, |_| true).serving();
             let expected: Vec<_> = expected.into_iter().map(|a| (a.parse().expect("address"), 8080)).collect();
             assert_eq!(found, expected);
         }

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+#[doc(hidden)]
+pub use crate::compat::join::*;
+
 /// A host with a join token posts a [`JoinRequest`] here.
 pub const JOIN_PATH: &str = "/kubus/join";
 /// Raft membership: `PUT` and `DELETE` of `/kubus/members/<id>`.
@@ -44,7 +47,7 @@ pub struct JoiningNode {
 
 /// What the host needs for those roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JoinAnswer {
+pub struct JoinResponse {
     /// The addresses of all control plane hosts by id, including a new one.
     pub control_planes: BTreeMap<u64, IpAddr>,
     /// Id of the new control plane.

@@ -2,9 +2,10 @@
 //! errors. No I/O.
 
 pub mod binding;
-pub mod chance;
 pub mod chunk;
+pub mod clock;
 pub mod codec;
+mod compat;
 pub mod convert;
 pub mod credentials;
 pub mod defaulting;
@@ -34,6 +35,7 @@ pub mod policy_rule;
 pub mod proxy;
 pub mod quantity;
 pub mod request;
+pub mod rng;
 pub mod selector;
 pub mod server_status;
 pub mod static_pod;
@@ -54,3 +56,6 @@ pub use status::{ApiError, Reason};
 
 /// What `version` and nodes report: the Kubernetes API level and Kubus' own version.
 pub const VERSION: &str = concat!("v1.36.0+kubus.", env!("CARGO_PKG_VERSION"));
+
+#[doc(hidden)]
+pub use compat::root::*;

@@ -92,13 +92,13 @@ impl Rules {
         let own = policy.metadata.namespace.as_deref().unwrap_or_default();
         let mut rules = Self::default();
         for rule in spec.ingress.iter().flatten() {
-            let others = others(rule.from.as_deref().unwrap_or_default(), own, pods, namespaces);
-            if let Some(from) = peers(others) {
+            let peer_cidrs = peer_cidrs(rule.from.as_deref().unwrap_or_default(), own, pods, namespaces);
+            if let Some(from) = peers(peer_cidrs) {
                 rules.ingress.push(NetworkPolicyIngressRule { from, ports: rule.ports.clone() });
             }
         }
         for rule in spec.egress.iter().flatten() {
-            let others = others(rule.to.as_deref().unwrap_or_default(), own, pods, namespaces);
+            let peer_cidrs = peer_cidrs(rule.to.as_deref().unwrap_or_default(), own, pods, namespaces);
             let (named, numbered): (Vec<_>, Vec<_>) = rule
                 .ports
                 .iter()
@@ -107,9 +107,9 @@ impl Rules {
                 .partition(|port| matches!(port.port, Some(IntOrString::String(_))));
             if named.is_empty() || !numbered.is_empty() {
                 let ports = Some(numbered).filter(|ports| !ports.is_empty());
-                rules.egress.extend(peers(others.clone()).map(|to| NetworkPolicyEgressRule { to, ports }));
+                rules.egress.extend(peers(peer_cidrs.clone()).map(|to| NetworkPolicyEgressRule { to, ports }));
             }
-            rules.egress.extend(named.iter().flat_map(|port| by_number(port, others.as_deref(), pods)));
+            rules.egress.extend(named.iter().flat_map(|port| by_number(port, peer_cidrs.as_deref(), pods)));
         }
         rules
     }
@@ -129,48 +129,48 @@ pub fn concerns(policy: &NetworkPolicy, pod: &Member, namespaces: &Namespaces) -
     let is_named = |port: &NetworkPolicyPort| matches!(port.port, Some(IntOrString::String(_)));
     let from = spec.ingress.iter().flatten().flat_map(|rule| rule.from.iter().flatten());
     let to = spec.egress.iter().flatten().flat_map(|rule| rule.to.iter().flatten());
-    from.chain(to).any(|peer| is_meant(peer, own, pod, namespaces))
+    from.chain(to).any(|peer| is_selected(peer, own, pod, namespaces))
         || spec.egress.iter().flatten().any(|rule| rule.ports.iter().flatten().any(is_named))
 }
 
 /// The non-overlapping CIDRs that `peers` match; `None` if the empty list allows all.
-fn others(peers: &[NetworkPolicyPeer], own: &str, pods: &[Member], namespaces: &Namespaces) -> Option<Vec<IpNet>> {
+fn peer_cidrs(peers: &[NetworkPolicyPeer], own: &str, pods: &[Member], namespaces: &Namespaces) -> Option<Vec<IpNet>> {
     let mut ranges = Vec::new();
     for peer in peers {
-        let meant = pods.iter().filter(|pod| is_meant(peer, own, pod, namespaces));
-        ranges.extend(meant.flat_map(Member::addresses).map(IpNet::from));
+        let selected = pods.iter().filter(|pod| is_selected(peer, own, pod, namespaces));
+        ranges.extend(selected.flat_map(Member::addresses).map(IpNet::from));
         ranges.extend(peer.ip_block.iter().flat_map(block_ranges));
     }
     (!peers.is_empty()).then(|| IpNet::aggregate(&ranges))
 }
 
 /// Converts CIDRs to peers. Returns `None` if there are no CIDRs, because an empty peer list would allow all.
-fn peers(others: Option<Vec<IpNet>>) -> Option<Option<Vec<NetworkPolicyPeer>>> {
-    let Some(ranges) = others else { return Some(None) };
+fn peers(peer_cidrs: Option<Vec<IpNet>>) -> Option<Option<Vec<NetworkPolicyPeer>>> {
+    let Some(ranges) = peer_cidrs else { return Some(None) };
     let block = |range: IpNet| IPBlock { cidr: range.to_string(), except: None };
     let peer = |range| NetworkPolicyPeer { ip_block: Some(block(range)), ..NetworkPolicyPeer::default() };
     (!ranges.is_empty()).then(|| Some(ranges.into_iter().map(peer).collect()))
 }
 
 /// Resolves a named port into one rule for each number that it has in the destination pods.
-fn by_number(port: &NetworkPolicyPort, others: Option<&[IpNet]>, pods: &[Member]) -> Vec<NetworkPolicyEgressRule> {
+fn by_number(port: &NetworkPolicyPort, peer_cidrs: Option<&[IpNet]>, pods: &[Member]) -> Vec<NetworkPolicyEgressRule> {
     let Some(IntOrString::String(name)) = &port.port else { return Vec::new() };
-    let mut places: BTreeMap<u16, Vec<IpNet>> = BTreeMap::new();
+    let mut by_port: BTreeMap<u16, Vec<IpNet>> = BTreeMap::new();
     for pod in pods {
         let Some(number) = pod.port(name, &protocol(port.protocol.as_deref())) else { continue };
-        let is_meant =
-            |address: &IpAddr| others.is_none_or(|ranges| ranges.iter().any(|range| range.contains(address)));
-        let meant = pod.addresses().filter(is_meant).map(IpNet::from);
-        places.entry(number).or_default().extend(meant);
+        let is_selected =
+            |address: &IpAddr| peer_cidrs.is_none_or(|ranges| ranges.iter().any(|range| range.contains(address)));
+        let selected = pod.addresses().filter(is_selected).map(IpNet::from);
+        by_port.entry(number).or_default().extend(selected);
     }
     let rule = |(number, ranges): (u16, Vec<IpNet>)| {
         let port = NetworkPolicyPort { port: Some(IntOrString::Int(number.into())), ..port.clone() };
         Some(NetworkPolicyEgressRule { to: peers(Some(IpNet::aggregate(&ranges)))?, ports: Some(vec![port]) })
     };
-    places.into_iter().filter_map(rule).collect()
+    by_port.into_iter().filter_map(rule).collect()
 }
 
-fn is_meant(peer: &NetworkPolicyPeer, own: &str, pod: &Member, namespaces: &Namespaces) -> bool {
+fn is_selected(peer: &NetworkPolicyPeer, own: &str, pod: &Member, namespaces: &Namespaces) -> bool {
     let fits = |selector, labels| Selector::from_label_selector(selector).is_ok_and(|s| s.matches(labels));
     let is_there = match &peer.namespace_selector {
         Some(selector) => namespaces.get(&pod.namespace).is_some_and(|labels| fits(selector, labels)),

@@ -5,6 +5,9 @@ use crate::user::OnBehalf;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::request::*;
+
 /// HTTP method of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -51,7 +54,7 @@ pub const CHUNK_BYTES: usize = 512 * 1024;
 /// Ties a write to a Lease: the API server rejects the write if the Lease has another holder.
 /// <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
+pub struct FencingToken {
     /// Name of the Lease in `kube-system`.
     pub lease: String,
     /// The expected holder identity.
@@ -90,7 +93,7 @@ pub struct ApiRequest {
     pub on_behalf: Option<OnBehalf>,
     /// The fencing token of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holding: Option<Holding>,
+    pub holding: Option<FencingToken>,
     /// Paths of duplicate fields in the client's original body, which decoding has merged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub duplicate_fields: Vec<String>,
@@ -103,7 +106,7 @@ impl ApiRequest {
     /// A request with a fresh id and no body.
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         Self {
-            id: crate::chance::uuid(),
+            id: crate::rng::uuid(),
             method,
             path: path.into(),
             query: String::new(),
@@ -141,7 +144,7 @@ impl ApiRequest {
             #[serde(default)]
             on_behalf: Option<OnBehalf>,
             #[serde(default)]
-            holding: Option<Holding>,
+            holding: Option<FencingToken>,
             #[serde(default)]
             duplicate_fields: Vec<String>,
             #[serde(borrow, default, with = "serde_bytes")]

@@ -5,12 +5,15 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use sha2::{Digest, Sha256};
 
+#[doc(hidden)]
+pub use crate::compat::storage::*;
+
 /// The legacy annotation for the class of a claim or volume. It overrides `storageClassName`.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 /// The provisioner of volumes on a node's local disk.
 pub const LOCAL_PROVISIONER: &str = "kubus.io/local-path";
 /// The node annotation with the parent directory of its local volumes.
-pub const LOCAL_FOLDER: &str = "kubus.io/local-volumes";
+pub const LOCAL_DIRECTORY: &str = "kubus.io/local-volumes";
 /// The finalizer that keeps a local volume until its node has removed the directory.
 pub const LOCAL_FINALIZER: &str = "kubus.io/local-volume";
 /// The finalizer that keeps a volume while it is bound to a claim.

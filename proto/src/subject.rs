@@ -15,6 +15,9 @@
 //! | `kubus.node.<node>.open` | API servers | that node |
 //! | `kubus.stream.<node>.<identity>.<session>.up`, `.down` | client, node | node, client |
 
+#[doc(hidden)]
+pub use crate::compat::subject::*;
+
 /// The queue group of all API servers.
 pub const APISERVER_QUEUE: &str = "apiserver";
 /// Bookmarks of all resources, published by the leader.
@@ -132,7 +135,7 @@ pub fn heartbeat(node: &str) -> String {
 pub const HEARTBEATS: &str = "kubus.hb.*";
 
 /// The subject on which NATS servers report client disconnects.
-pub const ENDED: &str = "kubus.ended";
+pub const DISCONNECTS: &str = "kubus.ended";
 
 /// The subject of `node`'s usage reports.
 pub fn usage(node: &str) -> String {
@@ -166,12 +169,12 @@ pub fn stream_down(node: &str, identity: &str, session: &str) -> String {
 }
 
 /// The subject of requests for the metrics of `identity`.
-pub fn metrics_question(identity: &str) -> String {
+pub fn metrics_request(identity: &str) -> String {
     format!("kubus.metrics.{}.ask", token(identity))
 }
 
 /// The subject on which `identity` publishes its metrics.
-pub fn metrics_answer(identity: &str) -> String {
+pub fn metrics_response(identity: &str) -> String {
     format!("kubus.metrics.{}.answer", token(identity))
 }
 

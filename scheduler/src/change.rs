@@ -1,6 +1,6 @@
 //! Changes of one kind of object, as its watch tells them, and what a fresh listing no longer shows.
 
-use kubus_proto::chance::HashSet;
+use kubus_proto::rng::HashSet;
 use std::sync::Arc;
 
 /// A change. `K` identifies an object, `T` is one.

@@ -1,7 +1,7 @@
 //! Which claims the pods that have a node use: some are for one pod at a time.
 
 use crate::pod::PodInfo;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 
 /// How many pods use a claim, by `namespace/name`. Pods without claims take no room here.
 #[derive(Clone, Debug, Default)]

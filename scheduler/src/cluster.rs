@@ -12,9 +12,12 @@ use kube::core::{ApiResource, DynamicObject};
 use kubus_client::election::LEASE_LOST;
 use kubus_client::{Bus, BusError};
 use kubus_proto::binding::{BindingBatch, BindingResults};
-use kubus_proto::chance;
-use kubus_proto::request::Holding;
+use kubus_proto::clock;
+use kubus_proto::request::FencingToken;
 use serde_json::json;
+
+#[doc(hidden)]
+pub use crate::compat::cluster::*;
 
 /// How often a condition is written against a pod that changes meanwhile.
 const CONDITION_ATTEMPTS: usize = 3;
@@ -46,8 +49,8 @@ pub struct BusCluster {
 
 impl BusCluster {
     /// Over a connection. Only events are written without `holding`.
-    pub fn new(bus: &Bus, holding: Holding) -> Self {
-        let (events, bus) = (bus.kube(), bus.while_holding(holding));
+    pub fn new(bus: &Bus, holding: FencingToken) -> Self {
+        let (events, bus) = (bus.kube(), bus.with_fencing_token(holding));
         Self { client: bus.kube(), bus, events }
     }
 }
@@ -103,7 +106,7 @@ impl Cluster for BusCluster {
             "status": "True",
             "reason": PREEMPTED_REASON,
             "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
-            "lastTransitionTime": chance::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+            "lastTransitionTime": clock::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         });
         let patch = json!({"metadata": {"uid": &*victim.uid}, "status": {"conditions": [condition]}});
         let preconditions = Preconditions { uid: Some(victim.uid.to_string()), resource_version: None };
@@ -165,23 +168,23 @@ impl Cluster for BusCluster {
 
 /// What is said about decisions, beside the bindings themselves.
 #[derive(Clone, Debug)]
-pub enum Note {
+pub enum Report {
     /// In the pod's status.
     Condition(ConditionWrite),
     /// As an event.
     Event(Box<EventWrite>),
 }
 
-impl Note {
+impl Report {
     /// Writes it.
     pub async fn write(self, cluster: &impl Cluster) -> Result<(), kube::Error> {
         match self {
-            Note::Condition(write) => {
+            Report::Condition(write) => {
                 let Refusal { reason, message } = &write.refusal;
                 tracing::debug!(pod = write.name, reason, message, "pod cannot run");
                 cluster.write_condition(write).await
             }
-            Note::Event(write) => cluster.write_event(*write).await,
+            Report::Event(write) => cluster.write_event(*write).await,
         }
     }
 }

@@ -41,7 +41,7 @@ impl ClusterEvent<'_> {
     }
 
     /// Whether nodes are in other places than before.
-    pub fn moves_places(&self) -> bool {
+    pub fn changes_topology(&self) -> bool {
         match self {
             ClusterEvent::NodeAdded(_) | ClusterEvent::NodeRemoved => true,
             ClusterEvent::NodeUpdated { before, after } => before.labels != after.spec.labels,

@@ -33,7 +33,7 @@ async fn run() -> anyhow::Result<()> {
     let credentials = Credentials::load(&arguments.credentials)?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
-    let mut told_to_end = pin!(async {
+    let mut shutdown = pin!(async {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
@@ -41,10 +41,10 @@ async fn run() -> anyhow::Result<()> {
     });
     let bus = tokio::select! {
         bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
-        () = &mut told_to_end => return Ok(()),
+        () = &mut shutdown => return Ok(()),
     };
     tracing::info!(identity = bus.identity(), version = kubus_proto::VERSION, "on the bus");
-    kubus_client::metrics::tell(&bus);
+    kubus_client::metrics::spawn_server(&bus);
     let election = ElectionConfig::new(LEASE, bus.identity());
-    replica::run(&bus, election, profiles, told_to_end).await.context("the scheduler cannot go on")
+    replica::run(&bus, election, profiles, shutdown).await.context("the scheduler cannot go on")
 }

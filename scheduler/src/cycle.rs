@@ -2,8 +2,8 @@
 
 use crate::fit_error::FitError;
 use crate::node::NodeInfo;
-use crate::plugins::{Case, NODE_AFFINITY, PLUGINS, Prepared, Rejection, VolumeStep};
-use crate::preemption::Trial;
+use crate::plugins::{CycleContext, CycleState, NODE_AFFINITY, PLUGINS, Rejection, VolumeStep};
+use crate::preemption::DryRun;
 use std::sync::Arc;
 
 /// With fewer nodes than this every node is looked at.
@@ -40,12 +40,12 @@ pub fn enough_feasible(nodes: usize) -> usize {
 
 /// Chooses a node for a pod. The search begins at node number `start` (any number) so that in large clusters, where it
 /// ends early, the nodes take turns. Equally good nodes are drawn from by `seed`.
-pub fn schedule(case: &Case<'_>, start: usize, seed: u64) -> Result<Placement, FitError> {
-    let Case { pod, snapshot, .. } = *case;
+pub fn schedule(context: &CycleContext<'_>, start: usize, seed: u64) -> Result<Placement, FitError> {
+    let CycleContext { pod, snapshot, .. } = *context;
     let nodes = snapshot.nodes();
     let mut error = FitError { nodes: nodes.len(), ..FitError::default() };
-    let mut prepared = match Prepared::new(case) {
-        Ok(prepared) => prepared,
+    let mut state = match CycleState::new(context) {
+        Ok(state) => state,
         Err((plugin, rejection)) => {
             error.plugins.insert(plugin);
             error.reasons = rejection.into_reasons().map(|reason| (reason, nodes.len())).collect();
@@ -57,14 +57,14 @@ pub fn schedule(case: &Case<'_>, start: usize, seed: u64) -> Result<Placement, F
     let mut examined = 0;
     // The node that others have left for the pod, if there is room by now.
     let kept = snapshot.nominations().node_of(&pod.uid).and_then(|name| snapshot.node(name));
-    if let Some(node) = kept.filter(|node| fits(case, &mut prepared, node).is_ok()) {
+    if let Some(node) = kept.filter(|node| fits(context, &mut state, node).is_ok()) {
         feasible.push(node.position);
         examined = 1;
     } else if let Some(names) = pod.rules.affinity.limited_to() {
         let known: Vec<usize> = names.iter().filter_map(|name| snapshot.position(name)).collect();
         examined = known.len();
         for position in known {
-            match fits(case, &mut prepared, &nodes[position]) {
+            match fits(context, &mut state, &nodes[position]) {
                 Ok(()) => feasible.push(position),
                 Err((plugin, rejection)) => error.refuse(position, plugin, rejection),
             }
@@ -80,7 +80,7 @@ pub fn schedule(case: &Case<'_>, start: usize, seed: u64) -> Result<Placement, F
         let start = start % nodes.len().max(1);
         for position in (start..nodes.len()).chain(0..start) {
             examined += 1;
-            match fits(case, &mut prepared, &nodes[position]) {
+            match fits(context, &mut state, &nodes[position]) {
                 Ok(()) => feasible.push(position),
                 Err((plugin, rejection)) => error.refuse(position, plugin, rejection),
             }
@@ -89,39 +89,39 @@ pub fn schedule(case: &Case<'_>, start: usize, seed: u64) -> Result<Placement, F
             }
         }
     }
-    let position = best(case, &feasible, seed).ok_or(error)?;
+    let position = best(context, &feasible, seed).ok_or(error)?;
     let node = &nodes[position];
-    let volumes = prepared.volume_steps(node);
+    let volumes = state.volume_steps(node);
     Ok(Placement { node: node.spec.name.clone(), examined, feasible: feasible.len(), volumes })
 }
 
 /// Whether the pod may go to a node as it is, and as it will be with the pods that it is kept for. They may not want it
 /// beside them: let in, it would have to be evicted like those that left for them, and so would the next one.
-fn fits(case: &Case<'_>, prepared: &mut Prepared, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
-    prepared.filter(case, node)?;
-    let guests: Vec<_> = case.snapshot.nominations().against(&node.spec.name, case.pod).collect();
-    if guests.is_empty() {
+fn fits(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
+    state.filter(context, node)?;
+    let nominees: Vec<_> = context.snapshot.nominations().against(&node.spec.name, context.pod).collect();
+    if nominees.is_empty() {
         return Ok(());
     }
-    let mut trial = Trial { case, prepared, node: node.clone() };
-    guests.iter().for_each(|guest| trial.add(guest));
-    let outcome = trial.prepared.filter(case, &trial.node);
+    let mut dry_run = DryRun { context, state, node: node.clone() };
+    nominees.iter().for_each(|nominee| dry_run.add(nominee));
+    let outcome = dry_run.state.filter(context, &dry_run.node);
     // What was prepared is used for the next node.
-    guests.iter().for_each(|guest| trial.remove(guest));
+    nominees.iter().for_each(|nominee| dry_run.remove(nominee));
     outcome
 }
 
 /// The highest total of weighted scores; among equals one drawn by `seed`.
-fn best(case: &Case<'_>, feasible: &[usize], seed: u64) -> Option<usize> {
+fn best(context: &CycleContext<'_>, feasible: &[usize], seed: u64) -> Option<usize> {
     if feasible.len() < 2 {
         return feasible.first().copied();
     }
     let mut totals = vec![0i64; feasible.len()];
     let mut scores = vec![0i64; feasible.len()];
     for (position, plugin) in PLUGINS.iter().enumerate() {
-        let weight = case.profile.weight(position);
+        let weight = context.profile.weight(position);
         if let Some(score) = plugin.score.filter(|_| weight != 0)
-            && (score.score)(case, feasible, &mut scores)
+            && (score.score)(context, feasible, &mut scores)
         {
             totals.iter_mut().zip(&scores).for_each(|(total, s)| *total += s * weight);
         }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     fn schedule(snapshot: &Snapshot, pod: &PodInfo, start: usize, seed: u64) -> Result<Placement, FitError> {
-        super::schedule(&Case { pod, snapshot, profile: &Profile::default() }, start, seed)
+        super::schedule(&CycleContext { pod, snapshot, profile: &Profile::default() }, start, seed)
     }
 
     fn node_of(snapshot: &Snapshot, pod: PodFixture) -> String {
@@ -253,7 +253,7 @@ mod tests {
         let (wants, mut profile) =
             (pod("p").cpu("1").request("memory", "4Gi").selector("disk", "ssd").info(), Profile::default());
         let node = |profile: &Profile, pod| {
-            super::schedule(&Case { pod, snapshot: &snapshot, profile }, 0, 1).expect("fits").node.to_string()
+            super::schedule(&CycleContext { pod, snapshot: &snapshot, profile }, 0, 1).expect("fits").node.to_string()
         };
         assert_eq!(node(&profile, &wants), "n2");
         profile.set_filter(NODE_AFFINITY, false);

@@ -1,17 +1,17 @@
 //! Carries out what the scheduler decides: takes in changes, sends bindings while this replica leads, writes notes.
 
-use crate::cluster::{Cluster, Note};
+use crate::cluster::{Cluster, Report};
 use crate::condition::ConditionWrite;
+use crate::object_cache::CacheChange;
 use crate::plugins::VolumeStep;
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::recorder::{EventKind, EventWrite, Recorder, reference};
 use crate::scheduler::{Decision, NodeChange, Outcome, PodChange, Scheduler};
-use crate::surroundings::SurroundingChange;
 use futures::StreamExt;
 use kubus_client::BusError;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
-use kubus_proto::{ApiError, Reason, chance};
+use kubus_proto::{ApiError, Reason, clock, rng};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -27,11 +27,11 @@ const INPUTS_PER_TURN: usize = 1_024;
 /// How many batches of bindings may be on the way.
 const BATCHES_IN_FLIGHT: usize = 4;
 /// How many notes may wait to be written; what comes then is dropped, since scheduling must not wait for it.
-const NOTE_LIMIT: usize = 8_192;
+const REPORT_LIMIT: usize = 8_192;
 /// How many evictions and volumes are seen to at once.
-const ERRANDS_IN_FLIGHT: usize = 64;
+const PREPARATIONS_IN_FLIGHT: usize = 64;
 /// How many notes are written at once.
-const NOTES_IN_FLIGHT: usize = 16;
+const REPORTS_IN_FLIGHT: usize = 16;
 
 const _: () = assert!(DECISIONS_PER_TURN <= BATCH_LIMIT);
 
@@ -43,7 +43,7 @@ pub enum Input {
     /// Of a node.
     Node(NodeChange),
     /// Of what is beside them.
-    Surroundings(SurroundingChange),
+    Surroundings(CacheChange),
 }
 
 /// The executor cannot go on.
@@ -60,7 +60,7 @@ pub enum ExecutorError {
 type Binding = (Arc<PodInfo>, Arc<str>);
 
 /// Something done for a pod before it can be bound, with its end.
-enum Errand {
+enum Preparation {
     /// Others were told to go; which of them were is said.
     Evicted { pod: Arc<PodInfo>, node: Arc<str>, victims: Vec<(Arc<PodInfo>, bool)> },
     /// Its volumes were seen to, or could not be.
@@ -75,11 +75,11 @@ pub struct Executor<C> {
     inputs: mpsc::Receiver<Input>,
     leader: watch::Receiver<bool>,
     leading: bool,
-    notes: mpsc::Sender<Note>,
-    notes_dropped: u64,
+    reports: mpsc::Sender<Report>,
+    reports_dropped: u64,
     batches: JoinSet<(Vec<Binding>, Vec<Outcome>)>,
-    errands: JoinSet<Errand>,
-    errand_permits: Arc<Semaphore>,
+    preparations: JoinSet<Preparation>,
+    preparation_permits: Arc<Semaphore>,
     begin: Instant,
 }
 
@@ -93,8 +93,8 @@ impl<C: Cluster> Executor<C> {
         inputs: mpsc::Receiver<Input>,
         leader: watch::Receiver<bool>,
     ) -> Self {
-        let (notes, waiting) = mpsc::channel(NOTE_LIMIT);
-        tokio::spawn(write_notes(cluster.clone(), waiting));
+        let (reports, waiting) = mpsc::channel(REPORT_LIMIT);
+        tokio::spawn(write_reports(cluster.clone(), waiting));
         Self {
             cluster,
             scheduler: Scheduler::new(profiles),
@@ -102,11 +102,11 @@ impl<C: Cluster> Executor<C> {
             inputs,
             leader,
             leading: false,
-            notes,
-            notes_dropped: 0,
+            reports,
+            reports_dropped: 0,
             batches: JoinSet::new(),
-            errands: JoinSet::new(),
-            errand_permits: Arc::new(Semaphore::new(ERRANDS_IN_FLIGHT)),
+            preparations: JoinSet::new(),
+            preparation_permits: Arc::new(Semaphore::new(PREPARATIONS_IN_FLIGHT)),
             begin: Instant::now(),
         }
     }
@@ -116,7 +116,7 @@ impl<C: Cluster> Executor<C> {
         loop {
             self.check_leadership();
             if self.leading && self.batches.len() < BATCHES_IN_FLIGHT && self.decide() {
-                self.take_in_what_waits();
+                self.apply_pending();
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -125,13 +125,13 @@ impl<C: Cluster> Executor<C> {
                 biased;
                 changed = self.leader.changed() => changed.map_err(|_| ExecutorError::ElectionEnded)?,
                 Some(joined) = self.batches.join_next() => self.settle(joined),
-                Some(joined) = self.errands.join_next() => match joined {
-                    Ok(errand) => self.end(errand),
+                Some(joined) = self.preparations.join_next() => match joined {
+                    Ok(preparation) => self.end(preparation),
                     Err(error) => tracing::error!(%error, "an errand was lost"),
                 },
                 input = self.inputs.recv() => {
-                    self.take_in(input.ok_or(ExecutorError::WatchesEnded)?);
-                    self.take_in_what_waits();
+                    self.apply(input.ok_or(ExecutorError::WatchesEnded)?);
+                    self.apply_pending();
                 }
                 () = sleep_until(due) => {
                     let now_ms = self.now_ms();
@@ -149,7 +149,7 @@ impl<C: Cluster> Executor<C> {
         let leading = *self.leader.borrow_and_update();
         if leading && !self.leading {
             // What was seen of the last leader's work is in there.
-            self.take_in_what_waits();
+            self.apply_pending();
             let now_ms = self.now_ms();
             self.scheduler.take_over(now_ms);
             let waiting = self.scheduler.queue().length();
@@ -164,7 +164,7 @@ impl<C: Cluster> Executor<C> {
     /// Decides about some pods; `false` where none waits.
     fn decide(&mut self) -> bool {
         let now_ms = self.now_ms();
-        let decisions = self.scheduler.decide(now_ms, chance::random(), DECISIONS_PER_TURN);
+        let decisions = self.scheduler.decide(now_ms, rng::random(), DECISIONS_PER_TURN);
         let any = !decisions.is_empty();
         let mut bindings = Vec::new();
         for decision in decisions {
@@ -174,10 +174,10 @@ impl<C: Cluster> Executor<C> {
                     self.refuse(&pod, reason, message, nominated.as_deref());
                 }
                 Decision::Evict { pod, node, victims } => {
-                    self.send_on(evict(self.cluster.clone(), self.leader.clone(), pod, node, victims));
+                    self.spawn_preparation(evict(self.cluster.clone(), self.leader.clone(), pod, node, victims));
                 }
                 Decision::PrepareVolumes { pod, node, steps } => {
-                    self.send_on(prepare_volumes(self.cluster.clone(), pod, node, steps));
+                    self.spawn_preparation(prepare_volumes(self.cluster.clone(), pod, node, steps));
                 }
             }
         }
@@ -187,52 +187,52 @@ impl<C: Cluster> Executor<C> {
         any
     }
 
-    fn send_on(&mut self, errand: impl Future<Output = Errand> + Send + 'static) {
-        let permits = self.errand_permits.clone();
-        self.errands.spawn(async move {
+    fn spawn_preparation(&mut self, preparation: impl Future<Output = Preparation> + Send + 'static) {
+        let permits = self.preparation_permits.clone();
+        self.preparations.spawn(async move {
             // Nobody closes the semaphore.
             let _permit = permits.acquire_owned().await;
-            errand.await
+            preparation.await
         });
     }
 
-    fn end(&mut self, errand: Errand) {
+    fn end(&mut self, preparation: Preparation) {
         let now_ms = self.now_ms();
-        match errand {
-            Errand::Evicted { pod, node, victims } => {
+        match preparation {
+            Preparation::Evicted { pod, node, victims } => {
                 for (victim, _) in victims.iter().filter(|(_, gone)| *gone) {
                     let message = format!("Preempted by pod {} on node {node}", pod.uid);
-                    let mut event = self.recorder.record(victim, EventKind::Preempted, message, chance::now());
+                    let mut event = self.recorder.record(victim, EventKind::Preempted, message, clock::now());
                     if let Some(write) = &mut event {
                         write.event.related = Some(reference(&pod));
                     }
-                    self.note_event(event);
+                    self.report_event(event);
                 }
                 let left: Vec<_> = victims.into_iter().filter(|(_, gone)| !gone).map(|(victim, _)| victim).collect();
                 self.scheduler.settle_eviction(&pod, &left, left.is_empty(), now_ms);
             }
-            Errand::Volumes { pod, failure: Some(error) } => {
+            Preparation::Volumes { pod, failure: Some(error) } => {
                 let refused = Outcome::Refused(ApiError::new(Reason::Conflict, error.to_string()));
-                let said = self.scheduler.settle(&pod, refused, now_ms);
-                self.say(said);
+                let failure = self.scheduler.settle(&pod, refused, now_ms);
+                self.report_failure(failure);
             }
-            Errand::Volumes { failure: None, .. } => {}
+            Preparation::Volumes { failure: None, .. } => {}
         }
     }
 
-    fn take_in(&mut self, input: Input) {
+    fn apply(&mut self, input: Input) {
         let now_ms = self.now_ms();
         match input {
             Input::Pod(change) => self.scheduler.observe_pod(change, now_ms),
             Input::Node(change) => self.scheduler.observe_node(change, now_ms),
-            Input::Surroundings(change) => self.scheduler.observe_surroundings(change, now_ms),
+            Input::Surroundings(change) => self.scheduler.observe_object(change, now_ms),
         }
     }
 
-    fn take_in_what_waits(&mut self) {
+    fn apply_pending(&mut self) {
         for _ in 0..INPUTS_PER_TURN {
             match self.inputs.try_recv() {
-                Ok(input) => self.take_in(input),
+                Ok(input) => self.apply(input),
                 Err(_) => return,
             }
         }
@@ -250,8 +250,8 @@ impl<C: Cluster> Executor<C> {
                 Outcome::Bound => {
                     let message = format!("Successfully assigned {} to {node}", pod.full_name());
                     tracing::debug!(pod = pod.full_name(), node = &*node, "bound");
-                    let event = self.recorder.record(&pod, EventKind::Scheduled, message, chance::now());
-                    self.note_event(event);
+                    let event = self.recorder.record(&pod, EventKind::Scheduled, message, clock::now());
+                    self.report_event(event);
                 }
                 Outcome::Refused(error) => {
                     tracing::warn!(pod = pod.full_name(), node = &*node, %error, "binding refused");
@@ -261,13 +261,13 @@ impl<C: Cluster> Executor<C> {
                     tracing::warn!(pod = pod.full_name(), node = &*node, "nobody knows whether the pod was bound");
                 }
             }
-            let said = self.scheduler.settle(&pod, outcome, now_ms);
-            self.say(said);
+            let failure = self.scheduler.settle(&pod, outcome, now_ms);
+            self.report_failure(failure);
         }
     }
 
-    fn say(&mut self, said: Option<Decision>) {
-        if let Some(Decision::Refuse { pod, reason, message, nominated }) = said
+    fn report_failure(&mut self, failure: Option<Decision>) {
+        if let Some(Decision::Refuse { pod, reason, message, nominated }) = failure
             && self.leading
         {
             self.refuse(&pod, reason, message, nominated.as_deref());
@@ -275,25 +275,28 @@ impl<C: Cluster> Executor<C> {
     }
 
     fn refuse(&mut self, pod: &PodInfo, reason: &str, message: String, nominated: Option<&str>) {
-        let now = chance::now();
+        let now = clock::now();
         if let Some(write) = ConditionWrite::of(pod, reason, &message, nominated, now) {
-            self.note(Note::Condition(write));
+            self.report(Report::Condition(write));
         }
         let event = self.recorder.record(pod, EventKind::FailedScheduling, message, now);
-        self.note_event(event);
+        self.report_event(event);
     }
 
-    fn note_event(&mut self, event: Option<EventWrite>) {
+    fn report_event(&mut self, event: Option<EventWrite>) {
         if let Some(event) = event {
-            self.note(Note::Event(Box::new(event)));
+            self.report(Report::Event(Box::new(event)));
         }
     }
 
-    fn note(&mut self, note: Note) {
-        if self.notes.try_send(note).is_err() {
-            self.notes_dropped += 1;
-            if self.notes_dropped.is_power_of_two() {
-                tracing::warn!(dropped = self.notes_dropped, "events and conditions come faster than they are written");
+    fn report(&mut self, report: Report) {
+        if self.reports.try_send(report).is_err() {
+            self.reports_dropped += 1;
+            if self.reports_dropped.is_power_of_two() {
+                tracing::warn!(
+                    dropped = self.reports_dropped,
+                    "events and conditions come faster than they are written"
+                );
             }
         }
     }
@@ -330,13 +333,13 @@ async fn bind<C: Cluster>(
     let outcomes = tokio::select! {
         biased;
         _ = leader.wait_for(|leading| !leading) => vec![Outcome::Unknown; count],
-        answer = cluster.bind(batch) => outcomes(answer, count),
+        response = cluster.bind(batch) => outcomes(response, count),
     };
     (bindings, outcomes)
 }
 
-fn outcomes(answer: Result<BindingResults, BusError>, count: usize) -> Vec<Outcome> {
-    match answer {
+fn outcomes(response: Result<BindingResults, BusError>, count: usize) -> Vec<Outcome> {
+    match response {
         Ok(results) => {
             let mut outcomes: Vec<Outcome> =
                 results.errors.into_iter().map(|error| error.map_or(Outcome::Bound, failed)).collect();
@@ -365,36 +368,41 @@ async fn evict<C: Cluster>(
     pod: Arc<PodInfo>,
     node: Arc<str>,
     victims: Vec<Arc<PodInfo>>,
-) -> Errand {
-    let mut told = Vec::new();
+) -> Preparation {
+    let mut results = Vec::new();
     for victim in victims {
         // Whoever leads by now may have found another node for the pod.
         if !*leader.borrow() {
-            told.push((victim, false));
+            results.push((victim, false));
             continue;
         }
         let result = cluster.evict(&victim, &pod.scheduler).await;
         if let Err(error) = &result {
             tracing::warn!(victim = victim.full_name(), pod = pod.full_name(), %error, "cannot evict a pod for another");
         }
-        told.push((victim, result.is_ok()));
+        results.push((victim, result.is_ok()));
     }
-    Errand::Evicted { pod, node, victims: told }
+    Preparation::Evicted { pod, node, victims: results }
 }
 
-async fn prepare_volumes<C: Cluster>(cluster: C, pod: Arc<PodInfo>, node: Arc<str>, steps: Vec<VolumeStep>) -> Errand {
+async fn prepare_volumes<C: Cluster>(
+    cluster: C,
+    pod: Arc<PodInfo>,
+    node: Arc<str>,
+    steps: Vec<VolumeStep>,
+) -> Preparation {
     for step in steps {
         if let Err(error) = cluster.prepare_volume(&step, &node).await {
-            return Errand::Volumes { pod, failure: Some(error) };
+            return Preparation::Volumes { pod, failure: Some(error) };
         }
     }
-    Errand::Volumes { pod, failure: None }
+    Preparation::Volumes { pod, failure: None }
 }
 
-async fn write_notes<C: Cluster>(cluster: C, notes: mpsc::Receiver<Note>) {
-    tokio_stream::wrappers::ReceiverStream::new(notes)
-        .for_each_concurrent(NOTES_IN_FLIGHT, |note| async {
-            if let Err(error) = note.write(&cluster).await {
+async fn write_reports<C: Cluster>(cluster: C, reports: mpsc::Receiver<Report>) {
+    tokio_stream::wrappers::ReceiverStream::new(reports)
+        .for_each_concurrent(REPORTS_IN_FLIGHT, |report| async {
+            if let Err(error) = report.write(&cluster).await {
                 tracing::warn!(%error, "cannot write what became of a pod");
             }
         })

@@ -4,6 +4,9 @@ use crate::plugins::{PluginSet, Rejection};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use crate::compat::fit_error::*;
+
 /// How many nodes gave each reason; a node may give several.
 pub type Reasons = BTreeMap<Cow<'static, str>, usize>;
 
@@ -21,12 +24,12 @@ pub struct FitError {
     /// Positions of the nodes where fewer pods might help.
     pub curable: Vec<usize>,
     /// Why nobody was evicted for it.
-    pub preemption: Option<Fruitless>,
+    pub preemption: Option<PreemptionFailure>,
 }
 
 /// Why no pod is evicted for one that fits nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fruitless {
+pub enum PreemptionFailure {
     /// It must not have others evicted, for this reason. The node that is kept for it stays so.
     NotEligible(&'static str),
     /// It would not help, for these reasons.
@@ -65,8 +68,8 @@ impl std::fmt::Display for FitError {
         }
         match &self.preemption {
             None => Ok(()),
-            Some(Fruitless::NotEligible(why)) => write!(f, " preemption: not eligible due to {why}."),
-            Some(Fruitless::NoCandidate(reasons)) => {
+            Some(PreemptionFailure::NotEligible(why)) => write!(f, " preemption: not eligible due to {why}."),
+            Some(PreemptionFailure::NoCandidate(reasons)) => {
                 f.write_str(" preemption: ")?;
                 available(f, self.nodes, reasons)
             }
@@ -84,13 +87,13 @@ mod tests {
         all.iter().map(|(reason, count)| (Cow::Borrowed(*reason), *count)).collect()
     }
 
-    fn error(all: &[(&'static str, usize)], preemption: Option<Fruitless>) -> FitError {
+    fn error(all: &[(&'static str, usize)], preemption: Option<PreemptionFailure>) -> FitError {
         FitError { nodes: 3, reasons: reasons(all), preemption, ..FitError::default() }
     }
 
     #[test]
     fn reads_like_kube_scheduler() {
-        let none = |all| Some(Fruitless::NoCandidate(reasons(all)));
+        let none = |all| Some(PreemptionFailure::NoCandidate(reasons(all)));
         let unbound = "pod has unbound immediate PersistentVolumeClaims";
         for (error, expected) in [
             (FitError::default(), "no nodes available to schedule pods"),
@@ -110,7 +113,7 @@ mod tests {
                 "0/3 nodes are available: 3 Insufficient cpu, 3 Insufficient memory.",
             ),
             (
-                error(&[("Too many pods", 3)], Some(Fruitless::NotEligible("preemptionPolicy=Never"))),
+                error(&[("Too many pods", 3)], Some(PreemptionFailure::NotEligible("preemptionPolicy=Never"))),
                 "0/3 nodes are available: 3 Too many pods. preemption: not eligible due to preemptionPolicy=Never.",
             ),
             (

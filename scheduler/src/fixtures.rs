@@ -3,8 +3,8 @@
 use crate::budget::Budget;
 use crate::change::Change;
 use crate::node::{NodeInfo, NodeSpec, Usage};
+use crate::object_cache::{CacheChange, ObjectCache};
 use crate::pod::{ObservedPod, PodInfo};
-use crate::surroundings::{SurroundingChange, Surroundings};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -35,10 +35,10 @@ pub(crate) fn budget(name: &str, labels: Value, allowed: i32) -> Budget {
     Budget::read(&serde_json::from_value(json).expect("budget")).expect("named").1
 }
 
-impl Surroundings {
+impl ObjectCache {
     pub(crate) fn add_namespace(&mut self, name: &str, labels: Value) {
         let labels = serde_json::from_value(labels).expect("labels");
-        self.observe(SurroundingChange::Namespace(Change::Seen((name.into(), labels))));
+        self.observe(CacheChange::Namespace(Change::Seen((name.into(), labels))));
     }
 }
 

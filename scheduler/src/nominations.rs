@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#user-exposed-information>
 
 use crate::pod::PodInfo;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
 /// All of them.

@@ -1,14 +1,17 @@
 //! What the scheduler keeps of a Pod: enough to place it, or to count it where it stands.
 
 use crate::host_port::HostPort;
+use crate::pod_attributes::PodAttributes;
 use crate::resources::Demand;
 use crate::spread_rule::SpreadRule;
-use crate::traits::Traits;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kubus_proto::node_affinity::NodeAffinity;
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::toleration::Toleration;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::compat::pod::*;
 
 /// The `spec.schedulerName` of pods that name none.
 pub const SCHEDULER_NAME: &str = "default-scheduler";
@@ -55,7 +58,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    fn read(spec: &PodSpec, pod: &str, traits: &Traits) -> Self {
+    fn read(spec: &PodSpec, pod: &str, traits: &PodAttributes) -> Self {
         let spread = spec.topology_spread_constraints.iter().flatten();
         Self {
             node_name: spec.node_name.as_deref().filter(|n| !n.is_empty()).map(Arc::from),
@@ -87,7 +90,7 @@ pub struct Refusal {
 #[derive(Clone, Debug)]
 pub struct PodInfo {
     /// What the rules of others see of it, its namespace and labels among it.
-    pub traits: Arc<Traits>,
+    pub traits: Arc<PodAttributes>,
     /// The profile it asks for.
     pub scheduler: Arc<str>,
     /// Name.
@@ -155,7 +158,7 @@ impl PodInfo {
 
 /// What a pod means to the scheduler.
 #[derive(Clone, Debug)]
-pub enum Standing {
+pub enum PodState {
     /// It takes room on this node.
     Assigned(Arc<str>),
     /// It waits for a node.
@@ -170,7 +173,7 @@ pub struct ObservedPod {
     /// The pod.
     pub info: Arc<PodInfo>,
     /// What it means.
-    pub standing: Standing,
+    pub standing: PodState,
 }
 
 impl ObservedPod {
@@ -179,35 +182,35 @@ impl ObservedPod {
         let spec = pod.spec.as_ref()?;
         let metadata = &pod.metadata;
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default();
-        let traits = Traits::read(pod);
+        let traits = PodAttributes::read(pod);
         let standing = if matches!(phase, "Succeeded" | "Failed") {
-            Standing::Elsewhere
+            PodState::Elsewhere
         } else if let Some(node) = spec.node_name.as_deref().filter(|n| !n.is_empty()) {
-            Standing::Assigned(Arc::from(node))
+            PodState::Assigned(Arc::from(node))
         } else if !traits.terminating && spec.scheduling_gates.as_ref().is_none_or(Vec::is_empty) {
-            Standing::Pending
+            PodState::Pending
         } else {
-            Standing::Elsewhere
+            PodState::Elsewhere
         };
         let name = metadata.name.as_deref()?;
         let rules = match standing {
-            Standing::Pending => Rules::read(spec, name, &traits),
+            PodState::Pending => Rules::read(spec, name, &traits),
             // Some claims are for one pod at a time.
-            Standing::Assigned(_) => Rules { claims: PodClaim::all(spec, name), ..Rules::default() },
-            Standing::Elsewhere => Rules::default(),
+            PodState::Assigned(_) => Rules { claims: PodClaim::all(spec, name), ..Rules::default() },
+            PodState::Elsewhere => Rules::default(),
         };
         let status = pod.status.as_ref();
         let condition = |kind: &str| {
             status.into_iter().flat_map(|s| s.conditions.iter().flatten()).find(|condition| condition.type_ == kind)
         };
-        let refused = condition(POD_SCHEDULED).filter(|c| c.status == "False" && matches!(standing, Standing::Pending));
+        let refused = condition(POD_SCHEDULED).filter(|c| c.status == "False" && matches!(standing, PodState::Pending));
         let info = PodInfo {
             scheduler: spec.scheduler_name.as_deref().unwrap_or(SCHEDULER_NAME).into(),
             name: name.into(),
             uid: Arc::from(metadata.uid.as_deref()?),
             resource_version: match standing {
-                Standing::Pending => metadata.resource_version.clone().unwrap_or_default().into(),
-                Standing::Assigned(_) | Standing::Elsewhere => Box::default(),
+                PodState::Pending => metadata.resource_version.clone().unwrap_or_default().into(),
+                PodState::Assigned(_) | PodState::Elsewhere => Box::default(),
             },
             priority: spec.priority.unwrap_or(0),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
@@ -266,9 +269,9 @@ mod tests {
         ];
         for (name, change, expected) in cases {
             let standing = match observe(change).standing {
-                Standing::Assigned(_) => "assigned",
-                Standing::Pending => "pending",
-                Standing::Elsewhere => "elsewhere",
+                PodState::Assigned(_) => "assigned",
+                PodState::Pending => "pending",
+                PodState::Elsewhere => "elsewhere",
             };
             assert_eq!(standing, expected, "{name}");
         }

@@ -1,8 +1,8 @@
 //! Rules about which pods a pod wants beside it, and which it does not:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
-use crate::surroundings::Namespaces;
-use crate::traits::Traits;
+use crate::object_cache::Namespaces;
+use crate::pod_attributes::PodAttributes;
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use kubus_proto::selector::Selector;
@@ -40,7 +40,7 @@ impl PodTerm {
     }
 
     /// Whether it chooses a pod of these traits.
-    pub fn matches(&self, traits: &Traits, namespaces: &Namespaces) -> bool {
+    pub fn matches(&self, traits: &PodAttributes, namespaces: &Namespaces) -> bool {
         let in_reach = self.namespaces.contains(&traits.namespace)
             || self.namespace_selector.as_ref().is_some_and(|selector| {
                 selector.is_empty()
@@ -125,12 +125,12 @@ impl PodAffinity {
 mod tests {
     use super::*;
     use crate::fixtures::pod;
-    use crate::surroundings::Surroundings;
+    use crate::object_cache::ObjectCache;
     use serde_json::{Value, json};
 
     #[test]
     fn terms_choose_pods_by_labels_and_namespace() {
-        let mut all = Surroundings::default();
+        let mut all = ObjectCache::default();
         all.add_namespace("default", json!({"team": "a"}));
         all.add_namespace("other", json!({"team": "b"}));
         let app = json!({"matchLabels": {"app": "db"}});

@@ -2,9 +2,9 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#preemption>
 
 use crate::budget;
-use crate::fit_error::{FitError, Fruitless, Reasons};
+use crate::fit_error::{FitError, PreemptionFailure, Reasons};
 use crate::node::NodeInfo;
-use crate::plugins::{Case, Prepared, Rejection};
+use crate::plugins::{CycleContext, CycleState, Rejection};
 use crate::pod::PodInfo;
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -30,16 +30,16 @@ pub struct Eviction {
 
 /// Finds the node where the least is lost when `case.pod` gets room there; `error` says why it fits nowhere now. The
 /// search begins at a node drawn by `seed`.
-pub fn find(case: &Case<'_>, error: &FitError, seed: u64) -> Result<Eviction, Fruitless> {
-    let Case { pod, snapshot, .. } = *case;
+pub fn find(context: &CycleContext<'_>, error: &FitError, seed: u64) -> Result<Eviction, PreemptionFailure> {
+    let CycleContext { pod, snapshot, .. } = *context;
     if pod.never_preempts {
-        return Err(Fruitless::NotEligible(NEVER));
+        return Err(PreemptionFailure::NotEligible(NEVER));
     }
     let nominated = snapshot.nominations().node_of(&pod.uid).or(pod.nominated.as_ref());
     let nominated = nominated.and_then(|name| snapshot.node(name));
     let leaves = |other: &Arc<PodInfo>| other.priority < pod.priority && snapshot.is_making_room(other);
     if nominated.is_some_and(|n| error.curable.contains(&n.position) && n.usage.pods.iter().any(leaves)) {
-        return Err(Fruitless::NotEligible(UNDER_WAY));
+        return Err(PreemptionFailure::NotEligible(UNDER_WAY));
     }
     let mut reasons = Reasons::new();
     let hopeless = error.nodes - error.curable.len();
@@ -47,7 +47,7 @@ pub fn find(case: &Case<'_>, error: &FitError, seed: u64) -> Result<Eviction, Fr
         reasons.insert(NOT_HELPFUL.into(), hopeless);
     }
     // Those that are refused before any node is looked at have nothing to hope for.
-    let Ok(mut prepared) = Prepared::new(case) else { return Err(Fruitless::NoCandidate(reasons)) };
+    let Ok(mut state) = CycleState::new(context) else { return Err(PreemptionFailure::NoCandidate(reasons)) };
     let start = usize::try_from(seed % error.curable.len().max(1) as u64).unwrap_or(0);
     let (after, before) = error.curable.split_at(start);
     let mut best: Option<Eviction> = None;
@@ -58,7 +58,7 @@ pub fn find(case: &Case<'_>, error: &FitError, seed: u64) -> Result<Eviction, Fr
             *reasons.entry(NO_VICTIMS.into()).or_default() += 1;
             continue;
         }
-        match on_node(case, &mut prepared, node) {
+        match on_node(context, &mut state, node) {
             Ok(eviction) => {
                 candidates += 1;
                 if best.as_ref().is_none_or(|best| loss(&eviction) < loss(best)) {
@@ -71,7 +71,7 @@ pub fn find(case: &Case<'_>, error: &FitError, seed: u64) -> Result<Eviction, Fr
             break;
         }
     }
-    best.ok_or(Fruitless::NoCandidate(reasons))
+    best.ok_or(PreemptionFailure::NoCandidate(reasons))
 }
 
 /// What an eviction costs; the least is the best. In this order: broken budgets, the most important victim, the sum of
@@ -87,47 +87,47 @@ fn loss(eviction: &Eviction) -> (usize, Option<i32>, i64, usize, Reverse<i64>) {
 }
 
 /// A node as it would be with other pods. What was prepared for the case goes along, and is to be as before at the end.
-pub(crate) struct Trial<'a, 'c> {
-    pub(crate) case: &'a Case<'c>,
-    pub(crate) prepared: &'a mut Prepared,
+pub(crate) struct DryRun<'a, 'c> {
+    pub(crate) context: &'a CycleContext<'c>,
+    pub(crate) state: &'a mut CycleState,
     pub(crate) node: NodeInfo,
 }
 
-impl Trial<'_, '_> {
+impl DryRun<'_, '_> {
     pub(crate) fn remove(&mut self, pod: &Arc<PodInfo>) {
         self.node.usage.remove(&pod.uid);
-        self.prepared.displace(self.case, pod, &self.node, -1);
+        self.state.displace(self.context, pod, &self.node, -1);
     }
 
     pub(crate) fn add(&mut self, pod: &Arc<PodInfo>) {
         self.node.usage.add(pod.clone());
-        self.prepared.displace(self.case, pod, &self.node, 1);
+        self.state.displace(self.context, pod, &self.node, 1);
     }
 }
 
 /// The fewest victims on one node: all less important pods leave, and come back one by one, the most important first, for
 /// as long as there is room. An error says why not even that is enough.
-fn on_node(case: &Case<'_>, prepared: &mut Prepared, node: &NodeInfo) -> Result<Eviction, Rejection> {
-    let Case { pod, snapshot, .. } = *case;
-    let guests: Vec<_> = snapshot.nominations().against(&node.spec.name, pod).cloned().collect();
+fn on_node(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) -> Result<Eviction, Rejection> {
+    let CycleContext { pod, snapshot, .. } = *context;
+    let nominees: Vec<_> = snapshot.nominations().against(&node.spec.name, pod).cloned().collect();
     let lesser = node.usage.pods.iter().filter(|other| other.priority < pod.priority).cloned();
     let (leaving, mut lesser): (Vec<_>, Vec<_>) = lesser.partition(|other| snapshot.is_making_room(other));
     lesser.sort_by_key(|other| (Reverse(other.priority), other.started_s.unwrap_or(i64::MAX), other.uid.clone()));
-    let mut trial = Trial { case, prepared, node: node.clone() };
-    guests.iter().for_each(|guest| trial.add(guest));
-    leaving.iter().chain(&lesser).for_each(|other| trial.remove(other));
-    let outcome = trial.prepared.filter(case, &trial.node).map_err(|(_, rejection)| rejection);
+    let mut dry_run = DryRun { context, state, node: node.clone() };
+    nominees.iter().for_each(|nominee| dry_run.add(nominee));
+    leaving.iter().chain(&lesser).for_each(|other| dry_run.remove(other));
+    let outcome = dry_run.state.filter(context, &dry_run.node).map_err(|(_, rejection)| rejection);
     let mut victims = Vec::new();
     let mut breaks = 0;
     if outcome.is_ok() {
-        let budgets = snapshot.surroundings().budgets.iter().map(|(_, budget)| budget);
+        let budgets = snapshot.object_cache().budgets.iter().map(|(_, budget)| budget);
         let breaking = budget::breaking(budgets, &lesser);
         // Those that a budget protects come back first.
         for protected in [true, false] {
             for (other, _) in lesser.iter().zip(&breaking).filter(|(_, breaks)| **breaks == protected) {
-                trial.add(other);
-                if trial.prepared.filter(case, &trial.node).is_err() {
-                    trial.remove(other);
+                dry_run.add(other);
+                if dry_run.state.filter(context, &dry_run.node).is_err() {
+                    dry_run.remove(other);
                     victims.push(other.clone());
                     breaks += usize::from(protected);
                 }
@@ -136,10 +136,10 @@ fn on_node(case: &Case<'_>, prepared: &mut Prepared, node: &NodeInfo) -> Result<
         victims.sort_by_key(|victim| (Reverse(victim.priority), victim.started_s.unwrap_or(i64::MAX)));
     }
     // What was prepared is used for the next node.
-    if trial.prepared.minds_others() {
+    if dry_run.state.minds_others() {
         let gone = if outcome.is_ok() { &victims } else { &lesser };
-        leaving.iter().chain(gone).for_each(|other| trial.add(other));
-        guests.iter().for_each(|guest| trial.remove(guest));
+        leaving.iter().chain(gone).for_each(|other| dry_run.add(other));
+        nominees.iter().for_each(|nominee| dry_run.remove(nominee));
     }
     outcome.map(|()| Eviction { node: node.spec.name.clone(), victims, breaks })
 }

@@ -2,9 +2,9 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/#queuesort>
 
 use crate::cluster_event::ClusterEvent;
-use crate::plugins::{PluginSet, SOCIABLE};
+use crate::plugins::{AFFECTED_BY_BINDINGS, PluginSet};
 use crate::pod::PodInfo;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ pub struct Queue {
     backing_off: BTreeSet<(u64, Arc<str>)>,
     unschedulable: BTreeSet<(u64, Arc<str>)>,
     /// How many of those a new pod somewhere may help.
-    sociable: usize,
+    affected_by_bindings: usize,
     arrivals: u64,
 }
 
@@ -111,7 +111,7 @@ impl Queue {
             }
             Place::Unschedulable { .. } if changed => {
                 entry.pod = pod;
-                self.awaken(&uid, now_ms);
+                self.requeue(&uid, now_ms);
             }
             Place::BackingOff { .. } | Place::Unschedulable { .. } | Place::InFlight => entry.pod = pod,
         }
@@ -129,7 +129,7 @@ impl Queue {
             }
             Place::Unschedulable { since_ms } => {
                 self.unschedulable.remove(&(since_ms, entry.pod.uid.clone()));
-                self.sociable -= usize::from(entry.failing.meets(SOCIABLE));
+                self.affected_by_bindings -= usize::from(entry.failing.meets(AFFECTED_BY_BINDINGS));
             }
             Place::InFlight => {}
         }
@@ -155,7 +155,7 @@ impl Queue {
             entry.place = Place::Unschedulable { since_ms: now_ms };
             let uid = entry.pod.uid.clone();
             self.unschedulable.insert((now_ms, uid));
-            self.sociable += usize::from(failing.meets(SOCIABLE));
+            self.affected_by_bindings += usize::from(failing.meets(AFFECTED_BY_BINDINGS));
         }
     }
 
@@ -184,7 +184,7 @@ impl Queue {
     /// Gives how many were moved.
     pub fn notice(&mut self, event: &ClusterEvent<'_>, now_ms: u64) -> usize {
         // Every binding comes by here.
-        if self.sociable == 0 && matches!(event, ClusterEvent::PodPlaced(_)) {
+        if self.affected_by_bindings == 0 && matches!(event, ClusterEvent::PodPlaced(_)) {
             return 0;
         }
         let helped: Vec<Arc<str>> = self
@@ -194,17 +194,17 @@ impl Queue {
             .map(|(_, uid)| uid.clone())
             .collect();
         for uid in &helped {
-            self.awaken(uid, now_ms);
+            self.requeue(uid, now_ms);
         }
         helped.len()
     }
 
     /// Tries everything at once, waits or not: a replica that has just become the active one owes nobody a wait.
-    pub fn awaken_all(&mut self, now_ms: u64) {
+    pub fn activate_all(&mut self, now_ms: u64) {
         let waiting: Vec<Arc<str>> =
             self.unschedulable.iter().chain(self.backing_off.iter()).map(|(_, uid)| uid.clone()).collect();
         self.unschedulable.clear();
-        self.sociable = 0;
+        self.affected_by_bindings = 0;
         self.backing_off.clear();
         for uid in &waiting {
             self.activate(uid, now_ms);
@@ -264,13 +264,13 @@ impl Queue {
 
     fn leave_unschedulable(&mut self, since_ms: u64, uid: &Arc<str>) {
         self.unschedulable.remove(&(since_ms, uid.clone()));
-        if self.entries.get(uid).is_some_and(|entry| entry.failing.meets(SOCIABLE)) {
-            self.sociable -= 1;
+        if self.entries.get(uid).is_some_and(|entry| entry.failing.meets(AFFECTED_BY_BINDINGS)) {
+            self.affected_by_bindings -= 1;
         }
     }
 
     /// Tries a pod that nothing could help again, after what is left of its wait.
-    pub fn awaken(&mut self, uid: &str, now_ms: u64) {
+    pub fn requeue(&mut self, uid: &str, now_ms: u64) {
         let Some(entry) = self.entries.get(uid) else { return };
         let Place::Unschedulable { since_ms } = entry.place else { return };
         let uid = entry.pod.uid.clone();
@@ -418,7 +418,7 @@ mod tests {
         queue.refuse("uid-a", failing("NodeAffinity"), 0);
         queue.pop(0);
         queue.retry("uid-b", 0);
-        queue.awaken_all(1);
+        queue.activate_all(1);
         assert_eq!(queue.length(), QueueLength { active: 3, ..QueueLength::default() });
     }
 }

@@ -5,7 +5,7 @@ use crate::pod::PodInfo;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -26,7 +26,7 @@ pub async fn run(
     let progress = watch::spawn_all(&mut tasks, bus, &sender);
     tasks.spawn(election.inform(progress, informed));
     drop(sender);
-    let cluster = BusCluster::new(bus, election.holding());
+    let cluster = BusCluster::new(bus, election.fencing_token());
     let ended = tokio::select! {
         biased;
         ended = Executor::new(cluster, bus.identity(), profiles, inputs, leading).run() => ended,

@@ -4,15 +4,15 @@ use crate::change::Listing;
 use crate::cluster_event::ClusterEvent;
 use crate::cycle::{self, Placement};
 use crate::decision::{SCHEDULER_ERROR, UNSCHEDULABLE};
-use crate::fit_error::{FitError, Fruitless};
+use crate::fit_error::{FitError, PreemptionFailure};
 use crate::node::NodeSpec;
-use crate::plugins::{Case, WIDE};
-use crate::pod::{ObservedPod, PodInfo, Standing};
+use crate::object_cache::CacheChange;
+use crate::plugins::{CLUSTER_WIDE, CycleContext};
+use crate::pod::{ObservedPod, PodInfo, PodState};
 use crate::preemption::{self, Eviction};
 use crate::profile::Profile;
 use crate::queue::Queue;
 use crate::snapshot::{Freed, Snapshot};
-use crate::surroundings::SurroundingChange;
 use crate::volume_wait::VolumeWaits;
 use kubus_proto::Reason;
 use std::sync::Arc;
@@ -20,12 +20,15 @@ use std::sync::Arc;
 pub use crate::change::Change;
 pub use crate::decision::{Decision, Outcome};
 
+#[doc(hidden)]
+pub use crate::compat::scheduler::*;
+
 /// How long a binding that was sent may stay unanswered, in milliseconds; longer than any request lives.
-pub const ANSWER_LIMIT_MS: u64 = 60_000;
+pub const BIND_TIMEOUT_MS: u64 = 60_000;
 /// How long after the answer a bound pod may take to be seen on its node, in milliseconds.
 pub const CONFIRMATION_LIMIT_MS: u64 = 60_000;
 /// How long a pod whose binding has an unknown fate may take to be seen on its node, in milliseconds.
-pub const DOUBT_LIMIT_MS: u64 = 10_000;
+pub const UNKNOWN_BIND_TIMEOUT_MS: u64 = 10_000;
 /// How long a pod's volumes may take to be made, in milliseconds.
 pub const VOLUME_LIMIT_MS: u64 = 600_000;
 
@@ -39,7 +42,7 @@ pub type NodeChange = Change<Arc<str>, NodeSpec>;
 struct LastRefusal {
     pod: Arc<PodInfo>,
     error: FitError,
-    openings: u64,
+    generation: u64,
 }
 
 /// Snapshot and queue, and what moves pods between them.
@@ -92,7 +95,7 @@ impl Scheduler {
 
     /// Whether everything was seen once, without which no decision may be taken.
     pub fn ready(&self) -> bool {
-        self.pods.is_complete() && self.nodes.is_complete() && self.snapshot.surroundings().is_complete()
+        self.pods.is_complete() && self.nodes.is_complete() && self.snapshot.object_cache().is_complete()
     }
 
     /// Takes in a change of a pod.
@@ -136,14 +139,14 @@ impl Scheduler {
     }
 
     /// Takes in a change of what is beside pods and nodes.
-    pub fn observe_surroundings(&mut self, change: SurroundingChange, now_ms: u64) {
+    pub fn observe_object(&mut self, change: CacheChange, now_ms: u64) {
         if self.snapshot.observe(change) {
             self.queue.notice(&ClusterEvent::SurroundingsChanged, now_ms);
-            for (pod, node) in self.waits.take_bound(self.snapshot.surroundings()) {
-                self.snapshot.extend_assumption(&pod.uid, now_ms + ANSWER_LIMIT_MS);
+            for (pod, node) in self.waits.take_bound(self.snapshot.object_cache()) {
+                self.snapshot.extend_assumption(&pod.uid, now_ms + BIND_TIMEOUT_MS);
                 self.pending.push(Decision::Bind { pod, node });
             }
-            for (pod, _) in self.waits.take_failed(self.snapshot.surroundings()) {
+            for (pod, _) in self.waits.take_failed(self.snapshot.object_cache()) {
                 self.release(&pod, now_ms);
                 self.queue.retry(&pod.uid, now_ms);
             }
@@ -153,21 +156,21 @@ impl Scheduler {
     fn see_pod(&mut self, pod: ObservedPod, now_ms: u64) {
         let info = pod.info;
         match pod.standing {
-            Standing::Assigned(node) => {
+            PodState::Assigned(node) => {
                 self.queue.remove(&info.uid);
                 self.waits.remove(&info.uid);
-                let kept = self.snapshot.withdraw(&info.uid).filter(|kept| kept.node != node);
+                let kept = self.snapshot.remove_nomination(&info.uid).filter(|kept| kept.node != node);
                 let freed = self.snapshot.set_pod(info.clone(), node);
                 self.queue.notice(&ClusterEvent::PodPlaced(&info), now_ms);
                 self.notice_room(kept, now_ms);
                 self.notice_room(freed, now_ms);
             }
-            Standing::Pending if !self.profiles.iter().any(|profile| profile.name == info.scheduler) => {
+            PodState::Pending if !self.profiles.iter().any(|profile| profile.name == info.scheduler) => {
                 self.lose_pod(&info.uid, now_ms);
             }
             // While its binding is on the way a pod is still seen without a node; what is assumed of it stays.
-            Standing::Pending if self.snapshot.is_assumed(&info.uid) => self.queue.set(info, now_ms),
-            Standing::Pending => {
+            PodState::Pending if self.snapshot.is_assumed(&info.uid) => self.queue.set(info, now_ms),
+            PodState::Pending => {
                 self.snapshot.remove_pod(&info.uid);
                 // Another replica may have made room for it.
                 if let Some(node) = &info.nominated
@@ -179,21 +182,21 @@ impl Scheduler {
                 self.queue.set(info, now_ms);
             }
             // Deleted while its binding is on the way: it may take its room yet, but is not tried again.
-            Standing::Elsewhere
+            PodState::Elsewhere
                 if info.traits.terminating
                     && self.snapshot.is_assumed(&info.uid)
                     && self.waits.remove(&info.uid).is_none() =>
             {
                 self.queue.remove(&info.uid);
             }
-            Standing::Elsewhere => self.lose_pod(&info.uid, now_ms),
+            PodState::Elsewhere => self.lose_pod(&info.uid, now_ms),
         }
     }
 
     fn lose_pod(&mut self, uid: &str, now_ms: u64) {
         self.queue.remove(uid);
         self.waits.remove(uid);
-        let kept = self.snapshot.withdraw(uid);
+        let kept = self.snapshot.remove_nomination(uid);
         let freed = self.snapshot.remove_pod(uid);
         self.notice_room(kept, now_ms);
         self.notice_room(freed, now_ms);
@@ -217,7 +220,7 @@ impl Scheduler {
                 let turned = before.taints != after.spec.taints || before.unschedulable != after.spec.unschedulable;
                 self.queue.notice(&ClusterEvent::NodeUpdated { before: &before, after }, now_ms);
                 if turned {
-                    self.awaken_guests(&name, now_ms);
+                    self.requeue_nominees(&name, now_ms);
                 }
             }
             Some(_) => {}
@@ -227,14 +230,14 @@ impl Scheduler {
     fn lose_node(&mut self, name: &str, now_ms: u64) {
         if self.snapshot.remove_node(name) {
             self.queue.notice(&ClusterEvent::NodeRemoved, now_ms);
-            self.awaken_guests(name, now_ms);
+            self.requeue_nominees(name, now_ms);
         }
     }
 
     /// Tries the pods again that a node is kept for: on one that went bad others may never end, and another may do.
-    fn awaken_guests(&mut self, node: &str, now_ms: u64) {
-        for guest in self.snapshot.nominations().on(node) {
-            self.queue.awaken(&guest.uid, now_ms);
+    fn requeue_nominees(&mut self, node: &str, now_ms: u64) {
+        for nominee in self.snapshot.nominations().on(node) {
+            self.queue.requeue(&nominee.uid, now_ms);
         }
     }
 
@@ -256,23 +259,23 @@ impl Scheduler {
     fn place(&mut self, pod: &Arc<PodInfo>, now_ms: u64, seed: u64, decisions: &mut Vec<Decision>) {
         self.snapshot.learn(pod);
         let Some(profile) = self.profiles.iter().find(|profile| profile.name == pod.scheduler) else { return };
-        let case = Case { pod, snapshot: &self.snapshot, profile };
+        let context = CycleContext { pod, snapshot: &self.snapshot, profile };
         let repeated = self.refused_before(pod);
-        let mut error = match repeated.map_or_else(|| cycle::schedule(&case, self.start, seed), Err) {
+        let mut error = match repeated.map_or_else(|| cycle::schedule(&context, self.start, seed), Err) {
             Ok(placement) => return decisions.push(self.assign(pod, placement, now_ms)),
             Err(error) => error,
         };
         let found = match error.preemption.take() {
-            Some(fruitless) => Err(fruitless),
-            None => preemption::find(&case, &error, seed),
+            Some(failure) => Err(failure),
+            None => preemption::find(&context, &error, seed),
         };
         let mut last = None;
-        if let Err(fruitless) = &found {
-            error.preemption = Some(fruitless.clone());
+        if let Err(failure) = &found {
+            error.preemption = Some(failure.clone());
         }
         // What nodes say by themselves holds for every pod that asks the same of them.
-        if !error.plugins.meets(WIDE) && self.snapshot.nominations().node_of(&pod.uid).is_none() {
-            last = Some(LastRefusal { pod: pod.clone(), error: error.clone(), openings: self.snapshot.openings() });
+        if !error.plugins.meets(CLUSTER_WIDE) && self.snapshot.nominations().node_of(&pod.uid).is_none() {
+            last = Some(LastRefusal { pod: pod.clone(), error: error.clone(), generation: self.snapshot.generation() });
         }
         self.last_refusal = last;
         match found {
@@ -283,7 +286,7 @@ impl Scheduler {
 
     fn refused_before(&self, pod: &PodInfo) -> Option<FitError> {
         let last = self.last_refusal.as_ref()?;
-        let same = last.openings == self.snapshot.openings()
+        let same = last.generation == self.snapshot.generation()
             && last.pod.asks_the_same_of_nodes(pod)
             && self.snapshot.nominations().node_of(&pod.uid).is_none();
         same.then(|| last.error.clone())
@@ -292,8 +295,8 @@ impl Scheduler {
     fn assign(&mut self, pod: &Arc<PodInfo>, placement: Placement, now_ms: u64) -> Decision {
         let Placement { node, examined, volumes: steps, .. } = placement;
         self.start = self.start.wrapping_add(examined);
-        let kept = self.snapshot.withdraw(&pod.uid).filter(|kept| kept.node != node);
-        let limit_ms = if steps.is_empty() { ANSWER_LIMIT_MS } else { VOLUME_LIMIT_MS };
+        let kept = self.snapshot.remove_nomination(&pod.uid).filter(|kept| kept.node != node);
+        let limit_ms = if steps.is_empty() { BIND_TIMEOUT_MS } else { VOLUME_LIMIT_MS };
         self.snapshot.assume(pod.clone(), node.clone(), now_ms + limit_ms);
         self.notice_room(kept, now_ms);
         if steps.is_empty() {
@@ -305,8 +308,8 @@ impl Scheduler {
 
     fn refuse(&mut self, pod: &Arc<PodInfo>, error: FitError, now_ms: u64) -> Decision {
         // Where nobody can make room there is no use in keeping a node.
-        if matches!(error.preemption, Some(Fruitless::NoCandidate(_))) {
-            let kept = self.snapshot.withdraw(&pod.uid);
+        if matches!(error.preemption, Some(PreemptionFailure::NoCandidate(_))) {
+            let kept = self.snapshot.remove_nomination(&pod.uid);
             self.notice_room(kept, now_ms);
         }
         let nominated = self.snapshot.nominations().node_of(&pod.uid).cloned();
@@ -326,13 +329,13 @@ impl Scheduler {
         // Less important pods that the node was kept for find another.
         let passed_over: Vec<_> = self.snapshot.nominations().below(&node, pod).cloned().collect();
         for other in passed_over {
-            let kept = self.snapshot.withdraw(&other.uid);
-            self.queue.awaken(&other.uid, now_ms);
+            let kept = self.snapshot.remove_nomination(&other.uid);
+            self.queue.requeue(&other.uid, now_ms);
             // The pod may need less than was kept for them.
             self.notice_room(kept, now_ms);
         }
-        victims.iter().for_each(|victim| self.snapshot.doom(victim.uid.clone()));
-        let kept = self.snapshot.withdraw(&pod.uid).filter(|kept| kept.node != node);
+        victims.iter().for_each(|victim| self.snapshot.mark_victim(victim.uid.clone()));
+        let kept = self.snapshot.remove_nomination(&pod.uid).filter(|kept| kept.node != node);
         self.notice_room(kept, now_ms);
         self.snapshot.nominate(pod.clone(), node.clone());
         self.queue.refuse(&pod.uid, error.plugins, now_ms);
@@ -356,7 +359,7 @@ impl Scheduler {
                 None
             }
             Outcome::Unknown => {
-                self.snapshot.extend_assumption(&pod.uid, now_ms + DOUBT_LIMIT_MS);
+                self.snapshot.extend_assumption(&pod.uid, now_ms + UNKNOWN_BIND_TIMEOUT_MS);
                 None
             }
             Outcome::NotSent => {
@@ -382,10 +385,10 @@ impl Scheduler {
     /// Takes in whether the victims of [`Decision::Evict`] were told to go. Those that were not may be chosen again.
     pub fn settle_eviction(&mut self, pod: &PodInfo, victims: &[Arc<PodInfo>], carried_out: bool, now_ms: u64) {
         if !carried_out {
-            victims.iter().for_each(|victim| self.snapshot.spare(&victim.uid));
-            let kept = self.snapshot.withdraw(&pod.uid);
+            victims.iter().for_each(|victim| self.snapshot.unmark_victim(&victim.uid));
+            let kept = self.snapshot.remove_nomination(&pod.uid);
             self.notice_room(kept, now_ms);
-            self.queue.awaken(&pod.uid, now_ms);
+            self.queue.requeue(&pod.uid, now_ms);
         }
     }
 
@@ -402,8 +405,8 @@ impl Scheduler {
             let uid = freed.pod.uid.clone();
             if self.waits.remove(&uid).is_some() {
                 let message = "running PreBind plugin \"VolumeBinding\": binding volumes: context deadline exceeded";
-                let said = self.fail(&uid, message.to_owned(), now_ms);
-                self.pending.extend(said);
+                let failure = self.fail(&uid, message.to_owned(), now_ms);
+                self.pending.extend(failure);
             } else {
                 self.queue.retry(&uid, now_ms);
             }
@@ -429,7 +432,7 @@ impl Scheduler {
             self.release(&pod, now_ms);
             self.queue.put_back(&pod.uid, now_ms);
         }
-        self.queue.awaken_all(now_ms);
+        self.queue.activate_all(now_ms);
     }
 
     fn release(&mut self, pod: &PodInfo, now_ms: u64) {

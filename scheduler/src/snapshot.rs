@@ -1,13 +1,13 @@
 //! The cluster as the scheduler knows it: nodes, what their pods take, and bindings in flight.
 
 use crate::claim_users::ClaimUsers;
-use crate::crowds::Crowds;
+use crate::equivalence::EquivalenceClasses;
 use crate::node::{NodeInfo, NodeSpec, Usage};
 use crate::nominations::Nominations;
+use crate::object_cache::{CacheChange, ObjectCache};
 use crate::pod::PodInfo;
-use crate::surroundings::{SurroundingChange, Surroundings};
-use crate::topology::{Places, Topologies};
-use kubus_proto::chance::{HashMap, HashSet};
+use crate::topology::{Domains, Topologies};
+use kubus_proto::rng::{HashMap, HashSet};
 use kubus_proto::toleration::Effect;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,16 +40,16 @@ pub struct Snapshot {
     placed: HashMap<Arc<str>, Placed>,
     assumed: BTreeSet<(u64, Arc<str>)>,
     topologies: Topologies,
-    crowds: Crowds,
+    pod_classes: EquivalenceClasses,
     claim_users: ClaimUsers,
     /// How many nodes have an image.
     images: HashMap<Box<str>, usize>,
     soft_taints: usize,
     nominations: Nominations,
     /// Pods that are being evicted for others and may not yet be seen to end.
-    doomed: HashSet<Arc<str>>,
-    surroundings: Surroundings,
-    openings: u64,
+    victims: HashSet<Arc<str>>,
+    object_cache: ObjectCache,
+    generation: u64,
 }
 
 impl Snapshot {
@@ -69,8 +69,8 @@ impl Snapshot {
     }
 
     /// The places that nodes are in by a label.
-    pub fn places(&self, key: &str) -> Arc<Places> {
-        self.topologies.places(key, &self.nodes)
+    pub fn domains(&self, key: &str) -> Arc<Domains> {
+        self.topologies.domains(key, &self.nodes)
     }
 
     /// Keeps at hand what the rules of `pod` are about. Without it everything is as right, but slower.
@@ -79,8 +79,8 @@ impl Snapshot {
     }
 
     /// Pods by what the rules of others see of them.
-    pub fn crowds(&self) -> &Crowds {
-        &self.crowds
+    pub fn pod_classes(&self) -> &EquivalenceClasses {
+        &self.pod_classes
     }
 
     /// Which claims are in use.
@@ -99,14 +99,14 @@ impl Snapshot {
     }
 
     /// What there is beside pods and nodes.
-    pub fn surroundings(&self) -> &Surroundings {
-        &self.surroundings
+    pub fn object_cache(&self) -> &ObjectCache {
+        &self.object_cache
     }
 
     /// Takes in a change of the surroundings; `false` where it changes nothing.
-    pub fn observe(&mut self, change: SurroundingChange) -> bool {
-        let changed = self.surroundings.observe(change);
-        self.openings += u64::from(changed);
+    pub fn observe(&mut self, change: CacheChange) -> bool {
+        let changed = self.object_cache.observe(change);
+        self.generation += u64::from(changed);
         changed
     }
 
@@ -121,31 +121,31 @@ impl Snapshot {
     }
 
     /// Keeps no node for a pod any more. Gives it, where one was.
-    pub fn withdraw(&mut self, uid: &str) -> Option<Freed> {
+    pub fn remove_nomination(&mut self, uid: &str) -> Option<Freed> {
         let (pod, node) = self.nominations.remove(uid)?;
-        self.openings += 1;
+        self.generation += 1;
         Some(Freed { pod, node })
     }
 
     /// A pod is about to be evicted.
-    pub fn doom(&mut self, uid: Arc<str>) {
-        self.doomed.insert(uid);
+    pub fn mark_victim(&mut self, uid: Arc<str>) {
+        self.victims.insert(uid);
     }
 
     /// A pod was not evicted after all.
-    pub fn spare(&mut self, uid: &str) {
-        self.doomed.remove(uid);
+    pub fn unmark_victim(&mut self, uid: &str) {
+        self.victims.remove(uid);
     }
 
     /// Whether a pod is on its way out to make room.
     pub fn is_making_room(&self, pod: &PodInfo) -> bool {
-        pod.preempted || (!self.doomed.is_empty() && self.doomed.contains(&pod.uid))
+        pod.preempted || (!self.victims.is_empty() && self.victims.contains(&pod.uid))
     }
 
     /// A number that changes with everything that could let a pod fit which did not fit before, and whenever nodes change
     /// their positions.
-    pub fn openings(&self) -> u64 {
-        self.openings
+    pub fn generation(&self) -> u64 {
+        self.generation
     }
 
     /// Adds or replaces a node; gives what it was before.
@@ -156,7 +156,7 @@ impl Snapshot {
         {
             return Some(self.nodes[at].spec.clone());
         }
-        self.openings += 1;
+        self.generation += 1;
         self.soft_taints += soft_taints(&spec);
         for image in spec.images.keys() {
             *self.images.entry(image.clone()).or_default() += 1;
@@ -172,7 +172,7 @@ impl Snapshot {
         self.index.insert(name.clone(), position);
         self.nodes.push(NodeInfo { position, spec: Arc::new(spec), usage: Usage::default() });
         for pod in self.orphans.remove(&name).unwrap_or_default() {
-            self.crowds.add(&pod.traits, position);
+            self.pod_classes.add(&pod.traits, position);
             self.nodes[position].usage.add(pod);
         }
         None
@@ -181,17 +181,17 @@ impl Snapshot {
     /// Forgets a node. Its pods are remembered for the case that it comes back.
     pub fn remove_node(&mut self, name: &str) -> bool {
         let Some(at) = self.index.remove(name) else { return false };
-        self.openings += 1;
+        self.generation += 1;
         let node = self.nodes.swap_remove(at);
         self.topologies.swap_remove(at);
         self.forget_spec(&node.spec);
-        node.usage.pods.iter().for_each(|pod| self.crowds.remove(&pod.traits, at));
+        node.usage.pods.iter().for_each(|pod| self.pod_classes.remove(&pod.traits, at));
         if let Some(moved) = self.nodes.get_mut(at) {
             let before = std::mem::replace(&mut moved.position, at);
             self.index.insert(moved.spec.name.clone(), at);
             for pod in &moved.usage.pods {
-                self.crowds.add(&pod.traits, at);
-                self.crowds.remove(&pod.traits, before);
+                self.pod_classes.add(&pod.traits, at);
+                self.pod_classes.remove(&pod.traits, before);
             }
         }
         if !node.usage.pods.is_empty() {
@@ -220,16 +220,16 @@ impl Snapshot {
             before.node != node || was.demand != pod.demand || was.ports != pod.ports || was.traits != pod.traits
         });
         // A pod that another has placed may be a victim for those that found none.
-        self.openings += u64::from(made_room || before.is_none());
+        self.generation += u64::from(made_room || before.is_none());
         self.place(Placed { pod, node, assumed_until_ms: None });
         before.filter(|_| made_room).map(|before| Freed { pod: before.pod, node: before.node })
     }
 
     /// No longer counts a pod, seen or assumed. Gives it, where it was counted.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Freed> {
-        self.spare(uid);
+        self.unmark_victim(uid);
         let placed = self.take(uid)?;
-        self.openings += 1;
+        self.generation += 1;
         Some(Freed { pod: placed.pod, node: placed.node })
     }
 
@@ -292,7 +292,7 @@ impl Snapshot {
                 if !pod.traits.affinity.is_empty() {
                     self.learn(&pod);
                 }
-                self.crowds.add(&pod.traits, at);
+                self.pod_classes.add(&pod.traits, at);
                 self.nodes[at].usage.add(pod);
             }
             None => self.orphans.entry(placed.node.clone()).or_default().push(pod),
@@ -309,7 +309,7 @@ impl Snapshot {
         }
         match self.position(&placed.node) {
             Some(at) => {
-                self.crowds.remove(&placed.pod.traits, at);
+                self.pod_classes.remove(&placed.pod.traits, at);
                 self.nodes[at].usage.remove(uid);
             }
             None => {
@@ -374,9 +374,9 @@ mod tests {
         assert!(snapshot.set_node(node("n1").cpu("4").build()).is_none());
         snapshot.set_node(node("n2").cpu("4").build());
         assert_eq!(cpu(&snapshot, "n1"), 1_000);
-        let openings = snapshot.openings();
+        let generation = snapshot.generation();
         assert!(snapshot.remove_node("n1"));
-        assert_ne!(snapshot.openings(), openings, "what was said of nodes by their positions is no longer true");
+        assert_ne!(snapshot.generation(), generation, "what was said of nodes by their positions is no longer true");
         assert!(!snapshot.remove_node("n1"));
         assert!(snapshot.node("n1").is_none());
         assert_eq!(snapshot.position("n2"), Some(0));
@@ -397,8 +397,8 @@ mod tests {
             snapshot.set_pod(web(name).arc(), at.into());
         }
         let on = |snapshot: &Snapshot| -> Vec<(String, u32)> {
-            let crowds = snapshot.crowds().in_namespace("default").filter(|crowd| !crowd.traits.terminating);
-            let on = crowds.flat_map(|crowd| crowd.on.clone());
+            let pod_classes = snapshot.pod_classes().in_namespace("default").filter(|class| !class.traits.terminating);
+            let on = pod_classes.flat_map(|class| class.on.clone());
             on.map(|(at, count)| (snapshot.nodes()[at as usize].spec.name.to_string(), count)).collect()
         };
         assert_eq!(on(&snapshot), [("n1".to_owned(), 2), ("n3".to_owned(), 1)]);
@@ -410,7 +410,7 @@ mod tests {
         for uid in ["uid-p1", "uid-p2", "uid-p3"] {
             snapshot.remove_pod(uid);
         }
-        assert_eq!(snapshot.crowds().in_namespace("default").count(), 0);
+        assert_eq!(snapshot.pod_classes().in_namespace("default").count(), 0);
     }
 
     #[test]

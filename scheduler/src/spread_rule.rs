@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 
 use crate::pod_affinity::{Labels, selector};
-use crate::traits::Traits;
+use crate::pod_attributes::PodAttributes;
 use k8s_openapi::api::core::v1 as api;
 use kubus_proto::selector::Selector;
 
@@ -45,7 +45,7 @@ impl SpreadRule {
     }
 
     /// Whether a pod of these traits counts for a pod in `namespace`.
-    pub fn counts(&self, namespace: &str, traits: &Traits) -> bool {
+    pub fn counts(&self, namespace: &str, traits: &PodAttributes) -> bool {
         !traits.terminating
             && *traits.namespace == *namespace
             && self.selector.as_ref().is_some_and(|selector| !selector.is_empty() && selector.matches(&traits.labels))

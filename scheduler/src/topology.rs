@@ -1,11 +1,14 @@
 //! Places: nodes that share the value of a label, by label. Kept up to date for the labels that rules are about.
 
 use crate::node::{NodeInfo, NodeSpec};
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::compat::topology::*;
+
 /// The place of a node without the label.
-pub const NOWHERE: u32 = u32::MAX;
+pub const NO_DOMAIN: u32 = u32::MAX;
 /// Label that names a node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Label that names the failure domain a node is in.
@@ -13,8 +16,8 @@ pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Which place each node is in.
 #[derive(Clone, Debug, Default)]
-pub struct Places {
-    /// Number of its place by each node's position, or [`NOWHERE`].
+pub struct Domains {
+    /// Number of its place by each node's position, or [`NO_DOMAIN`].
     pub of: Vec<u32>,
     /// One more than the largest number.
     pub count: usize,
@@ -23,7 +26,7 @@ pub struct Places {
 #[derive(Clone, Debug, Default)]
 struct Topology {
     /// Shared with cycles under way, so that these copy nothing.
-    places: Arc<Places>,
+    domains: Arc<Domains>,
     numbers: HashMap<Box<str>, u32>,
     /// Name and number of nodes of each place.
     members: Vec<(Box<str>, u32)>,
@@ -33,7 +36,7 @@ struct Topology {
 
 impl Topology {
     fn enter(&mut self, name: Option<&String>) -> u32 {
-        let Some(name) = name else { return NOWHERE };
+        let Some(name) = name else { return NO_DOMAIN };
         if let Some(number) = self.numbers.get(name.as_str()) {
             self.members[*number as usize].1 += 1;
             return *number;
@@ -46,7 +49,7 @@ impl Topology {
             }
             None => {
                 self.members.push(member);
-                u32::try_from(self.members.len() - 1).unwrap_or(NOWHERE)
+                u32::try_from(self.members.len() - 1).unwrap_or(NO_DOMAIN)
             }
         };
         self.numbers.insert(name.as_str().into(), number);
@@ -65,18 +68,18 @@ impl Topology {
     fn set(&mut self, position: usize, name: Option<&String>) {
         let number = self.enter(name);
         let before = {
-            let places = Arc::make_mut(&mut self.places);
-            if position == places.of.len() {
-                places.of.push(NOWHERE);
+            let domains = Arc::make_mut(&mut self.domains);
+            if position == domains.of.len() {
+                domains.of.push(NO_DOMAIN);
             }
-            std::mem::replace(&mut places.of[position], number)
+            std::mem::replace(&mut domains.of[position], number)
         };
         self.leave(before);
-        Arc::make_mut(&mut self.places).count = self.members.len();
+        Arc::make_mut(&mut self.domains).count = self.members.len();
     }
 
     fn swap_remove(&mut self, position: usize) {
-        let before = Arc::make_mut(&mut self.places).of.swap_remove(position);
+        let before = Arc::make_mut(&mut self.domains).of.swap_remove(position);
         self.leave(before);
     }
 }
@@ -102,8 +105,8 @@ impl Topologies {
     }
 
     /// The places by `key`; worked out anew where it was not learnt.
-    pub fn places(&self, key: &str, nodes: &[NodeInfo]) -> Arc<Places> {
-        self.by_key.get(key).map_or_else(|| built(key, nodes).places, |topology| topology.places.clone())
+    pub fn domains(&self, key: &str, nodes: &[NodeInfo]) -> Arc<Domains> {
+        self.by_key.get(key).map_or_else(|| built(key, nodes).domains, |topology| topology.domains.clone())
     }
 
     /// A node is new at the end, or has changed.
@@ -139,22 +142,22 @@ mod tests {
         for (position, (name, zone)) in [("n1", "a"), ("n2", "b"), ("n3", "a")].into_iter().enumerate() {
             all.set(position, &in_zone(name, zone));
         }
-        let of = |all: &Topologies| all.places(ZONE, &[]).of.clone();
+        let of = |all: &Topologies| all.domains(ZONE, &[]).of.clone();
         assert_eq!(of(&all), [0, 1, 0]);
         all.set(1, &node("n2").build());
-        assert_eq!(of(&all), [0, NOWHERE, 0]);
+        assert_eq!(of(&all), [0, NO_DOMAIN, 0]);
         all.swap_remove(0);
-        assert_eq!(of(&all), [0, NOWHERE]);
+        assert_eq!(of(&all), [0, NO_DOMAIN]);
         all.set(1, &in_zone("n2", "c"));
-        assert_eq!((of(&all), all.places(ZONE, &[]).count), (vec![0, 1], 2));
+        assert_eq!((of(&all), all.domains(ZONE, &[]).count), (vec![0, 1], 2));
     }
 
     #[test]
     fn a_label_nobody_asked_for_is_looked_up() {
         let nodes = [node("n1").label("rack", "x").with(&[]), node("n2").with(&[])];
         let mut all = Topologies::default();
-        assert_eq!(all.places("rack", &nodes).of, [0, NOWHERE]);
+        assert_eq!(all.domains("rack", &nodes).of, [0, NO_DOMAIN]);
         all.learn("rack", &nodes);
-        assert_eq!(all.places("rack", &[]).of, [0, NOWHERE]);
+        assert_eq!(all.domains("rack", &[]).of, [0, NO_DOMAIN]);
     }
 }

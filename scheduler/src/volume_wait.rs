@@ -1,8 +1,8 @@
 //! Pods that have a node and wait for their volumes.
 
+use crate::object_cache::ObjectCache;
 use crate::pod::PodInfo;
-use crate::surroundings::Surroundings;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
 /// A pod and the node it goes to.
@@ -38,18 +38,18 @@ impl VolumeWaits {
     }
 
     /// Takes out the pods whose claims are all bound.
-    pub fn take_bound(&mut self, surroundings: &Surroundings) -> Vec<Assignment> {
+    pub fn take_bound(&mut self, object_cache: &ObjectCache) -> Vec<Assignment> {
         let bound = |pod: &PodInfo| {
-            pod.claim_keys().all(|key| surroundings.claims.get(&key).is_some_and(|claim| claim.volume.is_some()))
+            pod.claim_keys().all(|key| object_cache.claims.get(&key).is_some_and(|claim| claim.volume.is_some()))
         };
         self.pods.extract_if(|_, wait| bound(&wait.assignment.0)).map(|(_, wait)| wait.assignment).collect()
     }
 
     /// Takes out the pods for whose claims no volume can be made on their node: a claim no longer names it.
-    pub fn take_failed(&mut self, surroundings: &Surroundings) -> Vec<Assignment> {
+    pub fn take_failed(&mut self, object_cache: &ObjectCache) -> Vec<Assignment> {
         let failed = |_: &Arc<str>, wait: &mut Wait| {
             let (pod, _) = &wait.assignment;
-            let claims = pod.claim_keys().filter_map(|key| surroundings.claims.get(&key));
+            let claims = pod.claim_keys().filter_map(|key| object_cache.claims.get(&key));
             let mut open = claims.filter(|claim| claim.volume.is_none()).peekable();
             let names = open.peek().is_some() && open.all(|claim| claim.selected_node.is_some());
             let failed = wait.named && !names;

@@ -4,8 +4,8 @@ use crate::budget::Budget;
 use crate::change::Change;
 use crate::executor::Input;
 use crate::node::NodeSpec;
+use crate::object_cache::{CacheChange, ObjectChange};
 use crate::pod::ObservedPod;
-use crate::surroundings::{ObjectChange, SurroundingChange};
 use crate::volume::{Claim, Class, Volume};
 use futures::{StreamExt, pin_mut};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -25,7 +25,7 @@ pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
     tasks.spawn(nodes(bus.clone(), inputs.clone(), of_nodes));
-    tasks.spawn(surroundings(bus.clone(), inputs.clone(), beside));
+    tasks.spawn(object_cache(bus.clone(), inputs.clone(), beside));
     tasks.spawn(pods(bus.clone(), inputs.clone(), of_pods));
     all.into()
 }
@@ -43,17 +43,17 @@ async fn nodes(bus: Bus, inputs: mpsc::Sender<Input>, progress: Progress) {
 }
 
 /// Tells what there is beside pods and nodes, and its changes, for as long as somebody listens.
-async fn surroundings(bus: Bus, inputs: mpsc::Sender<Input>, progress: [Progress; 5]) {
+async fn object_cache(bus: Bus, inputs: mpsc::Sender<Input>, progress: [Progress; 5]) {
     let namespace = |namespace: &Namespace| {
         Some((namespace.metadata.name.as_deref()?.into(), namespace.metadata.labels.clone().unwrap_or_default()))
     };
     let [claims, volumes, classes, namespaces, budgets] = progress;
     tokio::join!(
-        keep::<PersistentVolumeClaim, _>(&bus, claims, &inputs, Claim::read, SurroundingChange::Claim),
-        keep::<PersistentVolume, _>(&bus, volumes, &inputs, Volume::read, SurroundingChange::Volume),
-        keep::<StorageClass, _>(&bus, classes, &inputs, Class::read, SurroundingChange::Class),
-        keep::<Namespace, _>(&bus, namespaces, &inputs, namespace, SurroundingChange::Namespace),
-        keep::<PodDisruptionBudget, _>(&bus, budgets, &inputs, Budget::read, SurroundingChange::Budget),
+        keep::<PersistentVolumeClaim, _>(&bus, claims, &inputs, Claim::read, CacheChange::Claim),
+        keep::<PersistentVolume, _>(&bus, volumes, &inputs, Volume::read, CacheChange::Volume),
+        keep::<StorageClass, _>(&bus, classes, &inputs, Class::read, CacheChange::Class),
+        keep::<Namespace, _>(&bus, namespaces, &inputs, namespace, CacheChange::Namespace),
+        keep::<PodDisruptionBudget, _>(&bus, budgets, &inputs, Budget::read, CacheChange::Budget),
     );
 }
 
@@ -62,7 +62,7 @@ async fn keep<O, T>(
     progress: Progress,
     inputs: &mpsc::Sender<Input>,
     read: impl Fn(&O) -> Option<(Arc<str>, T)>,
-    wrap: impl Fn(ObjectChange<T>) -> SurroundingChange,
+    wrap: impl Fn(ObjectChange<T>) -> CacheChange,
 ) where
     O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
 {

@@ -3,16 +3,19 @@
 
 use crate::change::Change;
 use crate::node::{NodeInfo, NodeSpec};
-use crate::plugins::{Case, PLUGINS, Prepared};
-use crate::pod::{ObservedPod, PodInfo, Standing};
+use crate::object_cache::{CacheChange, ObjectChange};
+use crate::plugins::{CycleContext, CycleState, PLUGINS};
+use crate::pod::{ObservedPod, PodInfo, PodState};
 use crate::profile::Profile;
 use crate::snapshot::Snapshot;
-use crate::surroundings::{ObjectChange, SurroundingChange};
 use crate::volume::{Claim, Class, Volume};
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::quantity::Quantity;
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::compat::why::*;
 
 /// How a filter begins that misses an amount of something.
 const INSUFFICIENT: &str = "Insufficient ";
@@ -37,7 +40,7 @@ pub struct Cluster {
 
 /// What a node says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct NodeVerdict {
     /// The node.
     pub node: String,
     /// Why the pod cannot go there, in kube-scheduler's words; nothing where it can.
@@ -51,40 +54,40 @@ impl Cluster {
             snapshot.set_node(node);
         }
         for pod in self.pods.iter().filter_map(ObservedPod::read) {
-            if let Standing::Assigned(node) = pod.standing {
+            if let PodState::Assigned(node) = pod.standing {
                 snapshot.set_pod(pod.info, node);
             }
         }
         let namespace = |namespace: &Namespace| {
             Some((namespace.metadata.name.as_deref()?.into(), namespace.metadata.labels.clone().unwrap_or_default()))
         };
-        see(&mut snapshot, &self.claims, Claim::read, SurroundingChange::Claim);
-        see(&mut snapshot, &self.volumes, Volume::read, SurroundingChange::Volume);
-        see(&mut snapshot, &self.classes, Class::read, SurroundingChange::Class);
-        see(&mut snapshot, &self.namespaces, namespace, SurroundingChange::Namespace);
+        see(&mut snapshot, &self.claims, Claim::read, CacheChange::Claim);
+        see(&mut snapshot, &self.volumes, Volume::read, CacheChange::Volume);
+        see(&mut snapshot, &self.classes, Class::read, CacheChange::Class);
+        see(&mut snapshot, &self.namespaces, namespace, CacheChange::Namespace);
         snapshot
     }
 
     /// Asks every node about a pod that waits for one; nobody where it does not.
-    pub fn ask(&self, pod: &Pod) -> Vec<Said> {
-        let waiting = ObservedPod::read(pod).filter(|pod| matches!(pod.standing, Standing::Pending));
+    pub fn ask(&self, pod: &Pod) -> Vec<NodeVerdict> {
+        let waiting = ObservedPod::read(pod).filter(|pod| matches!(pod.standing, PodState::Pending));
         let Some(ObservedPod { info: pod, .. }) = waiting else { return Vec::new() };
         let mut snapshot = self.snapshot();
         snapshot.learn(&pod);
         let profile = Profile::default();
-        let case = Case { pod: &pod, snapshot: &snapshot, profile: &profile };
-        let prepared = Prepared::new(&case);
-        let against = |node: &NodeInfo| match &prepared {
-            Ok(prepared) => {
+        let context = CycleContext { pod: &pod, snapshot: &snapshot, profile: &profile };
+        let state = CycleState::new(&context);
+        let against = |node: &NodeInfo| match &state {
+            Ok(state) => {
                 let filters = PLUGINS.iter().filter_map(|plugin| plugin.filter);
-                let refusals = filters.filter_map(|filter| filter(prepared, &pod, node).err());
+                let refusals = filters.filter_map(|filter| filter(state, &pod, node).err());
                 let reasons = refusals.flat_map(crate::plugins::Rejection::into_reasons);
                 reasons.map(|reason| with_amounts(&reason, &pod, node)).collect()
             }
             Err((_, rejection)) => rejection.clone().into_reasons().map(|reason| reason.into_owned()).collect(),
         };
-        let said = |node: &NodeInfo| Said { node: node.spec.name.to_string(), against: against(node) };
-        snapshot.nodes().iter().map(said).collect()
+        let verdict = |node: &NodeInfo| NodeVerdict { node: node.spec.name.to_string(), against: against(node) };
+        snapshot.nodes().iter().map(verdict).collect()
     }
 }
 
@@ -92,7 +95,7 @@ fn see<O, T>(
     snapshot: &mut Snapshot,
     objects: &[O],
     read: impl Fn(&O) -> Option<(Arc<str>, T)>,
-    wrap: impl Fn(ObjectChange<T>) -> SurroundingChange,
+    wrap: impl Fn(ObjectChange<T>) -> CacheChange,
 ) {
     for object in objects.iter().filter_map(read) {
         snapshot.observe(wrap(Change::Seen(object)));
@@ -156,8 +159,9 @@ mod tests {
             ],
             ..Cluster::default()
         };
-        let said = cluster.ask(&pod("p", "1", &json!({})));
-        let all: Vec<(&str, String)> = said.iter().map(|said| (said.node.as_str(), said.against.join("; "))).collect();
+        let verdict = cluster.ask(&pod("p", "1", &json!({})));
+        let all: Vec<(&str, String)> =
+            verdict.iter().map(|verdict| (verdict.node.as_str(), verdict.against.join("; "))).collect();
         let room = "Insufficient cpu (1 wanted, 500m of 2 left)";
         let expected = [
             ("n1", room.to_owned()),
@@ -167,7 +171,10 @@ mod tests {
         assert_eq!(all, expected);
         assert!(cluster.ask(&cluster.pods[0]).is_empty(), "it has a node");
         let lost = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "none"}}]});
-        let said = cluster.ask(&pod("p", "1", &lost));
-        assert!(said.iter().all(|said| said.against == ["persistentvolumeclaim \"none\" not found"]), "{said:?}");
+        let verdict = cluster.ask(&pod("p", "1", &lost));
+        assert!(
+            verdict.iter().all(|verdict| verdict.against == ["persistentvolumeclaim \"none\" not found"]),
+            "{verdict:?}"
+        );
     }
 }

@@ -2,15 +2,15 @@
 
 use super::BusError;
 use super::link::{Link, LinkEvents};
-use super::medium::Medium;
 use super::recent::Recent;
 use super::replies::Replies;
+use super::transport::Transport;
 use crate::Credentials;
 use crate::watch::Bookmarks;
 use async_nats::{ConnectErrorKind, ConnectOptions, Subject};
 use kubus_proto::credentials::RENEWER;
 use kubus_proto::join::JOIN_NODE;
-use kubus_proto::{chance, subject};
+use kubus_proto::{rng, subject};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ const SEND_CAPACITY: usize = 4 * 1024;
 
 /// A connection and the state that its requests share.
 pub(crate) struct Connection {
-    pub(super) medium: Arc<dyn Medium>,
+    pub(super) transport: Arc<dyn Transport>,
     /// The transport, if it is NATS.
     pub(super) nats: Option<async_nats::Client>,
     pub(super) identity: String,
@@ -65,27 +65,27 @@ impl Drop for Connection {
 impl Connection {
     /// Returns the leader's bookmarks, subscribing on first use.
     pub(super) async fn bookmarks(&self) -> Result<Bookmarks, BusError> {
-        let heard = self.bookmarks.get_or_try_init(|| Bookmarks::subscribe(&*self.medium)).await;
-        heard.cloned().map_err(|reason| self.closed(reason))
+        let subscribed = self.bookmarks.get_or_try_init(|| Bookmarks::subscribe(&*self.transport)).await;
+        subscribed.cloned().map_err(|reason| self.closed(reason))
     }
 
     /// Returns the bookmarks only if they are already subscribed.
-    pub(super) fn heard_bookmarks(&self) -> Option<&Bookmarks> {
+    pub(super) fn subscribed_bookmarks(&self) -> Option<&Bookmarks> {
         self.bookmarks.get()
     }
 
     /// Subscribes to the inbox and starts dispatching replies.
     async fn begin(
-        medium: Arc<dyn Medium>,
+        transport: Arc<dyn Transport>,
         identity: &str,
         servers: &str,
         replies: Arc<Replies>,
         link: watch::Sender<Link>,
     ) -> Result<Self, BusError> {
         let unreachable = |reason| BusError::Unreachable { servers: servers.to_owned(), reason };
-        let inbox = medium.subscribe(replies.subject().into()).await.map_err(unreachable)?;
+        let inbox = transport.subscribe(replies.subject().into()).await.map_err(unreachable)?;
         Ok(Self {
-            medium,
+            transport,
             nats: None,
             read_subject: subject::api(identity, subject::Route::Read).into(),
             write_subject: subject::api(identity, subject::Route::Write).into(),
@@ -107,13 +107,13 @@ impl Connection {
 
 /// Creates a unique reply inbox for one connection of `identity`.
 fn replies_to(identity: &str) -> Arc<Replies> {
-    Replies::new(format!("{}.{}", subject::inbox(identity), chance::uuid().simple()))
+    Replies::new(format!("{}.{}", subject::inbox(identity), rng::uuid().simple()))
 }
 
 /// Connects as `identity` over `transport`.
-pub(super) async fn join(medium: Arc<dyn Medium>, identity: &str) -> Result<Connection, BusError> {
+pub(super) async fn join(transport: Arc<dyn Transport>, identity: &str) -> Result<Connection, BusError> {
     let (link, _) = watch::channel(Link { connected: true, losses: 0 });
-    Connection::begin(medium, identity, "a simulation", replies_to(identity), link).await
+    Connection::begin(transport, identity, "a simulation", replies_to(identity), link).await
 }
 
 /// Connects, trying the servers for [`CONNECT_TIMEOUT_MS`] or two handshake timeouts, whichever is longer. Every
@@ -126,7 +126,7 @@ pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> R
     let (link, _) = watch::channel(Link { connected: true, losses: 0 });
     let events = Arc::new(LinkEvents::new(link.clone(), replies.clone()));
     let options = options(credentials, file).map_err(&unreachable)?.event_callback(move |event| {
-        events.hear(&event);
+        events.handle(&event);
         std::future::ready(())
     });
     let dial = async {
@@ -147,18 +147,18 @@ pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> R
 }
 
 /// Retries [`connect`] until it succeeds, logging each distinct error once.
-pub(super) async fn connect_patiently(credentials: &Credentials, file: Option<&Path>) -> Connection {
-    let mut said = String::new();
+pub(super) async fn connect_retrying(credentials: &Credentials, file: Option<&Path>) -> Connection {
+    let mut last_error = String::new();
     loop {
         match connect(credentials, file).await {
             Ok(connection) => return connection,
             Err(error) => {
                 let text = error.to_string();
-                if text != said {
+                if text != last_error {
                     tracing::warn!(identity = %credentials.identity, error = %text, "failed to connect to NATS; retrying");
-                    said = text;
+                    last_error = text;
                 }
-                tokio::time::sleep(reconnect_pause(2, chance::fraction())).await;
+                tokio::time::sleep(reconnect_pause(2, rng::fraction())).await;
             }
         }
     }
@@ -206,7 +206,7 @@ fn options(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOpti
         .custom_inbox_prefix(subject::inbox(&credentials.identity))
         .ping_interval(Duration::from_millis(if may_be_slow { SLOW_PING_INTERVAL_MS } else { PING_INTERVAL_MS }))
         .connection_timeout(Duration::from_millis(handshake_ms(credentials, file)))
-        .reconnect_delay_callback(|attempt| reconnect_pause(attempt, chance::fraction()))
+        .reconnect_delay_callback(|attempt| reconnect_pause(attempt, rng::fraction()))
         .subscription_capacity(SUBSCRIPTION_CAPACITY)
         .client_capacity(SEND_CAPACITY)
         // The nearest server is listed first.

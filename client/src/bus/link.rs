@@ -42,7 +42,7 @@ impl LinkEvents {
     }
 
     /// Updates the state for one event.
-    pub(super) fn hear(&self, event: &Event) {
+    pub(super) fn handle(&self, event: &Event) {
         match event {
             Event::Connected => {
                 let again = self.connected_before.swap(true, Ordering::Relaxed);
@@ -59,7 +59,7 @@ impl LinkEvents {
                 }
             }
             Event::Disconnected | Event::Closed => self.link.send_modify(|link| link.connected = false),
-            Event::SlowConsumer(_) => self.lose(),
+            Event::SlowConsumer(_) => self.record_drop(),
             Event::ServerError(error) => tracing::warn!(%error, "the NATS server reported an error"),
             _ => {}
         }
@@ -67,7 +67,7 @@ impl LinkEvents {
 
     /// Records a dropped message. NATS reports each drop and every recorded loss makes watches send a replay request,
     /// so a burst counts once. The next change or bookmark reveals later drops of the burst.
-    fn lose(&self) {
+    fn record_drop(&self) {
         let now_ms = self.begun.elapsed().as_millis() as u64;
         let due = |last: u64| (last == 0 || now_ms >= last + BURST_MS).then_some(now_ms.max(1));
         if self.lost_at_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, due).is_ok() {
@@ -93,7 +93,7 @@ mod tests {
             (Event::Connected, true, 2),
             (Event::LameDuckMode, true, 2),
         ] {
-            events.hear(&event);
+            events.handle(&event);
             assert_eq!(*seen.borrow(), Link { connected, losses }, "{event:?}");
         }
     }

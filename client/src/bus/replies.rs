@@ -1,7 +1,7 @@
 //! Routes replies from a connection's single inbox to the pending requests.
 
-use super::medium::Subscription;
 use super::recent::Recent;
+use super::transport::Subscription;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::chunk::Joiner;
@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
 /// The result of one attempt.
-pub(super) enum Answer {
+pub(super) enum Reply {
     /// The complete response.
     Payload(Bytes),
     /// The subject has no subscriber: there is no leader or no API server.
@@ -31,7 +31,7 @@ pub(super) struct Replies {
 
 struct Waiting {
     attempt: u32,
-    sender: Option<oneshot::Sender<Answer>>,
+    sender: Option<oneshot::Sender<Reply>>,
     /// Chunks per attempt. A late response to an earlier attempt is accepted too.
     joiners: Vec<(u32, Joiner)>,
 }
@@ -48,15 +48,15 @@ impl Replies {
     }
 
     /// Registers a request until the returned slot is dropped.
-    pub(super) fn register(self: &Arc<Self>) -> Place {
-        Place { replies: self.clone(), key: self.next.fetch_add(1, Ordering::Relaxed) }
+    pub(super) fn register(self: &Arc<Self>) -> Slot {
+        Slot { replies: self.clone(), key: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Makes every pending request retry.
     pub(super) fn interrupt(&self) {
         for waiting in self.lock().values_mut() {
             waiting.joiners.clear();
-            waiting.give(Answer::Interrupted);
+            waiting.complete(Reply::Interrupted);
         }
     }
 
@@ -73,7 +73,7 @@ impl Replies {
         let Some(waiting) = all.get_mut(&key) else { return };
         if message.status == Some(async_nats::StatusCode::NO_RESPONDERS) {
             if attempt == waiting.attempt {
-                waiting.give(Answer::NoResponders);
+                waiting.complete(Reply::NoResponders);
             }
             return;
         }
@@ -82,7 +82,7 @@ impl Replies {
             waiting.joiners.len() - 1
         });
         match waiting.joiners[at].1.push(&message.payload) {
-            Ok(Some(payload)) => waiting.give(Answer::Payload(payload)),
+            Ok(Some(payload)) => waiting.complete(Reply::Payload(payload)),
             Ok(None) => self.progress.record(),
             Err(error) => tracing::warn!(%error, subject = %message.subject, "failed to decode a response chunk"),
         }
@@ -100,23 +100,23 @@ impl Replies {
 }
 
 impl Waiting {
-    fn give(&mut self, answer: Answer) {
+    fn complete(&mut self, response: Reply) {
         if let Some(sender) = self.sender.take() {
             // The request may just have timed out.
-            let _ = sender.send(answer);
+            let _ = sender.send(response);
         }
     }
 }
 
 /// The registration of one pending request.
-pub(super) struct Place {
+pub(super) struct Slot {
     replies: Arc<Replies>,
     key: u64,
 }
 
-impl Place {
+impl Slot {
     /// Starts an attempt and returns its reply subject and a receiver for the result.
-    pub(super) fn attempt(&self, attempt: u32) -> (String, oneshot::Receiver<Answer>) {
+    pub(super) fn attempt(&self, attempt: u32) -> (String, oneshot::Receiver<Reply>) {
         let (sender, receiver) = oneshot::channel();
         let mut all = self.replies.lock();
         let waiting = all.entry(self.key).or_insert_with(|| Waiting { attempt, sender: None, joiners: Vec::new() });
@@ -126,7 +126,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.replies.lock().remove(&self.key);
     }
@@ -153,11 +153,11 @@ mod tests {
         }
     }
 
-    fn got(receiver: &mut oneshot::Receiver<Answer>) -> Option<Vec<u8>> {
+    fn got(receiver: &mut oneshot::Receiver<Reply>) -> Option<Vec<u8>> {
         match receiver.try_recv().ok()? {
-            Answer::Payload(payload) => Some(payload.to_vec()),
-            Answer::NoResponders => Some(b"none".to_vec()),
-            Answer::Interrupted => Some(b"interrupted".to_vec()),
+            Reply::Payload(payload) => Some(payload.to_vec()),
+            Reply::NoResponders => Some(b"none".to_vec()),
+            Reply::Interrupted => Some(b"interrupted".to_vec()),
         }
     }
 
@@ -183,16 +183,16 @@ mod tests {
     #[test]
     fn a_late_answer_counts_and_a_late_refusal_does_not() {
         let replies = Replies::new("i".to_owned());
-        let place = replies.register();
-        let (old, _) = place.attempt(0);
-        let (new, mut receiver) = place.attempt(1);
+        let slot = replies.register();
+        let (old, _) = slot.attempt(0);
+        let (new, mut receiver) = slot.attempt(1);
         replies.take(&message(&old, 0, 2, None));
         replies.take(&message(&old, 0, 1, Some(async_nats::StatusCode::NO_RESPONDERS)));
         replies.take(&message(&new, 0, 2, None));
         assert_eq!(got(&mut receiver), None);
         replies.take(&message(&old, 1, 2, None));
         assert_eq!(got(&mut receiver), Some(vec![0, 1]));
-        let (_, mut receiver) = place.attempt(2);
+        let (_, mut receiver) = slot.attempt(2);
         replies.interrupt();
         assert_eq!(got(&mut receiver), Some(b"interrupted".to_vec()));
     }

@@ -1,13 +1,13 @@
 //! Sends one request, retrying until it gets a final response or reaches its deadline.
 
 use super::dial::Connection;
-use super::replies::Answer;
-use super::succession::Succession;
+use super::leader_change::LeaderChange;
+use super::replies::Reply;
 use super::{BusError, api_error, retry};
 use crate::metrics;
 use bytes::Bytes;
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
-use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, chance, codec};
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, rng};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,11 +19,11 @@ const CHUNK_GAP: Duration = Duration::from_secs(3);
 /// Why the last attempt got no successful response.
 enum Failure {
     /// There was no responder, or the attempt timed out.
-    Silence,
+    NoResponse,
     /// The connection is down.
     Disconnected,
     /// An API server returned an error.
-    Refusal(ApiResponse),
+    Rejected(ApiResponse),
 }
 
 /// The default user agent: the name of the matching Kubernetes component, which users expect in `managedFields`.
@@ -50,82 +50,82 @@ pub(super) async fn send(
         request.user_agent = user_agent(&connection.identity).to_owned();
     }
     let route = if request.method.is_write() { "write" } else { "read" };
-    let answer = ask(connection, request, deadline, started).await;
-    let code = answer.as_ref().map_or(0, |answer| answer.code);
+    let response = send_with_retries(connection, request, deadline, started).await;
+    let code = response.as_ref().map_or(0, |response| response.code);
     metrics::BUS.duration.observe(started.elapsed().as_secs_f64());
     metrics::BUS.requests.get_or_create(&metrics::BusLabels { route, code }).inc();
-    answer
+    response
 }
 
-async fn ask(
+async fn send_with_retries(
     connection: &Connection,
     request: ApiRequest,
     deadline: Duration,
     started: Instant,
 ) -> Result<ApiResponse, BusError> {
     let payload: Bytes = codec::encode(&request)?.into();
-    check_size(request.body.len(), payload.len(), connection.medium.max_payload())?;
-    let place = connection.replies.register();
-    let mut succession = Succession::of(connection, request.method.is_write());
+    check_size(request.body.len(), payload.len(), connection.transport.max_payload())?;
+    let slot = connection.replies.register();
+    let mut leader_change = LeaderChange::of(connection, request.method.is_write());
     let (mut attempt, mut pauses, mut tried_leader) = (0, 0, false);
     loop {
         let failure = if wait_connected(connection, started + deadline).await {
-            let (reply, answer) = place.attempt(attempt);
+            let (reply, response) = slot.attempt(attempt);
             let to_leader =
                 request.method.is_write() || (!tried_leader && connection.read_timed_out.is_within(LEADER_READS));
             let subject = if to_leader { &connection.write_subject } else { &connection.read_subject };
             tried_leader = to_leader;
             let exchange = async {
-                connection.medium.publish(subject.clone(), Some(reply.into()), payload.clone()).await.ok()?;
-                answer.await.ok()
+                connection.transport.publish(subject.clone(), Some(reply.into()), payload.clone()).await.ok()?;
+                response.await.ok()
             };
-            let answered = tokio::select! {
+            let result = tokio::select! {
                 // `biased` keeps simulations deterministic.
                 biased;
-                answered = exchange => Ok(answered),
+                result = exchange => Ok(result),
                 () = attempt_timeout(connection, started + deadline) => {
                     if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
                     Err(())
                 }
-                () = succession.next() => Ok(Some(Answer::Interrupted)),
+                () = leader_change.next() => Ok(Some(Reply::Interrupted)),
             };
-            match answered {
-                Ok(Some(Answer::Payload(payload))) => {
+            match result {
+                Ok(Some(Reply::Payload(payload))) => {
                     let response = ApiResponse::decode(&payload)?;
                     if response.code < 400 {
                         return Ok(response);
                     }
-                    Failure::Refusal(response)
+                    Failure::Rejected(response)
                 }
                 // After a reconnect or a leader change, retry at once.
-                Ok(Some(Answer::Interrupted)) => {
+                Ok(Some(Reply::Interrupted)) => {
                     (attempt, pauses) = (attempt + 1, 0);
                     continue;
                 }
-                Ok(Some(Answer::NoResponders)) | Err(_) => Failure::Silence,
+                Ok(Some(Reply::NoResponders)) | Err(_) => Failure::NoResponse,
                 Ok(None) => Failure::Disconnected,
             }
         } else {
             Failure::Disconnected
         };
-        let mut told = Duration::ZERO;
-        if let Failure::Refusal(response) = &failure {
+        let mut retry_after = Duration::ZERO;
+        if let Failure::Rejected(response) = &failure {
             // A gateway passes throttling on to its HTTP client. It must not after an earlier attempt at a write, which
             // may have been applied and would be repeated under a new id.
             let is_relayed = connection.identity.starts_with("gateway") && (attempt == 0 || !request.method.is_write());
-            match again_after(response).filter(|_| !(is_relayed && is_throttled(response))) {
-                Some(pause) => told = pause,
+            match retry_delay(response).filter(|_| !(is_relayed && is_throttled(response))) {
+                Some(pause) => retry_after = pause,
                 None => return finish(failure, connection, started),
             }
         }
-        let pause = retry::pause(pauses, chance::fraction()).max(told);
+        let pause = retry::pause(pauses, rng::fraction()).max(retry_after);
         if started.elapsed() + pause >= deadline {
             return finish(failure, connection, started);
         }
         tokio::select! {
             biased;
             () = tokio::time::sleep(pause) => pauses += 1,
-            () = succession.next(), if told.is_zero() => pauses = 0,
+            () = leader_change.next(), if retry_after.is_zero() => pauses = 0,
         }
         metrics::BUS.retries.inc();
         attempt += 1;
@@ -149,7 +149,7 @@ fn is_throttled(response: &ApiResponse) -> bool {
 }
 
 /// The minimum delay before retrying a rejected request; `None` if the error is final.
-fn again_after(response: &ApiResponse) -> Option<Duration> {
+fn retry_delay(response: &ApiResponse) -> Option<Duration> {
     let verdict = retry::verdict(response.code);
     if verdict == retry::Verdict::Final {
         return None;
@@ -158,7 +158,7 @@ fn again_after(response: &ApiResponse) -> Option<Duration> {
     // Without a leader, API servers send a retry delay of one second for clients that cannot see the election; this
     // client can. Nothing signals that a revision has been reached, so that delay is honoured.
     let is_waiting = error.causes.iter().any(|cause| cause.reason == "ResourceVersionTooLarge");
-    if verdict == retry::Verdict::Again && !is_waiting {
+    if verdict == retry::Verdict::Retry && !is_waiting {
         return Some(Duration::ZERO);
     }
     error.retry_after_seconds.map(|seconds| Duration::from_secs(seconds.into()))
@@ -166,8 +166,8 @@ fn again_after(response: &ApiResponse) -> Option<Duration> {
 
 fn finish(failure: Failure, connection: &Connection, started: Instant) -> Result<ApiResponse, BusError> {
     match failure {
-        Failure::Refusal(response) => Ok(response),
-        Failure::Silence => Err(BusError::NoLeader { waited_ms: started.elapsed().as_millis() as u64 }),
+        Failure::Rejected(response) => Ok(response),
+        Failure::NoResponse => Err(BusError::NoLeader { waited_ms: started.elapsed().as_millis() as u64 }),
         Failure::Disconnected => Err(BusError::Unreachable {
             servers: connection.servers.clone(),
             reason: "the connection was lost".to_owned(),
@@ -178,7 +178,7 @@ fn finish(failure: Failure, connection: &Connection, started: Instant) -> Result
 /// Waits for the connection for one attempt timeout or until `until`, and returns whether it is up. Attempts published
 /// while disconnected would be buffered and then all sent at once.
 async fn wait_connected(connection: &Connection, until: Instant) -> bool {
-    if !connection.medium.is_down() {
+    if !connection.transport.is_down() {
         return true;
     }
     let mut link = connection.link.subscribe();
@@ -213,21 +213,22 @@ mod tests {
 
     #[test]
     fn only_what_may_pass_is_asked_again() {
-        let answer = |error: ApiError| ApiResponse {
+        let response = |error: ApiError| ApiResponse {
             code: error.reason.code(),
             body: codec::encode(&error.to_status()).expect("encode").into(),
             ..ApiResponse::default()
         };
-        let told = |seconds| ApiError { retry_after_seconds: seconds, ..ApiError::new(Reason::TooManyRequests, "") };
+        let retry_after =
+            |seconds| ApiError { retry_after_seconds: seconds, ..ApiError::new(Reason::TooManyRequests, "") };
         for (error, expected) in [
             (ApiError::new(Reason::NotFound, ""), None),
             (ApiError::new(Reason::InternalError, ""), None),
             (ApiError::new(Reason::ServiceUnavailable, ""), Some(0)),
             (ApiError { retry_after_seconds: Some(1), ..ApiError::new(Reason::Timeout, "") }, Some(0)),
-            (told(None), None),
-            (told(Some(2)), Some(2)),
+            (retry_after(None), None),
+            (retry_after(Some(2)), Some(2)),
         ] {
-            assert_eq!(again_after(&answer(error.clone())), expected.map(Duration::from_secs), "{error:?}");
+            assert_eq!(retry_delay(&response(error.clone())), expected.map(Duration::from_secs), "{error:?}");
         }
     }
 }

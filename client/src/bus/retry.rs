@@ -4,14 +4,14 @@ use kubus_proto::Reason;
 use std::time::Duration;
 
 /// The first delay between attempts, in milliseconds.
-const FIRST_PAUSE_MS: u64 = 10;
+const FIRST_DELAY_MS: u64 = 10;
 /// The maximum delay in milliseconds. It is short so that writes resume soon after an election.
-const LONGEST_PAUSE_MS: u64 = 200;
+const MAX_DELAY_MS: u64 = 200;
 
 /// The delay before attempt `attempt`, counted from 0. `random` picks from the upper half of the range, so that clients
 /// do not retry in step.
 pub(super) fn pause(attempt: u32, random: f64) -> Duration {
-    let ceiling = FIRST_PAUSE_MS.saturating_mul(1 << attempt.min(16)).min(LONGEST_PAUSE_MS) as f64;
+    let ceiling = FIRST_DELAY_MS.saturating_mul(1 << attempt.min(16)).min(MAX_DELAY_MS) as f64;
     Duration::from_secs_f64((ceiling / 2.0 + ceiling / 2.0 * random) / 1_000.0)
 }
 
@@ -21,17 +21,17 @@ pub(super) enum Verdict {
     /// Do not retry.
     Final,
     /// Retry.
-    Again,
+    Retry,
     /// Retry if the response has `retryAfterSeconds`.
-    AgainIfTold,
+    RetryIfDelayGiven,
 }
 
 /// Classifies a response without decoding its body. A request is retried only if it was not applied or its id makes the
 /// retry safe.
 pub(super) fn verdict(code: u16) -> Verdict {
     match code {
-        429 => Verdict::AgainIfTold,
-        503 | 504 => Verdict::Again,
+        429 => Verdict::RetryIfDelayGiven,
+        503 | 504 => Verdict::Retry,
         _ => Verdict::Final,
     }
 }
@@ -79,6 +79,6 @@ mod tests {
             assert_eq!(verdict(reason.code()) != Verdict::Final, reason.retryable(), "{reason:?}");
         }
         assert_eq!(verdict(200), Verdict::Final);
-        assert_eq!(verdict(Reason::ServiceUnavailable.code()), Verdict::Again);
+        assert_eq!(verdict(Reason::ServiceUnavailable.code()), Verdict::Retry);
     }
 }

@@ -17,27 +17,30 @@ use std::sync::{Mutex, PoisonError};
 static FILES: Mutex<BTreeMap<String, std::fs::File>> = Mutex::new(BTreeMap::new());
 
 /// Returns a path from which the PEM text `ca` can be read. Fails if it holds no valid certificate.
-pub(super) fn file(authority: &str) -> Result<PathBuf, String> {
-    check(authority)?;
+pub(super) fn file(ca: &str) -> Result<PathBuf, String> {
+    check(ca)?;
     let mut files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
-    if !files.contains_key(authority) {
+    if !files.contains_key(ca) {
         let made = memfd_create("kubus-ca", MFdFlags::MFD_CLOEXEC).map_err(std::io::Error::from);
         let written = made.and_then(|descriptor| {
             let mut file = std::fs::File::from(descriptor);
-            file.write_all(authority.as_bytes())?;
+            file.write_all(ca.as_bytes())?;
             Ok(file)
         });
-        files.insert(authority.to_owned(), written.map_err(|error| format!("cannot create an in-memory file for the CA certificate: {error}"))?);
+        files.insert(
+            ca.to_owned(),
+            written.map_err(|error| format!("cannot create an in-memory file for the CA certificate: {error}"))?,
+        );
     }
-    let file = files.get(authority).ok_or("the in-memory CA certificate is missing")?;
+    let file = files.get(ca).ok_or("the in-memory CA certificate is missing")?;
     Ok(PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())))
 }
 
-fn check(authority: &str) -> Result<(), String> {
-    let damaged = |error: &dyn std::fmt::Display| format!("invalid CA certificate in the credentials: {error}");
+fn check(ca: &str) -> Result<(), String> {
+    let invalid = |error: &dyn std::fmt::Display| format!("invalid CA certificate in the credentials: {error}");
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authority.as_bytes()) {
-        roots.add(certificate.map_err(|error| damaged(&error))?).map_err(|error| damaged(&error))?;
+    for certificate in CertificateDer::pem_slice_iter(ca.as_bytes()) {
+        roots.add(certificate.map_err(|error| invalid(&error))?).map_err(|error| invalid(&error))?;
     }
     if roots.is_empty() {
         return Err("the credentials contain no CA certificate".to_owned());

@@ -126,8 +126,8 @@ mod tests {
 
     #[test]
     fn a_file_learns_of_new_servers_and_stays_private() {
-        let folder = tempfile::tempdir().expect("folder");
-        let file = folder.path().join("node.json");
+        let directory = tempfile::tempdir().expect("folder");
+        let file = directory.path().join("node.json");
         let credentials = Credentials {
             identity: "node:a".to_owned(),
             servers: servers(&[1]),

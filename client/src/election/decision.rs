@@ -16,7 +16,7 @@ pub(super) struct Record {
 
 /// The last observed record and when it changed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct Observed {
     record: Option<Record>,
     changed_at: Duration,
 }
@@ -34,7 +34,7 @@ pub(super) enum Action {
     Wait(Duration),
 }
 
-impl Memory {
+impl Observed {
     /// Records a read at `now`. Only a changed record restarts the expiry timer.
     pub(super) fn observe(&mut self, record: Option<Record>, now: Duration) {
         if record != self.record {
@@ -59,12 +59,12 @@ impl Memory {
 }
 
 /// The maximum duration that a lease grows to in a slow cluster.
-pub(super) const LONGEST_LEASE: Duration = Duration::from_secs(30);
+pub(super) const MAX_LEASE: Duration = Duration::from_secs(30);
 
 /// The duration of the next lease after a renewal that `took` so long. Two renewals must fit into a lease. It shrinks by less than
 /// the margin of [`valid_until`], so a shorter lease whose response is lost cannot end before the one that the holder relies on.
 pub(super) fn next_lease(shortest: Duration, current: Duration, took: Duration) -> Duration {
-    (took * 4).max(current * 9 / 10).clamp(shortest, LONGEST_LEASE)
+    (took * 4).max(current * 9 / 10).clamp(shortest, MAX_LEASE)
 }
 
 /// How long the holder may act after a renewal sent at `sent`. The last fifth of the lease is a margin for clock drift.
@@ -107,11 +107,11 @@ mod tests {
             ("renewed", vec![(0, record("you", 1)), (3_000, record("you", 2))], 5_000, Action::Wait(at(2_000))),
             ("silent for long enough", vec![(0, record("you", 1)), (3_999, record("you", 1))], 4_000, Action::Take),
         ] {
-            let mut memory = Memory::default();
+            let mut observed = Observed::default();
             for (ms, record) in seen {
-                memory.observe(record, at(ms));
+                observed.observe(record, at(ms));
             }
-            assert_eq!(memory.decide("me", LEASE, at(now)), expected, "{what}");
+            assert_eq!(observed.decide("me", LEASE, at(now)), expected, "{what}");
         }
     }
 
@@ -119,7 +119,7 @@ mod tests {
     fn a_leader_stops_before_another_can_begin() {
         // The other sees the renewal no earlier than it was sent, and waits for the whole duration.
         let sent = at(10_000);
-        let mut other = Memory::default();
+        let mut other = Observed::default();
         other.observe(record("me", 7), sent);
         let end = valid_until(sent, LEASE);
         assert!(matches!(other.decide("you", LEASE, end), Action::Wait(left) if left > at(500)));

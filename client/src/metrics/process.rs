@@ -24,14 +24,23 @@ impl Collector for Process {
         let (ticks, page) = (of(SysconfVar::CLK_TCK), of(SysconfVar::PAGE_SIZE));
         let at = |position: usize| stat.get(position).copied().unwrap_or_default() as f64;
         let cpu = ConstCounter::new((at(USER_TICKS) + at(SYSTEM_TICKS)) / ticks);
-        let described = encoder.encode_descriptor("process_cpu_seconds", "Total user and system CPU time in seconds", None, MetricType::Counter)?;
+        let described = encoder.encode_descriptor(
+            "process_cpu_seconds",
+            "Total user and system CPU time in seconds",
+            None,
+            MetricType::Counter,
+        )?;
         cpu.encode(described)?;
         let mut gauge = |name: &str, help: &str, value: f64| {
             ConstGauge::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
         };
         gauge("process_resident_memory_bytes", "Resident memory size in bytes", at(RESIDENT_PAGES) * page)?;
         gauge("process_open_fds", "Number of open file descriptors", open_files() as f64)?;
-        gauge("process_start_time_seconds", "Start time of the process since the Unix epoch in seconds", boot_time() + at(START_TICKS) / ticks)
+        gauge(
+            "process_start_time_seconds",
+            "Start time of the process since the Unix epoch in seconds",
+            boot_time() + at(START_TICKS) / ticks,
+        )
     }
 }
 

@@ -24,33 +24,33 @@ pub struct Subject {
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Ended {
+struct CompletedLabels {
     #[prometheus(flatten)]
     subject: Subject,
     code: u16,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct InWorkKind {
+struct InFlightLabels {
     request_kind: &'static str,
 }
 
 /// Counts requests.
 #[derive(Clone)]
 pub struct RequestMetrics {
-    total: Family<Ended, Counter>,
+    total: Family<CompletedLabels, Counter>,
     duration: Family<Subject, Histogram, fn() -> Histogram>,
-    in_work: Family<InWorkKind, Gauge>,
+    in_flight: Family<InFlightLabels, Gauge>,
     long_running: Family<Subject, Gauge>,
 }
 
 /// Counts a request as in flight until it is dropped.
-pub struct InWork {
+pub struct InFlight {
     gauge: Gauge,
     begun: Instant,
 }
 
-impl Drop for InWork {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.gauge.dec();
     }
@@ -101,47 +101,43 @@ impl RequestMetrics {
         let new = Self {
             total: Family::default(),
             duration: Family::new_with_constructor(durations),
-            in_work: Family::default(),
+            in_flight: Family::default(),
             long_running: Family::default(),
         };
-        registry.register(
-            "apiserver_request",
-            "API requests by verb, resource and status code",
-            new.total.clone(),
-        );
+        registry.register("apiserver_request", "API requests by verb, resource and status code", new.total.clone());
         registry.register(
             "apiserver_request_duration_seconds",
             "Latency of API requests, excluding watches and streams",
             new.duration.clone(),
         );
-        registry.register("apiserver_current_inflight_requests", "Requests in flight", new.in_work.clone());
+        registry.register("apiserver_current_inflight_requests", "Requests in flight", new.in_flight.clone());
         registry.register("apiserver_longrunning_requests", "Open watches and streams", new.long_running.clone());
         new
     }
 
     /// Counts a request as in flight.
-    pub fn begin(&self, method: Method) -> InWork {
+    pub fn begin(&self, method: Method) -> InFlight {
         let request_kind = if method.is_write() { "mutating" } else { "readOnly" };
-        in_work(self.in_work.get_or_create_owned(&InWorkKind { request_kind }))
+        in_flight(self.in_flight.get_or_create_owned(&InFlightLabels { request_kind }))
     }
 
     /// Counts a watch or stream as open.
-    pub fn begin_long(&self, subject: &Subject) -> InWork {
-        in_work(self.long_running.get_or_create_owned(subject))
+    pub fn begin_long(&self, subject: &Subject) -> InFlight {
+        in_flight(self.long_running.get_or_create_owned(subject))
     }
 
     /// Counts a completed request. Pass `None` for a long-running one, whose duration is not a latency.
-    pub fn end(&self, subject: &Subject, in_work: Option<InWork>, code: u16) {
-        if let Some(in_work) = in_work {
-            self.duration.get_or_create(subject).observe(in_work.begun.elapsed().as_secs_f64());
+    pub fn end(&self, subject: &Subject, in_flight: Option<InFlight>, code: u16) {
+        if let Some(in_flight) = in_flight {
+            self.duration.get_or_create(subject).observe(in_flight.begun.elapsed().as_secs_f64());
         }
-        self.total.get_or_create(&Ended { subject: subject.clone(), code }).inc();
+        self.total.get_or_create(&CompletedLabels { subject: subject.clone(), code }).inc();
     }
 }
 
-fn in_work(gauge: Gauge) -> InWork {
+fn in_flight(gauge: Gauge) -> InFlight {
     gauge.inc();
-    InWork { gauge, begun: Instant::now() }
+    InFlight { gauge, begun: Instant::now() }
 }
 
 #[cfg(test)]
@@ -180,10 +176,10 @@ mod tests {
         let mut registry = Registry::default();
         let metrics = RequestMetrics::register(&mut registry);
         let subject = Subject::of(Method::Get, "/api/v1/pods", false, false);
-        let in_work = metrics.begin(Method::Get);
+        let in_flight = metrics.begin(Method::Get);
         let lines = |registry: &Registry| super::super::text(registry);
         assert!(lines(&registry).contains("apiserver_current_inflight_requests{request_kind=\"readOnly\"} 1"));
-        metrics.end(&subject, Some(in_work), 200);
+        metrics.end(&subject, Some(in_flight), 200);
         let text = lines(&registry);
         assert!(text.contains("apiserver_current_inflight_requests{request_kind=\"readOnly\"} 0"), "{text}");
         let labels = "verb=\"LIST\",group=\"\",version=\"v1\",resource=\"pods\",subresource=\"\",scope=\"cluster\"";

@@ -27,13 +27,13 @@ impl Connection {
     pub fn new(sender: StreamSender, receiver: StreamReceiver) -> Self {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         let (failure, dropped) = (Arc::new(OnceLock::new()), CancellationToken::new());
-        let (told, gone) = (failure.clone(), dropped.clone());
+        let (task_failure, gone) = (failure.clone(), dropped.clone());
         tokio::spawn(async move {
             tokio::select! {
                 // A dropped connection must not be closed gracefully.
                 biased;
                 () = gone.cancelled() => {}
-                () = carry(far, sender, receiver, &told) => {}
+                () = copy(far, sender, receiver, &task_failure) => {}
             }
         });
         Self { _held: dropped.drop_guard(), near, failure }
@@ -41,7 +41,7 @@ impl Connection {
 }
 
 /// Copies in both directions until the node ends the stream or an error occurs.
-async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: StreamReceiver, failure: &OnceLock<String>) {
+async fn copy(far: DuplexStream, mut sender: StreamSender, mut receiver: StreamReceiver, failure: &OnceLock<String>) {
     let (mut read, mut write) = tokio::io::split(far);
     let up = async {
         let mut buffer = BytesMut::new();
@@ -59,7 +59,7 @@ async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: Stream
     };
     let down = async {
         loop {
-            let carried = match receiver.next().await {
+            let written = match receiver.next().await {
                 Ok(Received::Data { data, .. }) => write.write_all(&data).await,
                 Ok(Received::Close { .. }) => write.shutdown().await,
                 Ok(Received::End { .. }) => return,
@@ -69,7 +69,7 @@ async fn carry(far: DuplexStream, mut sender: StreamSender, mut receiver: Stream
                     return;
                 }
             };
-            if carried.is_err() {
+            if written.is_err() {
                 return;
             }
         }

@@ -8,7 +8,7 @@ const CREDIT_STEP_FRAMES: u64 = WINDOW_FRAMES as u64 / 2;
 
 /// The meaning of a received frame.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum Incoming {
     /// An item for the reader.
     Item(Received),
     /// The node has started the operation.
@@ -21,28 +21,28 @@ pub(super) enum Heard {
 
 /// Checks the sequence numbers of one direction.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct Sequencer {
     expected: u64,
 }
 
-impl Order {
+impl Sequencer {
     /// Processes a frame. An error is fatal to the stream.
-    pub(super) fn take(&mut self, frame: Frame) -> Result<Heard, StreamError> {
+    pub(super) fn take(&mut self, frame: Frame) -> Result<Incoming, StreamError> {
         match frame {
-            Frame::Ready { sequence } => self.numbered(sequence, Heard::Ready),
+            Frame::Ready { sequence } => self.numbered(sequence, Incoming::Ready),
             Frame::Data { sequence, channel, data } => {
-                self.numbered(sequence, Heard::Item(Received::Data { channel, data }))
+                self.numbered(sequence, Incoming::Item(Received::Data { channel, data }))
             }
-            Frame::Close { sequence, channel } => self.numbered(sequence, Heard::Item(Received::Close { channel })),
-            Frame::Credit { up_to } => Ok(Heard::Credit(up_to)),
+            Frame::Close { sequence, channel } => self.numbered(sequence, Incoming::Item(Received::Close { channel })),
+            Frame::Credit { up_to } => Ok(Incoming::Credit(up_to)),
             Frame::KeepAlive { sequence, up_to } => {
                 self.nothing_lost_before(sequence)?;
-                Ok(Heard::Credit(up_to))
+                Ok(Incoming::Credit(up_to))
             }
             Frame::End { sequence, exit_code, error } => {
                 self.nothing_lost_before(sequence)?;
                 if error.is_empty() {
-                    Ok(Heard::Item(Received::End { exit_code }))
+                    Ok(Incoming::Item(Received::End { exit_code }))
                 } else {
                     Err(StreamError::Remote(error))
                 }
@@ -50,13 +50,13 @@ impl Order {
         }
     }
 
-    fn numbered(&mut self, sequence: u64, heard: Heard) -> Result<Heard, StreamError> {
+    fn numbered(&mut self, sequence: u64, incoming: Incoming) -> Result<Incoming, StreamError> {
         self.nothing_lost_before(sequence)?;
         if sequence < self.expected {
-            return Ok(Heard::Nothing);
+            return Ok(Incoming::Nothing);
         }
         self.expected += 1;
-        Ok(heard)
+        Ok(incoming)
     }
 
     fn nothing_lost_before(&self, sequence: u64) -> Result<(), StreamError> {
@@ -69,12 +69,12 @@ impl Order {
 
 /// The credit granted to the peer.
 #[derive(Debug, Default)]
-pub(super) struct Allowance {
+pub(super) struct CreditWindow {
     read: u64,
     given: u64,
 }
 
-impl Allowance {
+impl CreditWindow {
     /// Grants one window.
     pub(super) fn new() -> Self {
         Self { read: 0, given: u64::from(WINDOW_FRAMES) }
@@ -126,29 +126,29 @@ mod tests {
             ("the tail missing, noticed in silence", vec![data(0), alive(2)], "item lost1:2"),
             ("failed", vec![data(0), end(1, "no such container")], "item remote:no such container"),
         ] {
-            let mut order = Order::default();
-            let heard: Vec<String> = frames
+            let mut order = Sequencer::default();
+            let incoming: Vec<String> = frames
                 .into_iter()
                 .map(|frame| match order.take(frame) {
-                    Ok(Heard::Item(Received::End { exit_code })) => format!("end{}", exit_code.expect("code")),
-                    Ok(Heard::Item(_)) => "item".to_owned(),
-                    Ok(Heard::Ready) => "ready".to_owned(),
-                    Ok(Heard::Credit(up_to)) => format!("credit{up_to}"),
-                    Ok(Heard::Nothing) => "nothing".to_owned(),
+                    Ok(Incoming::Item(Received::End { exit_code })) => format!("end{}", exit_code.expect("code")),
+                    Ok(Incoming::Item(_)) => "item".to_owned(),
+                    Ok(Incoming::Ready) => "ready".to_owned(),
+                    Ok(Incoming::Credit(up_to)) => format!("credit{up_to}"),
+                    Ok(Incoming::Nothing) => "nothing".to_owned(),
                     Err(StreamError::Lost { expected, got }) => format!("lost{expected}:{got}"),
                     Err(StreamError::Remote(error)) => format!("remote:{error}"),
                     Err(other) => other.to_string(),
                 })
                 .collect();
-            assert_eq!(heard.join(" "), expected, "{what}");
+            assert_eq!(incoming.join(" "), expected, "{what}");
         }
     }
 
     #[test]
     fn credit_follows_the_reader_by_half_windows() {
-        let mut allowance = Allowance::new();
-        let told: Vec<(u64, u64)> = (1..=100).filter_map(|i| allowance.read().map(|up_to| (i, up_to))).collect();
+        let mut credit = CreditWindow::new();
+        let told: Vec<(u64, u64)> = (1..=100).filter_map(|i| credit.read().map(|up_to| (i, up_to))).collect();
         assert_eq!(told, [(32, 96), (64, 128), (96, 160)]);
-        assert_eq!(allowance.up_to(), 160);
+        assert_eq!(credit.up_to(), 160);
     }
 }

@@ -1,9 +1,9 @@
 //! A stream's background task: receives frames, sends keep-alives and detects a dead peer.
 
-use super::incoming::{Heard, Order};
+use super::incoming::{Incoming, Sequencer};
 use super::{Received, StreamError};
 use crate::Bus;
-use crate::bus::medium::Subscription;
+use crate::bus::transport::Subscription;
 use futures::StreamExt;
 use kubus_proto::codec;
 use kubus_proto::stream::{Frame, OPEN_TIMEOUT_MS, WINDOW_FRAMES};
@@ -14,9 +14,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// A stream times out after this many keep-alive intervals without a frame.
-const SILENCE_INTERVALS: u32 = 3;
+const TIMEOUT_INTERVALS: u32 = 3;
 /// The first delay before resending credit to a peer that has not responded, in milliseconds. It doubles.
-const KNOCK_MS: u64 = 50;
+const FIRST_RESEND_MS: u64 = 50;
 /// The capacity of the reader's queue: one window plus the `End` frame.
 pub(super) const READY_LIMIT: usize = WINDOW_FRAMES as usize + 1;
 
@@ -55,7 +55,7 @@ impl Shared {
 
 /// The sender's state: its credit, whether the peer is ready, and why it was stopped.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outlet {
+pub(super) struct SendState {
     pub(super) up_to: u64,
     pub(super) ready: bool,
     pub(super) stopped: Option<String>,
@@ -75,27 +75,27 @@ pub(super) struct Pump {
     pub(super) shared: Arc<Shared>,
     pub(super) frames: Subscription,
     pub(super) ready: mpsc::Sender<Result<Received, StreamError>>,
-    pub(super) outlet: watch::Sender<Outlet>,
-    pub(super) order: Order,
+    pub(super) send_state: watch::Sender<SendState>,
+    pub(super) order: Sequencer,
     /// A frame has been received from the peer.
-    pub(super) heard: bool,
+    pub(super) peer_seen: bool,
     pub(super) keepalive: Duration,
 }
 
 impl Pump {
     /// Runs until the stream ends or fails, or both halves are dropped.
     pub(super) async fn run(mut self) {
-        let outcome = self.carry().await.unwrap_or_else(Outcome::Failed);
-        let (told, tell) = match &outcome {
+        let outcome = self.receive_frames().await.unwrap_or_else(Outcome::Failed);
+        let (reason, notify_peer) = match &outcome {
             Outcome::Ended => ("the stream has ended".to_owned(), false),
             Outcome::Left => ("the peer has gone away".to_owned(), true),
             Outcome::Failed(StreamError::Remote(error)) => (error.clone(), false),
             Outcome::Failed(error) => (error.to_string(), true),
         };
-        self.outlet.send_modify(|outlet| outlet.stopped = Some(told.clone()));
-        if tell && !self.shared.ended.swap(true, Ordering::AcqRel) {
+        self.send_state.send_modify(|send_state| send_state.stopped = Some(reason.clone()));
+        if notify_peer && !self.shared.ended.swap(true, Ordering::AcqRel) {
             // If the connection itself failed, the peer times out.
-            let _ = self.shared.end(None, &told).await;
+            let _ = self.shared.end(None, &reason).await;
         }
         if let Outcome::Failed(error) = outcome {
             // This waits for the reader to drain its queue, unless it was dropped.
@@ -103,31 +103,34 @@ impl Pump {
         }
     }
 
-    async fn carry(&mut self) -> Result<Outcome, StreamError> {
+    async fn receive_frames(&mut self) -> Result<Outcome, StreamError> {
         let begun = Instant::now();
-        let mut last_heard = begun;
-        let mut pause = Duration::from_millis(KNOCK_MS);
-        let mut tell_at = begun + if self.heard { Duration::ZERO } else { pause };
+        let mut last_received = begun;
+        let mut pause = Duration::from_millis(FIRST_RESEND_MS);
+        let mut keepalive_at = begun + if self.peer_seen { Duration::ZERO } else { pause };
         loop {
-            let patience =
-                if self.heard { self.keepalive * SILENCE_INTERVALS } else { Duration::from_millis(OPEN_TIMEOUT_MS) };
+            let timeout = if self.peer_seen {
+                self.keepalive * TIMEOUT_INTERVALS
+            } else {
+                Duration::from_millis(OPEN_TIMEOUT_MS)
+            };
             tokio::select! {
                 biased;
                 message = self.frames.next() => {
                     let Some(message) = message else { return Err(StreamError::Silent) };
-                    (self.heard, last_heard) = (true, Instant::now());
+                    (self.peer_seen, last_received) = (true, Instant::now());
                     let frame = codec::decode::<Frame>(&message.payload).map_err(crate::BusError::from)?;
                     if self.take(frame)? {
                         return Ok(Outcome::Ended);
                     }
                 }
-                () = tokio::time::sleep_until(tell_at) => {
+                () = tokio::time::sleep_until(keepalive_at) => {
                     self.shared.publish(&self.shared.keep_alive()).await?;
-                    pause = if self.heard { self.keepalive } else { (pause * 2).min(self.keepalive) };
-                    tell_at = Instant::now() + pause;
+                    pause = if self.peer_seen { self.keepalive } else { (pause * 2).min(self.keepalive) };
+                    keepalive_at = Instant::now() + pause;
                 }
-                () = tokio::time::sleep_until(last_heard + patience) => return Err(StreamError::Silent),
-                () = gone(&self.ready, &self.outlet) => return Ok(Outcome::Left),
+                () = tokio::time::sleep_until(last_received + timeout) => return Err(StreamError::Silent),
+                () = gone(&self.ready, &self.send_state) => return Ok(Outcome::Left),
             }
         }
     }
@@ -135,20 +138,20 @@ impl Pump {
     /// Processes one frame and returns whether it was the last.
     fn take(&mut self, frame: Frame) -> Result<bool, StreamError> {
         match self.order.take(frame)? {
-            Heard::Nothing => Ok(false),
-            Heard::Ready => {
-                self.outlet.send_modify(|outlet| outlet.ready = true);
+            Incoming::Nothing => Ok(false),
+            Incoming::Ready => {
+                self.send_state.send_modify(|send_state| send_state.ready = true);
                 Ok(false)
             }
-            Heard::Credit(up_to) => {
-                self.outlet.send_if_modified(|outlet| {
-                    let more = up_to > outlet.up_to;
-                    outlet.up_to = outlet.up_to.max(up_to);
+            Incoming::Credit(up_to) => {
+                self.send_state.send_if_modified(|send_state| {
+                    let more = up_to > send_state.up_to;
+                    send_state.up_to = send_state.up_to.max(up_to);
                     more
                 });
                 Ok(false)
             }
-            Heard::Item(item) => {
+            Incoming::Item(item) => {
                 let last = matches!(item, Received::End { .. });
                 match self.ready.try_send(Ok(item)) {
                     // The sending half may still be in use after the reader is dropped.
@@ -163,7 +166,7 @@ impl Pump {
 }
 
 /// Completes when both halves are dropped.
-async fn gone<T, U>(ready: &mpsc::Sender<T>, outlet: &watch::Sender<U>) {
+async fn gone<T, U>(ready: &mpsc::Sender<T>, send_state: &watch::Sender<U>) {
     ready.closed().await;
-    outlet.closed().await;
+    send_state.closed().await;
 }

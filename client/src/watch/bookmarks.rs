@@ -1,6 +1,6 @@
 //! One subscription to the leader's bookmarks, shared by all watches of a connection.
 
-use crate::bus::medium::Medium;
+use crate::bus::transport::Transport;
 use futures::StreamExt;
 use kubus_proto::event::Bookmark;
 use kubus_proto::{codec, subject};
@@ -24,8 +24,8 @@ impl Drop for StopOnDrop {
 
 impl Bookmarks {
     /// Subscribes to the bookmarks.
-    pub(crate) async fn subscribe(medium: &dyn Medium) -> Result<Self, String> {
-        let mut messages = medium.subscribe(subject::BOOKMARKS.into()).await?;
+    pub(crate) async fn subscribe(transport: &dyn Transport) -> Result<Self, String> {
+        let mut messages = transport.subscribe(subject::BOOKMARKS.into()).await?;
         let (sender, newest) = watch::channel(None);
         let task = tokio::spawn(async move {
             while let Some(message) = messages.next().await {

@@ -1,7 +1,7 @@
 //! Receives and decodes each subject's changes once and fans them out to all watches. A slow watch is told that it
 //! missed changes and does not affect the others.
 
-use crate::bus::medium::Subscription;
+use crate::bus::transport::Subscription;
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -32,7 +32,7 @@ impl Shared {
 
 /// What a watch receives from a hub.
 #[derive(Clone, Debug)]
-pub(crate) enum News {
+pub(crate) enum Notification {
     /// A change.
     Change(Arc<Shared>),
     /// Changes were skipped or could not be decoded.
@@ -48,7 +48,7 @@ pub(crate) struct Hubs {
 }
 
 struct Hub {
-    sender: broadcast::Sender<News>,
+    sender: broadcast::Sender<Notification>,
     pump: tokio::task::AbortHandle,
 }
 
@@ -60,7 +60,7 @@ impl Drop for Hub {
 
 /// One watch's subscription to a hub.
 pub(crate) struct Receiver {
-    news: broadcast::Receiver<News>,
+    notification: broadcast::Receiver<Notification>,
     _hub: Arc<Hub>,
 }
 
@@ -69,49 +69,50 @@ impl Hubs {
     pub(crate) async fn subscribe(&self, bus: &Bus, subject: String, scoped: bool) -> Result<Receiver, BusError> {
         let mut known = self.by_subject.lock().await;
         if let Some(hub) = known.get(&subject).and_then(Weak::upgrade) {
-            return Ok(Receiver { news: hub.sender.subscribe(), _hub: hub });
+            return Ok(Receiver { notification: hub.sender.subscribe(), _hub: hub });
         }
         known.retain(|_, hub| hub.strong_count() > 0);
-        let (sender, news) = broadcast::channel(if scoped { SCOPE_CHANGES_LIMIT } else { RESOURCE_CHANGES_LIMIT });
+        let (sender, notification) =
+            broadcast::channel(if scoped { SCOPE_CHANGES_LIMIT } else { RESOURCE_CHANGES_LIMIT });
         let messages = bus.subscribe(subject.clone()).await?;
         let pump = tokio::spawn(pump(messages, sender.clone())).abort_handle();
         let hub = Arc::new(Hub { sender, pump });
         known.insert(subject, Arc::downgrade(&hub));
-        Ok(Receiver { news, _hub: hub })
+        Ok(Receiver { notification, _hub: hub })
     }
 }
 
-async fn pump(mut messages: Subscription, sender: broadcast::Sender<News>) {
+async fn pump(mut messages: Subscription, sender: broadcast::Sender<Notification>) {
     while let Some(message) = messages.next().await {
-        let news = match Change::decode(&message.payload) {
-            Ok(change) => News::Change(Arc::new(Shared { change, json: OnceLock::new() })),
+        let notification = match Change::decode(&message.payload) {
+            Ok(change) => Notification::Change(Arc::new(Shared { change, json: OnceLock::new() })),
             Err(error) => {
                 tracing::warn!(%error, subject = %message.subject, "failed to decode a change");
-                News::Missed
+                Notification::Missed
             }
         };
         // There may be no receiver at the moment.
-        let _ = sender.send(news);
+        let _ = sender.send(notification);
     }
-    let _ = sender.send(News::Closed);
+    let _ = sender.send(Notification::Closed);
 }
 
 impl Receiver {
     /// Waits for the next notification.
-    pub(crate) async fn next(&mut self) -> News {
-        match self.news.recv().await {
-            Ok(news) => news,
-            Err(broadcast::error::RecvError::Lagged(_)) => News::Missed,
-            Err(broadcast::error::RecvError::Closed) => News::Closed,
+    pub(crate) async fn next(&mut self) -> Notification {
+        match self.notification.recv().await {
+            Ok(notification) => notification,
+            Err(broadcast::error::RecvError::Lagged(_)) => Notification::Missed,
+            Err(broadcast::error::RecvError::Closed) => Notification::Closed,
         }
     }
 
     /// Returns a notification if one is ready.
-    pub(crate) fn next_now(&mut self) -> Option<News> {
-        match self.news.try_recv() {
-            Ok(news) => Some(news),
-            Err(broadcast::error::TryRecvError::Lagged(_)) => Some(News::Missed),
-            Err(broadcast::error::TryRecvError::Closed) => Some(News::Closed),
+    pub(crate) fn next_now(&mut self) -> Option<Notification> {
+        match self.notification.try_recv() {
+            Ok(notification) => Some(notification),
+            Err(broadcast::error::TryRecvError::Lagged(_)) => Some(Notification::Missed),
+            Err(broadcast::error::TryRecvError::Closed) => Some(Notification::Closed),
             Err(broadcast::error::TryRecvError::Empty) => None,
         }
     }

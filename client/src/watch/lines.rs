@@ -1,6 +1,6 @@
 //! Encodes a watch for HTTP, as one JSON document per line.
 
-use super::{Asker, Raw, WatchError};
+use super::{Raw, Requester, WatchError};
 use crate::{Bus, BusError};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -9,7 +9,7 @@ use kubus_proto::{ApiError, Reason};
 
 /// Opens a watch and returns its lines. A fatal error becomes the last line, an `ERROR` event with a `Status`.
 pub(crate) async fn lines(bus: &Bus, path: &str, query: &str) -> Result<BoxStream<'static, Bytes>, WatchError> {
-    let events = super::open(bus, path, query, Asker::default()).await?.events;
+    let events = super::open(bus, path, query, Requester::default()).await?.events;
     Ok(Box::pin(events.map(|event| event.and_then(|event| line(&event)).unwrap_or_else(|error| error_line(&error)))))
 }
 

@@ -1,8 +1,8 @@
 //! List and watch with kube-rs watcher events, decoded directly from MessagePack. Going through JSON, as kube-rs does,
 //! would dominate an informer's CPU time.
 
-use super::{Asker, EventType, Progress, Raw, WatchError};
-use crate::waits::Waits;
+use super::{EventType, Progress, Raw, Requester, WatchError};
+use crate::backoff::WatchBackoff;
 use crate::{Bus, BusError, stored};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -43,17 +43,17 @@ pub fn objects<T: DeserializeOwned + Send + 'static>(
 fn encoded(bus: &Bus, path: &str, progress: Progress) -> BoxStream<'static, Result<Event<Bytes>, WatchError>> {
     let (path, selectors) =
         path.split_once('?').map_or((path, String::new()), |(path, query)| (path, format!("&{query}")));
-    let follower = Follower {
+    let list_watch = ListWatch {
         bus: bus.clone(),
         path: path.to_owned(),
         selectors,
         progress,
-        waits: Waits::default(),
+        backoff: WatchBackoff::default(),
         step: Step::Begin,
     };
-    Box::pin(futures::stream::unfold(follower, |mut follower| async move {
-        let event = follower.next().await;
-        Some((event, follower))
+    Box::pin(futures::stream::unfold(list_watch, |mut list_watch| async move {
+        let event = list_watch.next().await;
+        Some((event, list_watch))
     }))
 }
 
@@ -83,9 +83,9 @@ enum Step {
     /// Start a new list.
     Begin,
     /// Request the page with this continue token, which is empty for the first.
-    Ask(String),
+    List(String),
     /// Yield the objects of a page.
-    Tell(std::vec::IntoIter<Bytes>, ListMeta),
+    Yield(std::vec::IntoIter<Bytes>, ListMeta),
     /// Open a watch from this resourceVersion.
     Open(String),
     /// Yield changes.
@@ -94,26 +94,26 @@ enum Step {
     Wait,
 }
 
-struct Follower {
+struct ListWatch {
     /// Appended to each query.
     selectors: String,
     bus: Bus,
     path: String,
     progress: Progress,
-    waits: Waits,
+    backoff: WatchBackoff,
     step: Step,
 }
 
-impl Follower {
+impl ListWatch {
     async fn next(&mut self) -> Result<Event<Bytes>, WatchError> {
         loop {
             // A step that fails leaves the state at `Wait`.
             match std::mem::replace(&mut self.step, Step::Wait) {
                 Step::Begin => {
-                    self.step = Step::Ask(String::new());
+                    self.step = Step::List(String::new());
                     return Ok(Event::Init);
                 }
-                Step::Ask(token) => {
+                Step::List(token) => {
                     let mut query = format!("limit={PAGE_COUNT}{}", self.selectors);
                     if !token.is_empty() {
                         query.push_str(&format!("&continue={}", encode(&token)));
@@ -121,15 +121,15 @@ impl Follower {
                     let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.as_str()) };
                     let (items, metadata) =
                         split(&self.bus.request_ok(request).await?).map_err(|error| BusError::Codec(error.into()))?;
-                    self.step = Step::Tell(items.into_iter(), metadata);
+                    self.step = Step::Yield(items.into_iter(), metadata);
                 }
-                Step::Tell(mut objects, page) => {
+                Step::Yield(mut objects, page) => {
                     if let Some(object) = objects.next() {
-                        self.step = Step::Tell(objects, page);
+                        self.step = Step::Yield(objects, page);
                         return Ok(Event::InitApply(object));
                     }
                     if let Some(token) = page.continue_.filter(|token| !token.is_empty()) {
-                        self.step = Step::Ask(token);
+                        self.step = Step::List(token);
                         continue;
                     }
                     self.step = Step::Open(page.resource_version.unwrap_or_default());
@@ -138,7 +138,7 @@ impl Follower {
                 Step::Open(revision) => {
                     let query = format!("resourceVersion={}{}", encode(&revision), self.selectors);
                     let opened =
-                        super::open_with(&self.bus, &self.path, &query, Asker::default(), self.progress.clone())
+                        super::open_with(&self.bus, &self.path, &query, Requester::default(), self.progress.clone())
                             .await?;
                     self.step = Step::Watch(opened.events);
                 }
@@ -146,7 +146,7 @@ impl Follower {
                     let Some(change) = changes.next().await else { continue };
                     let Raw { event, object, .. } = change?;
                     self.step = Step::Watch(changes);
-                    self.waits.reset();
+                    self.backoff.reset();
                     let is_gone = match event {
                         EventType::Added | EventType::Modified => false,
                         EventType::Deleted => true,
@@ -155,7 +155,7 @@ impl Follower {
                     return Ok(if is_gone { Event::Delete(object) } else { Event::Apply(object) });
                 }
                 Step::Wait => {
-                    tokio::time::sleep(self.waits.next().unwrap_or_default()).await;
+                    tokio::time::sleep(self.backoff.next().unwrap_or_default()).await;
                     self.step = Step::Begin;
                 }
             }

@@ -1,7 +1,7 @@
 //! Parses a watch request into its resource, selectors and options.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#efficient-detection-of-changes>
 
-use super::Asker;
+use super::Requester;
 use kubus_proto::kinds::versions::ServedVersion;
 use kubus_proto::path::{ResourcePath, encode, query_pairs};
 use kubus_proto::request::Method;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The only `resourceVersionMatch` that a watch supports.
 const NOT_OLDER_THAN: &str = "NotOlderThan";
 /// Immutable fields, which the API server can filter on without hiding an object that leaves the selection.
-const UNCHANGING_FIELDS: [&str; 2] = ["metadata.name", "metadata.namespace"];
+const IMMUTABLE_FIELDS: [&str; 2] = ["metadata.name", "metadata.namespace"];
 
 /// A parsed watch request.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Plan {
     /// `timeoutSeconds`.
     pub(super) timeout: Option<Duration>,
     /// On whose behalf requests are sent.
-    pub(super) asker: Asker,
+    pub(super) requester: Requester,
 }
 
 /// Where a watch starts.
@@ -98,7 +98,7 @@ impl Plan {
             start: start(get("resourceVersion"), get("sendInitialEvents"), get("resourceVersionMatch"))?,
             bookmarks: is_true(get("allowWatchBookmarks")),
             timeout,
-            asker: Asker::default(),
+            requester: Requester::default(),
         })
     }
 
@@ -106,9 +106,9 @@ impl Plan {
     pub(super) fn request(&self, query: String) -> ApiRequest {
         ApiRequest {
             query,
-            on_behalf: self.asker.on_behalf.clone(),
-            user_agent: self.asker.user_agent.clone(),
-            audit_id: self.asker.audit_id.clone(),
+            on_behalf: self.requester.on_behalf.clone(),
+            user_agent: self.requester.user_agent.clone(),
+            audit_id: self.requester.audit_id.clone(),
             ..ApiRequest::new(Method::Get, self.path.clone())
         }
     }
@@ -116,7 +116,7 @@ impl Plan {
     /// Whether selecting requires decoding the object. A change carries its scope and name outside the object.
     pub(super) fn looks_inside(&self) -> bool {
         let beside = |path: &str| {
-            UNCHANGING_FIELDS.contains(&path) || self.scope.is_some() && self.row.scope_field() == Some(path)
+            IMMUTABLE_FIELDS.contains(&path) || self.scope.is_some() && self.row.scope_field() == Some(path)
         };
         !self.labels.is_empty() || self.fields.paths().any(|path| !beside(path)) || self.negates_unchanging()
     }
@@ -131,7 +131,7 @@ impl Plan {
     pub(super) fn changes_query(&self, revision: Option<u64>) -> String {
         let mut terms = Vec::new();
         let scope_field = self.row.scope_field().filter(|_| self.scope.is_some());
-        for field in UNCHANGING_FIELDS.into_iter().chain(scope_field.filter(|f| !UNCHANGING_FIELDS.contains(f))) {
+        for field in IMMUTABLE_FIELDS.into_iter().chain(scope_field.filter(|f| !IMMUTABLE_FIELDS.contains(f))) {
             let value = if field == "metadata.name" && !self.name.is_empty() {
                 Some(self.name.as_str())
             } else {

@@ -27,9 +27,7 @@ pub(super) fn select(plan: &Plan, change: &Change) -> Result<Option<EventType>, 
         return Ok(None);
     }
     let inside = plan.looks_inside();
-    let matches = |state: &Selectable| {
-        plan.labels.matches(&state.labels) && plan.fields.matches(&state.fields)
-    };
+    let matches = |state: &Selectable| plan.labels.matches(&state.labels) && plan.fields.matches(&state.fields);
     let before = match &change.before {
         None => false,
         Some(state) if inside => matches(state),

@@ -1,13 +1,13 @@
 //! The I/O of one watch: subscriptions, replay requests and the event queue. `tracker` and `selection` make the
 //! decisions.
 
-use super::hub::{self, News, Shared};
+use super::hub::{self, Notification, Shared};
 use super::plan::{Plan, Start};
 use super::progress::Progress;
 use super::tracker::{Step, Tracker, last_change};
 use super::{EventType, Raw, WatchError, initial, selection};
 use crate::bus::Link;
-use crate::bus::medium::Subscription;
+use crate::bus::transport::Subscription;
 use crate::{Bus, BusError, metrics};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -26,7 +26,7 @@ const BOOKMARK_INTERVAL_MS: u64 = 10_000;
 /// become rare, and its revision must stay within the change log.
 const SCOPE_REFRESH_MS: u64 = 60_000;
 /// The delay before retrying a replay that failed or made no progress, in milliseconds.
-const ASK_PAUSE_MS: u64 = 100;
+const REPLAY_DELAY_MS: u64 = 100;
 /// Annotation of the bookmark after the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
@@ -45,7 +45,7 @@ pub(super) struct Session {
     deadline: Option<Instant>,
     refresh_at: Instant,
     bookmarked_at: Instant,
-    told: u64,
+    delivered: u64,
     progress: Progress,
     wanted: watch::Receiver<u64>,
 }
@@ -84,7 +84,7 @@ impl Session {
             deadline: plan.timeout.map(|timeout| now + timeout),
             refresh_at: now + Duration::from_millis(SCOPE_REFRESH_MS),
             bookmarked_at: now,
-            told: known,
+            delivered: known,
             wanted: progress.wanted(),
             progress,
             plan,
@@ -94,7 +94,7 @@ impl Session {
             let end = session.bookmark_event(true)?;
             session.ready.push_back(end);
         }
-        match session.ask().await {
+        match session.replay().await {
             Err(WatchError::Expired(error)) => session.failure = Some(WatchError::Expired(error)),
             other => other?,
         }
@@ -105,7 +105,7 @@ impl Session {
     pub(super) async fn next(&mut self) -> Option<Result<Raw, WatchError>> {
         loop {
             if let Some(event) = self.ready.pop_front() {
-                self.told = self.told.max(event.revision);
+                self.delivered = self.delivered.max(event.revision);
                 return Some(Ok(event));
             }
             if self.ended {
@@ -117,13 +117,13 @@ impl Session {
             }
             if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 self.ended = true;
-                if self.plan.bookmarks && self.tracker.asks().is_none() && self.tracker.known() > self.told {
+                if self.plan.bookmarks && self.tracker.asks().is_none() && self.tracker.known() > self.delivered {
                     return Some(self.bookmark_event(false));
                 }
                 continue;
             }
             if self.tracker.asks().is_some() {
-                self.ask_until_answered().await;
+                self.replay_or_wait().await;
                 continue;
             }
             // A consumer that polls again has processed all earlier events.
@@ -137,15 +137,15 @@ impl Session {
     /// Waits for one notification or timer and handles it.
     async fn wait(&mut self) -> Result<(), WatchError> {
         // Avoid setting timers while changes are flowing.
-        if let Some(news) = self.changes.next_now() {
-            return self.hear(news);
+        if let Some(notification) = self.changes.next_now() {
+            return self.handle_notification(notification);
         }
         let far = Instant::now() + Duration::from_millis(SCOPE_REFRESH_MS);
         let deadline = self.deadline.unwrap_or(far);
         let scoped = self.scope_bookmarks.is_some();
         tokio::select! {
             biased;
-            news = self.changes.next() => return self.hear(news),
+            notification = self.changes.next() => return self.handle_notification(notification),
             changed = self.link.changed() => {
                 if changed.is_ok() && self.link.borrow_and_update().connected {
                     self.tracker.interrupted();
@@ -162,7 +162,7 @@ impl Session {
                 if changed.is_err() {
                     return Err(self.closed());
                 }
-                self.hear_bookmark()?;
+                self.handle_bookmark()?;
             }
             changed = self.wanted.changed() => {
                 if changed.is_ok() && *self.wanted.borrow_and_update() > self.tracker.known() {
@@ -175,15 +175,15 @@ impl Session {
         Ok(())
     }
 
-    fn hear(&mut self, news: News) -> Result<(), WatchError> {
-        let shared = match news {
-            News::Change(shared) => shared,
-            News::Missed => {
+    fn handle_notification(&mut self, notification: Notification) -> Result<(), WatchError> {
+        let shared = match notification {
+            Notification::Change(shared) => shared,
+            Notification::Missed => {
                 metrics::BUS.gaps.inc();
                 self.tracker.interrupted();
                 return Ok(());
             }
-            News::Closed => return Err(self.closed()),
+            Notification::Closed => return Err(self.closed()),
         };
         let Change { revision, previous, previous_in_scope, .. } = shared.change;
         if revision > self.tracker.known() && selection::needs_conversion(&self.plan, &shared.change) {
@@ -211,7 +211,7 @@ impl Session {
         Ok(())
     }
 
-    fn hear_bookmark(&mut self) -> Result<(), WatchError> {
+    fn handle_bookmark(&mut self) -> Result<(), WatchError> {
         let Some(bookmark) = self.bookmarks.borrow_and_update().clone() else { return Ok(()) };
         let last = last_change(&bookmark.resources, &self.resource);
         if self.plan.scope.is_some() {
@@ -220,7 +220,7 @@ impl Session {
             self.tracker.bookmark(bookmark.term, bookmark.revision, last);
         }
         let due = self.bookmarked_at.elapsed() >= Duration::from_millis(BOOKMARK_INTERVAL_MS);
-        if self.plan.bookmarks && due && self.tracker.asks().is_none() && self.tracker.known() > self.told {
+        if self.plan.bookmarks && due && self.tracker.asks().is_none() && self.tracker.known() > self.delivered {
             let event = self.bookmark_event(false)?;
             self.ready.push_back(event);
         }
@@ -241,7 +241,7 @@ impl Session {
     }
 
     /// Requests the changes since the last known revision.
-    async fn ask(&mut self) -> Result<(), WatchError> {
+    async fn replay(&mut self) -> Result<(), WatchError> {
         let Some(from) = self.tracker.asks() else { return Ok(()) };
         let request = self.plan.request(self.plan.changes_query(Some(from)));
         let mut changes = Changes::decode(&self.bus.request_ok(request).await?).map_err(BusError::from)?;
@@ -255,23 +255,23 @@ impl Session {
         let further = self.tracker.caught_up(from, changes.revision, changes.more);
         self.refresh_at = Instant::now() + Duration::from_millis(SCOPE_REFRESH_MS);
         if !further && self.tracker.asks().is_some() {
-            tokio::time::sleep(Duration::from_millis(ASK_PAUSE_MS)).await;
+            tokio::time::sleep(Duration::from_millis(REPLAY_DELAY_MS)).await;
         }
         Ok(())
     }
 
     /// Replays once. A transient error leaves the replay pending, so that a watch survives API server outages.
-    async fn ask_until_answered(&mut self) {
+    async fn replay_or_wait(&mut self) {
         let deadline = self.deadline;
-        let asked = match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline, self.ask()).await.unwrap_or(Ok(())),
-            None => self.ask().await,
+        let result = match deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, self.replay()).await.unwrap_or(Ok(())),
+            None => self.replay().await,
         };
-        match asked {
+        match result {
             Ok(()) => {}
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_transient() => {
                 tracing::warn!(resource = %self.resource, %error, "failed to replay missed watch events; retrying");
-                tokio::time::sleep(Duration::from_millis(ASK_PAUSE_MS)).await;
+                tokio::time::sleep(Duration::from_millis(REPLAY_DELAY_MS)).await;
             }
             Err(error) => self.failure = Some(error),
         }
@@ -287,7 +287,7 @@ impl Session {
 
 impl WatchError {
     /// Whether a retry may succeed.
-    fn may_pass(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self {
             WatchError::Expired(_) => false,
             WatchError::Bus(BusError::Api(error)) => error.reason.retryable(),

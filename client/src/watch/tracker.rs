@@ -31,13 +31,13 @@ pub struct Tracker {
     /// The highest revision known to exist.
     proven: u64,
     term: u64,
-    must_ask: bool,
+    needs_replay: bool,
 }
 
 impl Tracker {
     /// Starts at revision `known`. A replay is due at once, for the changes made before subscribing.
     pub fn new(known: u64) -> Self {
-        Self { known, proven: known, term: 0, must_ask: true }
+        Self { known, proven: known, term: 0, needs_replay: true }
     }
 
     /// All changes up to this revision have been seen.
@@ -47,7 +47,7 @@ impl Tracker {
 
     /// The revision to replay from, if a replay is due.
     pub fn asks(&self) -> Option<u64> {
-        self.must_ask.then_some(self.known)
+        self.needs_replay.then_some(self.known)
     }
 
     /// Handles a change. `previous` is the revision of the preceding change of the watched resource or scope.
@@ -67,10 +67,10 @@ impl Tracker {
     /// Handles a bookmark: at store revision `revision`, the last watched change was `last`. A bookmark of an older
     /// term cannot advance the watch. It can still prove a gap, because a restored cluster restarts its terms.
     pub fn bookmark(&mut self, term: u64, revision: u64, last: u64) {
-        let is_heard = self.hears(term);
+        let is_current = self.observe_term(term);
         if last > self.known {
             self.prove(last);
-        } else if is_heard {
+        } else if is_current {
             self.advance(revision);
         }
     }
@@ -78,14 +78,14 @@ impl Tracker {
     /// Handles a bookmark for all scopes in a scoped watch. It cannot prove a gap, but advances the watch if no scope
     /// changed.
     pub fn wider_bookmark(&mut self, term: u64, revision: u64, last: u64) {
-        if self.hears(term) && last <= self.known {
+        if self.observe_term(term) && last <= self.known {
             self.advance(revision);
         }
     }
 
     /// Schedules a replay because messages may have been lost.
     pub fn interrupted(&mut self) {
-        self.must_ask = true;
+        self.needs_replay = true;
     }
 
     /// Returns whether a replayed change is new. Replays are ordered and complete, so only its revision matters.
@@ -99,24 +99,24 @@ impl Tracker {
     /// advanced. If it did not and a replay is still due, the API server that responded is behind.
     pub fn caught_up(&mut self, asked_from: u64, revision: u64, more: bool) -> bool {
         self.known = self.known.max(revision);
-        self.must_ask = more || self.known < self.proven;
+        self.needs_replay = more || self.known < self.proven;
         self.known > asked_from
     }
 
-    fn hears(&mut self, term: u64) -> bool {
-        let heard = term >= self.term;
+    fn observe_term(&mut self, term: u64) -> bool {
+        let is_current = term >= self.term;
         self.term = self.term.max(term);
-        heard
+        is_current
     }
 
     fn prove(&mut self, revision: u64) {
         self.proven = self.proven.max(revision);
-        self.must_ask = true;
+        self.needs_replay = true;
     }
 
     fn advance(&mut self, revision: u64) {
         // While a replay is due, earlier changes may be missing.
-        if !self.must_ask {
+        if !self.needs_replay {
             self.known = self.known.max(revision);
         }
     }

@@ -1,8 +1,8 @@
 //! HorizontalPodAutoscaler controller: as many pods as their metrics ask for, not faster than its behaviour allows.
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>
 
+pub mod behavior;
 mod evaluation;
-pub mod pace;
 mod proposal;
 mod samples;
 mod sources;
@@ -11,6 +11,7 @@ use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::Index;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Severity, Step, Target};
+use behavior::{Recommendation, Recommendations};
 use evaluation::Evaluation;
 use k8s_openapi::api::autoscaling::v2::{
     HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus,
@@ -19,10 +20,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::horizontal_pod_autoscaler;
 use kubus_proto::selector::Selector;
-use pace::{Look, Looks};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use crate::compat::autoscaler::*;
 
 const COMPONENT: &str = "horizontal-pod-autoscaler";
 /// How often metrics are looked at.
@@ -99,7 +102,7 @@ pub struct World<'a> {
     /// Answers of the API: the size of its target, and metrics.
     pub live: &'a Live,
     /// What it remembers.
-    pub looks: &'a Looks,
+    pub looks: &'a Recommendations,
 }
 
 /// Asks for what is not known yet, and then scales. `row` is the kind of the target.
@@ -202,10 +205,10 @@ pub fn plan_for(
                 writer.condition("ScalingActive", true, "ValidMetricFound", &why);
                 let looks = world.looks.of(&key, uid, now.monotonic, current);
                 let behavior = autoscaler.spec.behavior.as_ref();
-                let (calm, why) = pace::stabilize(now.monotonic, &looks, behavior, (current, asked));
+                let (calm, why) = behavior::stabilize(now.monotonic, &looks, behavior, (current, asked));
                 writer.condition("AbleToScale", true, why.0, why.1);
                 let (bounded, is_limited, why) =
-                    pace::limit(now.monotonic, &looks, behavior, (current, calm), (least, most));
+                    behavior::limit(now.monotonic, &looks, behavior, (current, calm), (least, most));
                 writer.condition("ScalingLimited", is_limited, why.0, why.1);
                 (wanted, size) = (asked, bounded);
                 reason = if size > current {
@@ -216,7 +219,7 @@ pub fn plan_for(
             }
         }
     }
-    world.looks.note(&key, uid, Look { at: now.monotonic, wanted, before: current, replicas: size });
+    world.looks.note(&key, uid, Recommendation { at: now.monotonic, wanted, before: current, replicas: size });
     writer.status.desired_replicas = size;
     if size != current {
         plan.steps.push(writer.rescale(row, scale, size, &reason));
@@ -239,7 +242,7 @@ impl<'a> Writer<'a> {
         Self { now, autoscaler, status }
     }
 
-    fn say(&self, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
+    fn new_event(&self, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
         EventDraft::new(
             COMPONENT,
             (&horizontal_pod_autoscaler::ROW, &self.autoscaler.metadata),
@@ -250,7 +253,7 @@ impl<'a> Writer<'a> {
     }
 
     fn warn(&self, reason: &'static str, message: &str, plan: &mut Plan) {
-        plan.events.push(self.say(Severity::Warning, reason, message));
+        plan.events.push(self.new_event(Severity::Warning, reason, message));
     }
 
     fn condition(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
@@ -286,8 +289,8 @@ impl<'a> Writer<'a> {
         };
         Step {
             action: Action::Patch { target, subresource: "scale", patch: json!({"spec": {"replicas": size}}) },
-            otherwise: Some(self.say(Severity::Warning, "FailedRescale", format!("{message}; error: "))),
-            then: Some(self.say(Severity::Normal, "SuccessfulRescale", message)),
+            otherwise: Some(self.new_event(Severity::Warning, "FailedRescale", format!("{message}; error: "))),
+            then: Some(self.new_event(Severity::Normal, "SuccessfulRescale", message)),
         }
     }
 

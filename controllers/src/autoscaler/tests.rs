@@ -1,6 +1,6 @@
 //! Tables of what metrics ask for, how fast it may happen, and an autoscaler from its first look on.
 
-use super::pace::{limit, stabilize};
+use super::behavior::{limit, stabilize};
 use super::proposal::{Goal, SharedGoal, Tolerance, per_pod, shared};
 use super::samples::{self, Sample};
 use super::*;
@@ -75,9 +75,9 @@ fn pods_are_as_many_as_their_use_asks_for() {
 #[test]
 fn sizes_change_at_the_pace_that_is_allowed() {
     let t = Duration::from_secs;
-    let looks = |all: &[(u64, i32, i32)]| -> Vec<Look> {
+    let looks = |all: &[(u64, i32, i32)]| -> Vec<Recommendation> {
         let before = |i: usize| all[i.saturating_sub(1)].2;
-        let look = |(i, (at, wanted, replicas)): (usize, &(u64, i32, i32))| Look {
+        let look = |(i, (at, wanted, replicas)): (usize, &(u64, i32, i32))| Recommendation {
             at: t(*at),
             wanted: *wanted,
             before: before(i),
@@ -113,8 +113,8 @@ fn sizes_change_at_the_pace_that_is_allowed() {
 
 #[test]
 fn a_change_that_was_refused_is_no_step() {
-    let (looks, key) = (Looks::default(), Key::new("ns", "web"));
-    looks.note(&key, "u", Look { at: Duration::ZERO, wanted: 8, before: 4, replicas: 8 });
+    let (looks, key) = (Recommendations::default(), Key::new("ns", "web"));
+    looks.note(&key, "u", Recommendation { at: Duration::ZERO, wanted: 8, before: 4, replicas: 8 });
     let behavior = HorizontalPodAutoscalerBehavior::default();
     let size = || {
         let now = Duration::from_secs(5);
@@ -127,8 +127,8 @@ fn a_change_that_was_refused_is_no_step() {
 
 #[test]
 fn a_new_leader_is_calm_at_first() {
-    let (looks, key) = (Looks::default(), Key::new("ns", "web"));
-    looks.note(&key, "u", Look { at: Duration::ZERO, wanted: 9, before: 9, replicas: 9 });
+    let (looks, key) = (Recommendations::default(), Key::new("ns", "web"));
+    looks.note(&key, "u", Recommendation { at: Duration::ZERO, wanted: 9, before: 9, replicas: 9 });
     let size = || {
         let now = Duration::from_secs(600);
         stabilize(now, &looks.of(&key, "u", now, 9), None, (9, 3)).0
@@ -160,7 +160,7 @@ fn usage(cpu: &str) -> Found {
 
 /// What is done when the target has `replicas` pods and the metrics API answers this; other metrics are not served.
 fn look(autoscaler: &HorizontalPodAutoscaler, replicas: i32, metrics: Found, rivals: &[Key]) -> (Plan, Value) {
-    let looks = &Looks::default();
+    let looks = &Recommendations::default();
     let pods = |_: &Selector| (0..3).map(|i| pod(i, 'r')).collect::<Vec<_>>();
     let mut live = Live::default();
     let now = Now { wall: at(NOW), monotonic: Duration::from_secs(100) };

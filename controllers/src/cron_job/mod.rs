@@ -6,9 +6,9 @@
 pub mod schedule;
 
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::Index;
 use crate::job::status::{end, is_finished};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Now, Plan, Propagation, Severity, Step, Target};
 use jiff::tz::TimeZone;
@@ -78,7 +78,7 @@ pub fn plan(now: Now, cron_job: &CronJob, mut jobs: Vec<Arc<Job>>, in_flight: &I
     plan
 }
 
-fn say(cron_job: &CronJob, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
+fn new_event(cron_job: &CronJob, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
     EventDraft::new(COMPONENT, (&cron_job::ROW, &cron_job.metadata), severity, reason, message)
 }
 
@@ -104,12 +104,12 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
             (Some(place), Some(condition)) => {
                 active.remove(place);
                 let message = format!("Saw completed job: {name}, condition: {}", condition.type_);
-                said.push(say(cron_job, Severity::Normal, "SawCompletedJob", message));
+                said.push(new_event(cron_job, Severity::Normal, "SawCompletedJob", message));
             }
             (None, None) if moment(job).is_some() => active.push(reference(job)),
             (None, None) => {
                 let message = format!("Saw a job that the controller did not create or forgot: {name}");
-                said.push(say(cron_job, Severity::Warning, "UnexpectedJob", message));
+                said.push(new_event(cron_job, Severity::Warning, "UnexpectedJob", message));
             }
             _ => {}
         }
@@ -131,7 +131,7 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
             None => plan.lookups.push(lookup),
             Some(Found::Missing) if !replaces => {
                 let message = format!("Active job went missing: {}", missing.name.as_deref().unwrap_or_default());
-                said.push(say(cron_job, Severity::Normal, "MissingJob", message));
+                said.push(new_event(cron_job, Severity::Normal, "MissingJob", message));
             }
             Some(_) => {}
         }
@@ -182,8 +182,8 @@ fn delete(cron_job: &CronJob, job: &Job) -> Step {
             grace_seconds: None,
             propagation: Some(Propagation::Background),
         },
-        then: Some(say(cron_job, Severity::Normal, "SuccessfulDelete", message)),
-        otherwise: Some(say(cron_job, Severity::Warning, "FailedDelete", "Deleted job: ")),
+        then: Some(new_event(cron_job, Severity::Normal, "SuccessfulDelete", message)),
+        otherwise: Some(new_event(cron_job, Severity::Warning, "FailedDelete", "Deleted job: ")),
     }
 }
 
@@ -202,7 +202,7 @@ fn start(
                 ScheduleError::Zone { .. } => "UnknownTimeZone",
                 ScheduleError::Schedule { .. } => "UnparseableSchedule",
             };
-            plan.events.push(say(cron_job, Severity::Warning, reason, error.to_string()));
+            plan.events.push(new_event(cron_job, Severity::Warning, reason, error.to_string()));
             return;
         }
     };
@@ -217,7 +217,7 @@ fn start(
     let Some(at) = due else { return };
     if schedule.has_more_than(MISSED_LIMIT, since, now) {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
-        plan.events.push(say(cron_job, Severity::Warning, "TooManyMissedTimes", message));
+        plan.events.push(new_event(cron_job, Severity::Warning, "TooManyMissedTimes", message));
     }
     let is_active = |job: &&Arc<Job>| {
         let mut active = status.active.iter().flatten();
@@ -226,7 +226,7 @@ fn start(
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if status.active.as_ref().is_some_and(|active| !active.is_empty()) => {
             let message = "Not starting job because prior execution is running and concurrency policy is Forbid";
-            plan.events.push(say(cron_job, Severity::Normal, "JobAlreadyActive", message));
+            plan.events.push(new_event(cron_job, Severity::Normal, "JobAlreadyActive", message));
             return;
         }
         Some("Replace") => plan.steps.extend(jobs.iter().filter(is_active).map(|job| delete(cron_job, job))),
@@ -262,8 +262,8 @@ fn create(cron_job: &CronJob, spec: &CronJobSpec, at: Timestamp) -> Step {
         object["metadata"]["labels"] = json!(labels);
     }
     Step {
-        then: Some(say(cron_job, Severity::Normal, "SuccessfulCreate", format!("Created job {name}"))),
-        otherwise: Some(say(cron_job, Severity::Warning, "FailedCreate", "Error creating job: ")),
+        then: Some(new_event(cron_job, Severity::Normal, "SuccessfulCreate", format!("Created job {name}"))),
+        otherwise: Some(new_event(cron_job, Severity::Warning, "FailedCreate", "Error creating job: ")),
         action: Action::Create { row: &job::ROW, namespace, name, object },
     }
 }

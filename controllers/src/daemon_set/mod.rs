@@ -1,14 +1,14 @@
 //! DaemonSet controller: one pod on every node that fits.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>
 
+pub mod node_pods;
 pub mod placement;
 pub mod rolling;
-pub mod sites;
 pub mod status;
 
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Target};
@@ -17,16 +17,19 @@ use crate::pods;
 use crate::revisions::{self, HASH_LABEL, Keeper};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
-use kubus_proto::chance::HashMap;
 use kubus_proto::kinds::{controller_revision, daemon_set, node, pod};
+use kubus_proto::rng::HashMap;
 use kubus_proto::selector::Selector;
+use node_pods::{NodePods, PodCriteria};
 use placement::{Placement, pinned};
 use rolling::Limits;
 use serde_json::json;
-use sites::{Site, Standard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use crate::compat::daemon_set::*;
 
 /// Most pods created or deleted by one plan.
 const BURST: usize = 250;
@@ -150,7 +153,7 @@ pub fn plan(now: Now, set: &DaemonSet, observed: Observed<'_>) -> Plan {
     let owner = PodOwner { row: &daemon_set::ROW, metadata: &set.metadata, component: "daemonset-controller" };
     let Some(selector) = selector(set) else {
         let message = "This daemon set is selecting all pods. A non-empty selector is required.";
-        plan.events.push(owner.say(Severity::Warning, "SelectingAll", message));
+        plan.events.push(owner.new_event(Severity::Warning, "SelectingAll", message));
         return plan;
     };
     if object::is_deleting(&set.metadata) {
@@ -181,26 +184,26 @@ pub fn plan(now: Now, set: &DaemonSet, observed: Observed<'_>) -> Plan {
         return plan;
     };
     let hash = hash_of(&present);
-    let standard = Standard { hash, min_ready_seconds: spec.min_ready_seconds.unwrap_or(0), now: now.wall };
-    let (sites, homeless) = sites::gather(&Placement::of(&spec.template), &observed.nodes, &pods);
-    let limits = Limits::of(spec, sites.iter().filter(|s| s.eligibility.starts).count());
-    let mut moves = Moves { delete: homeless, ..Moves::default() };
-    for site in &sites {
-        tend(site, limits.is_some_and(|l| l.surge > 0), &standard, &observed.waits, &mut moves);
+    let criteria = PodCriteria { hash, min_ready_seconds: spec.min_ready_seconds.unwrap_or(0), now: now.wall };
+    let (by_node, unschedulable) = node_pods::gather(&Placement::of(&spec.template), &observed.nodes, &pods);
+    let limits = Limits::of(spec, by_node.iter().filter(|s| s.eligibility.starts).count());
+    let mut moves = Moves { delete: unschedulable, ..Moves::default() };
+    for on_node in &by_node {
+        tend(on_node, limits.is_some_and(|l| l.surge > 0), &criteria, &observed.waits, &mut moves);
     }
     if moves.create_on.is_empty() && moves.delete.is_empty() {
-        let next = limits.map(|limits| rolling::next(&sites, limits, &standard)).unwrap_or_default();
+        let next = limits.map(|limits| rolling::next(&by_node, limits, &criteria)).unwrap_or_default();
         moves.delete.extend(next.delete.into_iter().cloned());
         moves.create_on.extend(next.create_on.into_iter().map(str::to_owned));
     }
     moves.carry_into(&mut plan, &owner, spec, hash, observed.seed);
     if plan.steps.is_empty() {
         let is_live = |r: &ControllerRevision| {
-            hash_of(r) == hash || pods.iter().any(|p| Standard { hash: hash_of(r), ..standard }.is_new(p))
+            hash_of(r) == hash || pods.iter().any(|p| PodCriteria { hash: hash_of(r), ..criteria }.is_new(p))
         };
         revisions::forget(&revisions, is_live, spec.revision_history_limit, &mut plan);
     }
-    let (status, available_in) = status::calculate(set, &sites, &standard);
+    let (status, available_in) = status::calculate(set, &by_node, &criteria);
     if let Some(patch) = object::difference(&set.status.clone().unwrap_or_default(), &status) {
         let target = Target::exact(owner.row, owner.metadata);
         plan.act(Action::Patch { target, subresource: "status", patch: json!({"status": patch}) });
@@ -239,10 +242,10 @@ fn ended_event(owner: &PodOwner<'_>, pod: &Pod, node: &str) -> EventDraft {
     let key = Key::of(&pod.metadata);
     if pods::phase(pod) == "Failed" {
         let message = format!("Found failed daemon pod {key} on node {node}, will try to kill it");
-        return owner.say(Severity::Warning, "FailedDaemonPod", message);
+        return owner.new_event(Severity::Warning, "FailedDaemonPod", message);
     }
     let message = format!("Found succeeded daemon pod {key} on node {node}, will try to delete it");
-    owner.say(Severity::Normal, "SucceededDaemonPod", message)
+    owner.new_event(Severity::Normal, "SucceededDaemonPod", message)
 }
 
 /// The template with the labels by which pods of one revision are known.
@@ -256,15 +259,21 @@ fn labelled(mut template: PodTemplateSpec, owner: &PodOwner<'_>, hash: &str) -> 
 }
 
 /// Sees to it that a node has the pod it should have and no more.
-fn tend(site: &Site, surges: bool, standard: &Standard<'_>, waits: &HashMap<String, Duration>, moves: &mut Moves) {
-    let present = || site.pods.iter().filter(|p| !object::is_deleting(&p.metadata));
-    if !site.eligibility.stays {
+fn tend(
+    on_node: &NodePods,
+    surges: bool,
+    criteria: &PodCriteria<'_>,
+    waits: &HashMap<String, Duration>,
+    moves: &mut Moves,
+) {
+    let present = || on_node.pods.iter().filter(|p| !object::is_deleting(&p.metadata));
+    if !on_node.eligibility.stays {
         moves.delete.extend(present().cloned());
         return;
     }
     // Where there may be two pods, the next need not wait until the last is gone.
-    if site.pods.is_empty() || surges && present().next().is_none() {
-        moves.create_on.extend(site.eligibility.starts.then(|| site.node.clone()));
+    if on_node.pods.is_empty() || surges && present().next().is_none() {
+        moves.create_on.extend(on_node.eligibility.starts.then(|| on_node.node.clone()));
         return;
     }
     let (ended, running): (Vec<_>, Vec<_>) = present().partition(|p| pods::is_finished(p));
@@ -272,7 +281,7 @@ fn tend(site: &Site, surges: bool, standard: &Standard<'_>, waits: &HashMap<Stri
         match waits.get(object::uid(&pod.metadata)).filter(|left| !left.is_zero()) {
             Some(&left) => moves.again_after = Some(moves.again_after.map_or(left, |d| d.min(left))),
             None => {
-                moves.ended.push((pod.clone(), site.node.clone()));
+                moves.ended.push((pod.clone(), on_node.node.clone()));
                 moves.delete.push(pod.clone());
             }
         }
@@ -282,10 +291,10 @@ fn tend(site: &Site, surges: bool, standard: &Standard<'_>, waits: &HashMap<Stri
         return;
     }
     // One old and one new pod may be side by side while the old one is needed.
-    let (new, old): (Vec<_>, Vec<_>) = running.into_iter().partition(|p| standard.is_new(p));
+    let (new, old): (Vec<_>, Vec<_>) = running.into_iter().partition(|p| criteria.is_new(p));
     moves.delete.extend(new.iter().chain(&old).filter(|p| !is_first(p, &new, &old)).map(|p| (*p).clone()));
     if let (Some(new), Some(old)) = (new.first(), old.first())
-        && (!pods::is_ready(old) || standard.is_available(new))
+        && (!pods::is_ready(old) || criteria.is_available(new))
     {
         moves.delete.push((*old).clone());
     }

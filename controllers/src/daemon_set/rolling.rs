@@ -1,7 +1,7 @@
 //! RollingUpdate of a DaemonSet: which old pods go next, and which nodes get a new pod beside the old one.
 //! <https://kubernetes.io/docs/tasks/manage-daemon/update-daemon-set/>
 
-use super::sites::{Site, Standard};
+use super::node_pods::{NodePods, PodCriteria};
 use crate::deployment::sizing::scaled;
 use k8s_openapi::api::apps::v1::DaemonSetSpec;
 use k8s_openapi::api::core::v1::Pod;
@@ -46,22 +46,22 @@ pub struct Moves<'a> {
 }
 
 /// The next moves. Pods that are not available cost nothing and are replaced at once.
-pub fn next<'a>(sites: &'a [Site], limits: Limits, standard: &Standard<'_>) -> Moves<'a> {
-    let concerned = sites.iter().filter(|s| s.eligibility.starts || !s.pods.is_empty());
+pub fn next<'a>(by_node: &'a [NodePods], limits: Limits, criteria: &PodCriteria<'_>) -> Moves<'a> {
+    let concerned = by_node.iter().filter(|s| s.eligibility.starts || !s.pods.is_empty());
     if limits.surge == 0 {
-        in_place(concerned, limits.unavailable, standard)
+        in_place(concerned, limits.unavailable, criteria)
     } else {
-        side_by_side(concerned, limits.surge, standard)
+        side_by_side(concerned, limits.surge, criteria)
     }
 }
 
 /// Deletes old pods; what is missing is made when they are gone.
-fn in_place<'a>(sites: impl Iterator<Item = &'a Site>, limit: usize, standard: &Standard<'_>) -> Moves<'a> {
+fn in_place<'a>(by_node: impl Iterator<Item = &'a NodePods>, limit: usize, criteria: &PodCriteria<'_>) -> Moves<'a> {
     let (mut unavailable, mut moves, mut candidates) = (0, Moves::default(), Vec::new());
-    for site in sites {
-        match site.old_and_new(standard) {
-            Some((None, Some(new))) if standard.is_available(new) => {}
-            Some((Some(old), None)) if standard.is_available(old) => candidates.push(old),
+    for on_node in by_node {
+        match on_node.old_and_new(criteria) {
+            Some((None, Some(new))) if criteria.is_available(new) => {}
+            Some((Some(old), None)) if criteria.is_available(old) => candidates.push(old),
             Some((Some(old), None)) => moves.delete.push(old),
             _ => unavailable += 1,
         }
@@ -71,16 +71,20 @@ fn in_place<'a>(sites: impl Iterator<Item = &'a Site>, limit: usize, standard: &
 }
 
 /// Makes new pods beside old ones, and deletes these as soon as the new ones are available.
-fn side_by_side<'a>(sites: impl Iterator<Item = &'a Site>, limit: usize, standard: &Standard<'_>) -> Moves<'a> {
+fn side_by_side<'a>(
+    by_node: impl Iterator<Item = &'a NodePods>,
+    limit: usize,
+    criteria: &PodCriteria<'_>,
+) -> Moves<'a> {
     let (mut surging, mut moves, mut candidates) = (0, Moves::default(), Vec::new());
-    for site in sites {
-        match site.old_and_new(standard) {
+    for on_node in by_node {
+        match on_node.old_and_new(criteria) {
             Some((None, _)) => {}
             // Where none should start, none can take the old one's place.
-            Some((Some(_), None)) if !site.eligibility.starts => {}
-            Some((Some(old), None)) if standard.is_available(old) => candidates.push(site.node.as_str()),
-            Some((Some(_), None)) => moves.create_on.push(&site.node),
-            Some((Some(old), Some(new))) if standard.is_available(new) => moves.delete.push(old),
+            Some((Some(_), None)) if !on_node.eligibility.starts => {}
+            Some((Some(old), None)) if criteria.is_available(old) => candidates.push(on_node.node.as_str()),
+            Some((Some(_), None)) => moves.create_on.push(&on_node.node),
+            Some((Some(old), Some(new))) if criteria.is_available(new) => moves.delete.push(old),
             Some((Some(_), Some(_))) | None => surging += 1,
         }
     }

@@ -1,26 +1,30 @@
 //! Status of a DaemonSet: how many nodes should have a pod, have one, and have one that can be relied on.
 
-use super::sites::{Site, Standard};
+use super::node_pods::{NodePods, PodCriteria};
 use crate::pods;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use std::time::Duration;
 
 /// The status that fits the sites, and when it will change because a ready pod becomes available.
-pub fn calculate(set: &DaemonSet, sites: &[Site], standard: &Standard<'_>) -> (DaemonSetStatus, Option<Duration>) {
+pub fn calculate(
+    set: &DaemonSet,
+    by_node: &[NodePods],
+    criteria: &PodCriteria<'_>,
+) -> (DaemonSetStatus, Option<Duration>) {
     let old = set.status.clone().unwrap_or_default();
     let (mut desired, mut current, mut ready, mut available, mut updated, mut misplaced) = (0, 0, 0, 0, 0, 0);
     let mut next: Option<Duration> = None;
-    for site in sites {
-        let oldest = site.pods.first();
-        if !site.eligibility.starts {
+    for on_node in by_node {
+        let oldest = on_node.pods.first();
+        if !on_node.eligibility.starts {
             misplaced += i32::from(oldest.is_some());
             continue;
         }
         desired += 1;
         let Some(pod) = oldest else { continue };
         current += 1;
-        updated += i32::from(standard.is_new(pod));
-        if let Some(left) = pods::available_in(pod, standard.min_ready_seconds, standard.now) {
+        updated += i32::from(criteria.is_new(pod));
+        if let Some(left) = pods::available_in(pod, criteria.min_ready_seconds, criteria.now) {
             ready += 1;
             available += i32::from(left.is_zero());
             next = next.into_iter().chain((!left.is_zero()).then_some(left)).min();

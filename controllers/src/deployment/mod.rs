@@ -9,8 +9,8 @@ pub mod status;
 mod steps;
 
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, FailedVerb, Failure, Found, Live, Lookup, Now, Plan, Severity, Target};
@@ -27,7 +27,7 @@ use sizing::Sizing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use steps::{apply_sizes, create_new, forget_history, say, write_status};
+use steps::{apply_sizes, create_new, forget_history, new_event, write_status};
 
 /// How soon a name that is taken by the ReplicaSet we want anyway is looked for in the cache again.
 const CATCH_UP: Duration = Duration::from_millis(200);
@@ -131,7 +131,7 @@ pub fn plan(now: Now, deployment: &Deployment, observed: &Observed<'_>) -> Plan 
     }
     let Some(selector) = selector(deployment) else {
         let message = "This deployment is selecting all pods. A non-empty selector is required.";
-        plan.events.push(say(deployment, Severity::Warning, "SelectingAll", message.to_owned()));
+        plan.events.push(new_event(deployment, Severity::Warning, "SelectingAll", message.to_owned()));
         return plan;
     };
     if object::is_deleting(&deployment.metadata) {
@@ -196,7 +196,7 @@ fn note_creation(
     let (value, reason, message) = match failure.filter(refused) {
         Some(failure) => {
             let message = format!("Failed to create new replica set {name:?}: {}", failure.message);
-            plan.events.push(say(deployment, Severity::Warning, status::NOT_CREATED, message.clone()));
+            plan.events.push(new_event(deployment, Severity::Warning, status::NOT_CREATED, message.clone()));
             ("False", status::NOT_CREATED, message)
         }
         // A failure is forgotten while own writes are waited for; the condition stands until the ReplicaSet is there.

@@ -14,7 +14,12 @@ const COMPONENT: &str = "deployment-controller";
 const STATUS: &str = "status";
 
 /// An event about the Deployment.
-pub(super) fn say(deployment: &Deployment, severity: Severity, reason: &'static str, message: String) -> EventDraft {
+pub(super) fn new_event(
+    deployment: &Deployment,
+    severity: Severity,
+    reason: &'static str,
+    message: String,
+) -> EventDraft {
     EventDraft::new(COMPONENT, (&deployment::ROW, &deployment.metadata), severity, reason, message)
 }
 
@@ -50,7 +55,7 @@ pub(super) fn create_new(deployment: &Deployment, sizing: &Sizing, history: &His
     });
     let message = format!("Scaled up replica set {name} from 0 to {replicas}");
     plan.steps.push(Step {
-        then: (replicas > 0).then(|| say(deployment, Severity::Normal, "ScalingReplicaSet", message)),
+        then: (replicas > 0).then(|| new_event(deployment, Severity::Normal, "ScalingReplicaSet", message)),
         otherwise: None,
         action: Action::Create { row: &replica_set::ROW, namespace, name, object },
     });
@@ -99,7 +104,7 @@ pub(super) fn apply_sizes(deployment: &Deployment, sizing: &Sizing, history: &Hi
                 let direction = if size > before { "up" } else { "down" };
                 let name = object::name(&set.metadata);
                 let message = format!("Scaled {direction} replica set {name} from {before} to {size}");
-                event = Some(say(deployment, Severity::Normal, "ScalingReplicaSet", message));
+                event = Some(new_event(deployment, Severity::Normal, "ScalingReplicaSet", message));
             }
         }
         if annotations.is_empty() && spec.is_empty() {

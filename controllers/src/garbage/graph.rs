@@ -4,7 +4,7 @@ use crate::informer::Change;
 use crate::object::{self, Key};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kubus_proto::KindRow;
-use kubus_proto::chance::{HashMap, HashSet};
+use kubus_proto::rng::{HashMap, HashSet};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock};
 

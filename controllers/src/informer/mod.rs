@@ -1,16 +1,16 @@
 //! Shared informers: one watch a kind, one cache a kind, and what each change means to the controllers.
 
 pub mod custom;
-#[cfg(test)]
-mod filled;
 pub(crate) mod kinds;
+#[cfg(test)]
+mod populated;
 pub mod store;
 pub mod watch;
 
+use crate::expectations::{Seen, View};
 use crate::garbage::graph::Graph;
-use crate::ledger::{Seen, View};
 use crate::object::Key;
-use custom::CustomKinds;
+use custom::CustomResources;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -105,7 +105,7 @@ macro_rules! caches {
             /// Metadata of all other built-in kinds, by plural.
             pub others: BTreeMap<&'static str, Store<DynamicObject>>,
             /// Metadata of custom kinds.
-            pub custom: CustomKinds,
+            pub custom: CustomResources,
             /// Who owns whom, over all kinds.
             pub graph: Graph,
         }
@@ -120,7 +120,7 @@ macro_rules! caches {
                 Self {
                     $($field: Store::default(),)*
                     others,
-                    custom: CustomKinds::default(),
+                    custom: CustomResources::default(),
                     graph: Graph::default(),
                 }
             }

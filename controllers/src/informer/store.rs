@@ -1,12 +1,12 @@
 //! The cache of one kind, fed by a watch, with indexes by owner, namespace and node.
 
-use crate::ledger::Seen;
+use crate::expectations::Seen;
 use crate::object::{self, Key};
 use crate::pods;
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
 use kube::runtime::watcher::Event;
-use kubus_proto::chance::{HashMap, HashSet};
+use kubus_proto::rng::{HashMap, HashSet};
 use std::any::Any;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;

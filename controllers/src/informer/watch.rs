@@ -154,7 +154,7 @@ pub fn bare(object: Bare) -> DynamicObject {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::informer::filled::filled;
+    use crate::informer::populated::populated;
     use kubus_proto::codec;
     use serde_json::json;
     use std::sync::{Mutex, PoisonError};
@@ -184,7 +184,7 @@ mod tests {
     fn every_kind_is_read_from_the_bus_as_it_was_written() {
         macro_rules! read_back {
             ({} $($field:ident: $kind:ident = $module:ident;)*) => {$({
-                let (whole, row) = (filled::<$kind>(), &kubus_proto::kinds::$module::ROW);
+                let (whole, row) = (populated::<$kind>(), &kubus_proto::kinds::$module::ROW);
                 let stored = json!(whole);
                 assert_eq!((&stored["apiVersion"], &stored["kind"]), (&json!(row.api_version()), &json!(row.kind)));
                 let bytes = codec::encode(&stored).expect("encodes");

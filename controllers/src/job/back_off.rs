@@ -1,7 +1,7 @@
 //! How long a job waits after failures before it tries again: 10 s, doubled with each up to 10 min.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>
 
-use super::tally;
+use super::summary;
 use crate::object;
 use crate::pods;
 use jiff::Timestamp;
@@ -34,7 +34,7 @@ pub fn left(now: Timestamp, pods: &[Arc<Pod>]) -> Duration {
 
 /// The same for one index, whose last failed pod knows how many there were before it.
 pub fn left_of_index(now: Timestamp, last: &Pod) -> Duration {
-    remaining(now, finished_at(last), tally::failures_before(last).saturating_add(1))
+    remaining(now, finished_at(last), summary::failures_before(last).saturating_add(1))
 }
 
 fn remaining(now: Timestamp, last: Timestamp, failures: u32) -> Duration {

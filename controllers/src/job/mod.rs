@@ -5,31 +5,31 @@
 //! goes, then the number in the status grows. Whatever is interrupted in between is taken up where it stopped.
 
 mod back_off;
-mod ending;
 mod failure_policy;
 pub mod indexes;
 pub mod orphans;
+mod outcome;
 mod scaling;
 pub mod status;
-mod tally;
+mod summary;
 mod tracking;
 
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::ownership;
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Step, Target};
 use crate::pods;
-use ending::Ending;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::kinds::{job, pod};
 use kubus_proto::selector::Selector;
+use outcome::JobOutcome;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tally::Tally;
+use summary::PodSummary;
 
 /// Who reports events.
 const COMPONENT: &str = "job-controller";
@@ -64,7 +64,7 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
 /// exit codes, conditions and times.
 fn is_same(before: &Pod, after: &Pod) -> bool {
     let [was, is] = [before, after]
-        .map(|pod| (&pod.metadata.annotations, &pod.metadata.finalizers, pods::phase(pod), ending::restarts(pod)));
+        .map(|pod| (&pod.metadata.annotations, &pod.metadata.finalizers, pods::phase(pod), outcome::restarts(pod)));
     pods::is_active(after) && was == is
 }
 
@@ -126,45 +126,45 @@ pub fn plan(now: Now, job: &Job, observed: Observed<'_>) -> Plan {
     let Some(pods) = claim(job, &observed, &mut plan) else {
         return plan;
     };
-    let tally = Tally::of(job, spec, &pods, observed.in_flight);
+    let summary = PodSummary::of(job, spec, &pods, observed.in_flight);
     let deleting = object::is_deleting(&job.metadata);
     let settled = observed.in_flight.created.is_empty() && observed.in_flight.deleted.is_empty();
-    let mut ending = Ending::declared(job).or_else(|| Ending::decide(now.wall, job, spec, &tally));
+    let mut outcome = JobOutcome::declared(job).or_else(|| JobOutcome::decide(now.wall, job, spec, &summary));
     let mut scaling = scaling::Scaling::default();
-    if ending.is_some() {
-        scaling.end(job, &tally);
+    if outcome.is_some() {
+        scaling.end(job, &summary);
     } else if settled && !deleting {
-        scaling.adjust(now.wall, (job, spec), &tally, &observed);
+        scaling.adjust(now.wall, (job, spec), &summary, &observed);
     }
-    let active = tally.active.len() + observed.in_flight.created.len() + scaling.created - scaling.deleted;
-    if ending.is_none() && active == 0 && tally.is_complete(spec) {
-        ending = Some(Ending::complete());
+    let active = summary.active.len() + observed.in_flight.created.len() + scaling.created - scaling.deleted;
+    if outcome.is_none() && active == 0 && summary.is_complete(spec) {
+        outcome = Some(JobOutcome::complete());
     }
-    let record = tally.record(spec, ending.as_ref(), deleting);
+    let record = summary.record(spec, outcome.as_ref(), deleting);
     let mut status = record.status;
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     // A pod that could not be made is not there: after a failure only what is seen counts.
     let made = if observed.failure.is_some() { scaling.created } else { 0 };
     status.active = Some(count(active - made)).filter(|n| *n > 0);
-    status.ready = Some(count(tally.ready().saturating_sub(scaling.ready_deleted)));
-    status.terminating = Some(count(tally.terminating + scaling.deleted));
+    status.ready = Some(count(summary.ready().saturating_sub(scaling.ready_deleted)));
+    status.terminating = Some(count(summary.terminating + scaling.deleted));
     let mut event = None;
     let is_suspended = spec.suspend == Some(true);
-    if let Some(ending) = &ending {
-        status::announce(&mut status, ending, now.wall);
-        let over = settled && active == 0 && tally.terminating + scaling.deleted == 0 && record.untrack.is_empty();
-        if over && tracking::is_settled(&status) && tally.untracking.is_empty() {
-            status::finish(&mut status, ending, now.wall);
-            event = Some(ending.event(job));
+    if let Some(outcome) = &outcome {
+        status::announce(&mut status, outcome, now.wall);
+        let over = settled && active == 0 && summary.terminating + scaling.deleted == 0 && record.untrack.is_empty();
+        if over && tracking::is_settled(&status) && summary.untracking.is_empty() {
+            status::finish(&mut status, outcome, now.wall);
+            event = Some(outcome.event(job));
         }
     } else if settled && !deleting {
         event = status::suspend(&mut status, is_suspended, now.wall)
-            .map(|(reason, message)| say(job, Severity::Normal, reason, message));
+            .map(|(reason, message)| new_event(job, Severity::Normal, reason, message));
     }
     if status.start_time.is_none() && !is_suspended {
         status.start_time = Some(object::time(now.wall));
     }
-    if let Some(left) = ending::deadline(now.wall, spec, &status).filter(|_| ending.is_none()) {
+    if let Some(left) = outcome::deadline(now.wall, spec, &status).filter(|_| outcome.is_none()) {
         plan.again_after(left);
     }
     if let Some(wait) = scaling.wait {
@@ -219,7 +219,7 @@ fn is_changing(in_flight: &InFlight, pod: &Pod) -> bool {
     in_flight.changed.contains(&Key::of(&pod.metadata))
 }
 
-fn say(job: &Job, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
+fn new_event(job: &Job, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
     EventDraft::new(COMPONENT, (&job::ROW, &job.metadata), severity, reason, message)
 }
 

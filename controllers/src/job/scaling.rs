@@ -1,7 +1,7 @@
 //! Which pods of a job are made and which go, so that never more run than its parallelism.
 
 use super::failure_policy::{self, Verdict};
-use super::tally::{FAILURES, IGNORED_FAILURES, Tally, count_of, replaces_failed_only};
+use super::summary::{FAILURES, IGNORED_FAILURES, PodSummary, count_of, replaces_failed_only};
 use super::{COMPONENT, Observed, back_off, indexes, tracking};
 use crate::plan::{Action, Step};
 use crate::pod_steps::{PodOwner, generate_name};
@@ -48,22 +48,28 @@ impl Scaling {
     }
 
     /// The job is over: every pod goes, and still counts.
-    pub fn end(&mut self, job: &Job, tally: &Tally) {
-        tally.active.iter().for_each(|pod| self.delete(job, pod));
+    pub fn end(&mut self, job: &Job, summary: &PodSummary) {
+        summary.active.iter().for_each(|pod| self.delete(job, pod));
     }
 
     /// Makes what is missing or lets go what is too much.
-    pub fn adjust(&mut self, now: Timestamp, (job, spec): (&Job, &JobSpec), tally: &Tally, observed: &Observed<'_>) {
-        let active = tally.active.len();
+    pub fn adjust(
+        &mut self,
+        now: Timestamp,
+        (job, spec): (&Job, &JobSpec),
+        summary: &PodSummary,
+        observed: &Observed<'_>,
+    ) {
+        let active = summary.active.len();
         let parallelism = usize::try_from(spec.parallelism.unwrap_or(1)).unwrap_or(0);
         let wanted = match spec.completions {
             _ if spec.suspend == Some(true) => 0,
             // Whoever works on a queue knows when it is empty: after the first success nobody new is sent.
-            None if tally.succeeded > 0 => active,
+            None if summary.succeeded > 0 => active,
             None => parallelism,
-            Some(completions) => parallelism.min(usize::try_from(completions - tally.succeeded).unwrap_or(0)),
+            Some(completions) => parallelism.min(usize::try_from(completions - summary.succeeded).unwrap_or(0)),
         };
-        let surplus = surplus(spec, tally, active.saturating_sub(wanted));
+        let surplus = surplus(spec, summary, active.saturating_sub(wanted));
         if !surplus.is_empty() {
             for pod in surplus.iter().take(BURST) {
                 // They are no failures, so they are not counted at all; one that is tracked again meanwhile would be.
@@ -77,22 +83,22 @@ impl Scaling {
             }
             return;
         }
-        let leaving = if replaces_failed_only(spec) { tally.terminating } else { 0 };
+        let leaving = if replaces_failed_only(spec) { summary.terminating } else { 0 };
         let missing = wanted.saturating_sub(active + leaving).min(BURST);
         if missing == 0 || observed.namespace_terminating {
             return;
         }
-        let indexes = match pending(spec, tally, missing) {
-            Some(indexes) => self.due(now, indexes, tally),
+        let indexes = match pending(spec, summary, missing) {
+            Some(indexes) => self.due(now, indexes, summary),
             None => vec![None; missing],
         };
-        if spec.backoff_limit_per_index.is_none() && self.must_wait(back_off::left(now, &tally.pods)) {
+        if spec.backoff_limit_per_index.is_none() && self.must_wait(back_off::left(now, &summary.pods)) {
             return;
         }
         for (i, index) in indexes.into_iter().enumerate() {
             let prefix = indexes::prefix(job, index);
             let name = generate_name(&prefix, observed.seed, i);
-            self.steps.push(create(job, spec, index, tally, (prefix, name)));
+            self.steps.push(create(job, spec, index, summary, (prefix, name)));
             self.created += 1;
         }
     }
@@ -105,17 +111,17 @@ impl Scaling {
     }
 
     /// Of these indexes those that need not wait after a failure.
-    fn due(&mut self, now: Timestamp, indexes: Vec<i32>, tally: &Tally) -> Vec<Option<i32>> {
+    fn due(&mut self, now: Timestamp, indexes: Vec<i32>, summary: &PodSummary) -> Vec<Option<i32>> {
         let left =
-            |index: &i32| tally.last_failed.get(index).map_or(Duration::ZERO, |p| back_off::left_of_index(now, p));
+            |index: &i32| summary.last_failed.get(index).map_or(Duration::ZERO, |p| back_off::left_of_index(now, p));
         indexes.into_iter().filter(|index| !self.must_wait(left(index))).map(Some).collect()
     }
 }
 
 /// Active pods that must go: for indexed jobs at first those without an index of their own, then the least worth.
-fn surplus(spec: &JobSpec, tally: &Tally, least: usize) -> Vec<Arc<Pod>> {
-    let mut ranked = tally.active.clone();
-    ranking::sort(&mut ranked, &tally.active);
+fn surplus(spec: &JobSpec, summary: &PodSummary, least: usize) -> Vec<Arc<Pod>> {
+    let mut ranked = summary.active.clone();
+    ranking::sort(&mut ranked, &summary.active);
     let mut taken = BTreeSet::new();
     // The best of an index is the last of the ranking.
     let is_double = |pod: &Arc<Pod>| indexes::of(pod, spec).is_none_or(|index| !taken.insert(index));
@@ -130,23 +136,31 @@ fn surplus(spec: &JobSpec, tally: &Tally, least: usize) -> Vec<Arc<Pod>> {
 }
 
 /// The lowest indexes that nobody works on; `None` where pods have none.
-fn pending(spec: &JobSpec, tally: &Tally, count: usize) -> Option<Vec<i32>> {
+fn pending(spec: &JobSpec, summary: &PodSummary, count: usize) -> Option<Vec<i32>> {
     if !indexes::is_indexed(spec) {
         return None;
     }
     let waits_for_end = replaces_failed_only(spec);
-    let busy = tally
+    let busy = summary
         .pods
         .iter()
         .filter(|p| pods::is_active(p) || waits_for_end && !pods::is_finished(p) && object::is_deleting(&p.metadata));
     let busy: BTreeSet<i32> = busy.filter_map(|p| indexes::of(p, spec)).collect();
     let is_free = |index: &i32| {
-        !busy.contains(index) && !tally.succeeded_indexes.0.contains(index) && !tally.failed_indexes.0.contains(index)
+        !busy.contains(index)
+            && !summary.succeeded_indexes.0.contains(index)
+            && !summary.failed_indexes.0.contains(index)
     };
     Some((0..spec.completions.unwrap_or(0)).filter(is_free).take(count).collect())
 }
 
-fn create(job: &Job, spec: &JobSpec, index: Option<i32>, tally: &Tally, (prefix, name): (String, String)) -> Step {
+fn create(
+    job: &Job,
+    spec: &JobSpec,
+    index: Option<i32>,
+    summary: &PodSummary,
+    (prefix, name): (String, String),
+) -> Step {
     let owner = owner(job);
     let mut object = owner.pod(&name, &spec.template);
     object["metadata"]["generateName"] = json!(prefix);
@@ -154,18 +168,18 @@ fn create(job: &Job, spec: &JobSpec, index: Option<i32>, tally: &Tally, (prefix,
     finalizers.push(json!(tracking::FINALIZER));
     object["metadata"]["finalizers"] = json!(finalizers);
     if let Some(index) = index {
-        number(&mut object, job, spec, index, tally);
+        number(&mut object, job, spec, index, summary);
     }
     owner.create_object(name, object)
 }
 
 /// Gives a pod its index: as annotation, label, host name, and in the environment of its containers.
-fn number(pod: &mut Value, job: &Job, spec: &JobSpec, index: i32, tally: &Tally) {
+fn number(pod: &mut Value, job: &Job, spec: &JobSpec, index: i32, summary: &PodSummary) {
     pod["metadata"]["annotations"][indexes::INDEX] = json!(index.to_string());
     pod["metadata"]["labels"][indexes::INDEX] = json!(index.to_string());
     pod["spec"]["hostname"] = json!(format!("{}-{index}", object::name(&job.metadata)));
     if spec.backoff_limit_per_index.is_some() {
-        let (failures, ignored) = tally.last_failed.get(&index).map_or((0, 0), |last| {
+        let (failures, ignored) = summary.last_failed.get(&index).map_or((0, 0), |last| {
             let is_ignored = failure_policy::judge(spec, last) == Verdict::Ignore;
             (
                 count_of(last, FAILURES) + u32::from(!is_ignored),

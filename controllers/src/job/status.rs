@@ -1,6 +1,6 @@
 //! Conditions of a job: suspended, about to end, ended.
 
-use super::ending::Ending;
+use super::outcome::JobOutcome;
 use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobStatus};
@@ -43,18 +43,18 @@ fn set(status: &mut JobStatus, kind: &str, holds: bool, (reason, message): (&str
 }
 
 /// Says that the job will end and how, so that it cannot be decided otherwise while its last pods go.
-pub fn announce(status: &mut JobStatus, ending: &Ending, now: Timestamp) {
-    let kind = if ending.is_success { "SuccessCriteriaMet" } else { "FailureTarget" };
+pub fn announce(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
+    let kind = if outcome.is_success { "SuccessCriteriaMet" } else { "FailureTarget" };
     if !holds(status, kind) {
-        set(status, kind, true, (&ending.reason, &ending.message), now);
+        set(status, kind, true, (&outcome.reason, &outcome.message), now);
     }
 }
 
 /// Says that the job has ended.
-pub fn finish(status: &mut JobStatus, ending: &Ending, now: Timestamp) {
-    let kind = if ending.is_success { "Complete" } else { "Failed" };
-    set(status, kind, true, (&ending.reason, &ending.message), now);
-    if ending.is_success {
+pub fn finish(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
+    let kind = if outcome.is_success { "Complete" } else { "Failed" };
+    set(status, kind, true, (&outcome.reason, &outcome.message), now);
+    if outcome.is_success {
         status.completion_time = Some(object::time(now));
     }
 }

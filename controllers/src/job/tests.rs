@@ -3,7 +3,7 @@
 use super::*;
 use crate::simulation::{Simulation, describe};
 use jiff::Timestamp;
-use kubus_proto::chance::HashSet;
+use kubus_proto::rng::HashSet;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ fn pod(text: &str) -> Arc<Pod> {
             "namespace": "ns", "name": name.trim_start_matches('-'), "uid": name.trim_start_matches('-'),
             "resourceVersion": "3", "labels": {"j": "u"}, "ownerReferences": owner, "finalizers": finalizers,
             "deletionTimestamp": rest.contains('!').then(|| at(NOW)),
-            "annotations": {indexes::INDEX: part('@'), tally::FAILURES: part('#')},
+            "annotations": {indexes::INDEX: part('@'), summary::FAILURES: part('#')},
         },
         "spec": {"containers": [], "nodeName": "n"},
         "status": {"phase": phase, "containerStatuses": [
@@ -330,7 +330,7 @@ fn indexed_jobs_have_one_success_an_index() {
     });
     let made = made.expect("a pod is made");
     assert_eq!(
-        (&made["metadata"]["annotations"][tally::FAILURES], &made["spec"]["hostname"]),
+        (&made["metadata"]["annotations"][summary::FAILURES], &made["spec"]["hostname"]),
         (&json!("1"), &json!("j-0"))
     );
     assert_eq!(made["metadata"]["labels"][indexes::INDEX], "0");

@@ -1,8 +1,8 @@
 //! Signs of life of nodes as this replica has heard them, on its own monotonic clock: no other clock can be wrong.
 
 use super::zones::Census;
-use kubus_proto::chance::{HashMap, HashSet};
 use kubus_proto::heartbeat::Heartbeat;
+use kubus_proto::rng::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ impl Heartbeats {
 
     /// Takes in a heartbeat at `now`. True where its node must be looked at: it says something else than before, or
     /// says something at last. Heartbeats that were overtaken on the bus do not count.
-    pub fn hear(&self, heartbeat: Heartbeat, now: Duration) -> bool {
+    pub fn record(&self, heartbeat: Heartbeat, now: Duration) -> bool {
         let mut inner = self.lock();
         let news = match inner.heard.get(&heartbeat.node) {
             Some((_, last)) if last.boot_id == heartbeat.boot_id && last.sequence >= heartbeat.sequence => {
@@ -166,12 +166,12 @@ mod tests {
         heartbeats.begin(at(100));
         assert_eq!(heartbeats.sign("n1", at(103)).silence, at(0), "a node is new when it is first asked about");
         assert_eq!(heartbeats.sign("n1", at(106)).silence, at(3));
-        assert!(heartbeats.hear(beat(0, false), at(107)), "the first word is news");
-        assert!(!heartbeats.hear(beat(1, false), at(108)));
-        assert!(heartbeats.hear(beat(3, true), at(109)), "it is leaving");
-        assert!(!heartbeats.hear(beat(2, false), at(109)), "overtaken");
+        assert!(heartbeats.record(beat(0, false), at(107)), "the first word is news");
+        assert!(!heartbeats.record(beat(1, false), at(108)));
+        assert!(heartbeats.record(beat(3, true), at(109)), "it is leaving");
+        assert!(!heartbeats.record(beat(2, false), at(109)), "overtaken");
         assert!(heartbeats.sign("n1", at(110)).last.expect("heard").leaving);
-        assert!(heartbeats.hear(beat(4, true), at(120)), "a word after a long silence");
+        assert!(heartbeats.record(beat(4, true), at(120)), "a word after a long silence");
         heartbeats.begin(at(125));
         assert_eq!(heartbeats.sign("n1", at(126)).silence, at(1), "a new leader gives a full grace period");
         heartbeats.forget("n1");
@@ -192,12 +192,12 @@ mod tests {
     fn who_hung_up_is_waited_for_less() {
         let at = Duration::from_secs;
         let heartbeats = Heartbeats::new(at(10));
-        heartbeats.hear(beat(0, false), at(1));
+        heartbeats.record(beat(0, false), at(1));
         heartbeats.end("n1");
         assert_eq!(heartbeats.sign("n1", at(2)).patience(at(10)), ENDED_GRACE);
         heartbeats.begin(at(8));
         assert_eq!(heartbeats.sign("n1", at(8)).silence, ENDED_GRACE - ENDED_AFRESH, "a new leader has heard it too");
-        assert!(heartbeats.hear(beat(1, false), at(9)), "it is back");
+        assert!(heartbeats.record(beat(1, false), at(9)), "it is back");
         assert_eq!(heartbeats.sign("n1", at(9)).patience(at(10)), at(10));
     }
 

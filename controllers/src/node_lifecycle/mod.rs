@@ -7,8 +7,8 @@ pub mod taints;
 pub mod zones;
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Now, Plan, Severity, Target};
 use crate::pods;
@@ -170,7 +170,7 @@ pub fn plan(now: Now, node: &Node, observed: &Observed<'_>) -> Plan {
         if becomes_bad {
             let message = format!("Node {} status is now: NodeNotReady", object::name(&node.metadata));
             let about = (&node::ROW, &node.metadata);
-            plan.act_and_say(action, EventDraft::new(COMPONENT, about, Severity::Normal, "NodeNotReady", message));
+            plan.act_with_event(action, EventDraft::new(COMPONENT, about, Severity::Normal, "NodeNotReady", message));
         } else {
             plan.act(action);
         }
@@ -237,7 +237,7 @@ fn mark_not_ready(now: Now, pod: &Pod, in_flight: &InFlight, plan: &mut Plan) {
     };
     let about = (&pod::ROW, &pod.metadata);
     let event = EventDraft::new(COMPONENT, about, Severity::Warning, "NodeNotReady", "Node is not ready");
-    plan.act_and_say(action, event);
+    plan.act_with_event(action, event);
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ impl Nodes {
             };
             change(&mut heartbeat);
             let key = Key::new("", &heartbeat.node);
-            if self.cluster.heartbeats.hear(heartbeat, self.cluster.monotonic()) {
+            if self.cluster.heartbeats.record(heartbeat, self.cluster.monotonic()) {
                 self.cluster.want("nodelifecycle", key);
             }
         }

@@ -7,8 +7,8 @@ pub mod replication_controller;
 pub mod status;
 
 use crate::controller::Observation;
+use crate::expectations::InFlight;
 use crate::informer::Index;
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::ownership;
 use crate::plan::{Action, Failure, Found, Live, Lookup, Now, Plan, Target};

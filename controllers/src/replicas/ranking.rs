@@ -4,7 +4,7 @@
 use crate::{object, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::cmp::Reverse;
 use std::sync::Arc;
 

@@ -74,8 +74,8 @@ impl Claims<'_> {
                 name: key.name.clone(),
                 object: claim,
             },
-            then: Some(self.owner.say(Severity::Normal, "SuccessfulCreate", done)),
-            otherwise: Some(self.owner.say(Severity::Warning, "FailedCreate", failed)),
+            then: Some(self.owner.new_event(Severity::Normal, "SuccessfulCreate", done)),
+            otherwise: Some(self.owner.new_event(Severity::Warning, "FailedCreate", failed)),
         }
     }
 

@@ -7,8 +7,8 @@ pub mod order;
 pub mod status;
 
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Index, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::ownership::claim;
 use crate::plan::{Action, Failure, Live, Now, Plan, Severity, Step, Target};
@@ -222,8 +222,8 @@ fn create(owner: &PodOwner<'_>, object: Value) -> Step {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
     let about = format!("create Pod {name} in StatefulSet {}", object::name(owner.metadata));
     Step {
-        then: Some(owner.say(Severity::Normal, "SuccessfulCreate", format!("{about} successful"))),
-        otherwise: Some(owner.say(Severity::Warning, "FailedCreate", format!("{about} failed error: "))),
+        then: Some(owner.new_event(Severity::Normal, "SuccessfulCreate", format!("{about} successful"))),
+        otherwise: Some(owner.new_event(Severity::Warning, "FailedCreate", format!("{about} failed error: "))),
         action: Action::Create {
             row: &pod::ROW,
             namespace: object::namespace(owner.metadata).to_owned(),
@@ -236,8 +236,8 @@ fn create(owner: &PodOwner<'_>, object: Value) -> Step {
 fn delete(owner: &PodOwner<'_>, pod: &Pod) -> Step {
     let about = format!("delete Pod {} in StatefulSet {}", object::name(&pod.metadata), object::name(owner.metadata));
     Step {
-        then: Some(owner.say(Severity::Normal, "SuccessfulDelete", format!("{about} successful"))),
-        otherwise: Some(owner.say(Severity::Warning, "FailedDelete", format!("{about} failed error: "))),
+        then: Some(owner.new_event(Severity::Normal, "SuccessfulDelete", format!("{about} successful"))),
+        otherwise: Some(owner.new_event(Severity::Warning, "FailedDelete", format!("{about} failed error: "))),
         ..owner.delete(pod)
     }
 }

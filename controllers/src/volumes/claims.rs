@@ -5,8 +5,8 @@ use super::matching::{find, misfit};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, COMPONENT, SELECTED_NODE, annotation, is_kept_for};
 use super::{clones, local_path};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Live, Lookup, Plan, Severity, Step, Target};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimStatus};
@@ -133,7 +133,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
                 Some(why) => ("VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
                 None => ("FailedBinding", format!("volume {name:?} already bound to a different claim.")),
             };
-            plan.events.push(say(claim, Severity::Warning, reason, message));
+            plan.events.push(new_event(claim, Severity::Warning, reason, message));
             pend(claim, &mut plan);
         }
         (Some(_), None) => pend(claim, &mut plan),
@@ -142,7 +142,7 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
     plan
 }
 
-fn say(
+fn new_event(
     claim: &PersistentVolumeClaim,
     severity: Severity,
     reason: &'static str,
@@ -190,7 +190,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
             (Severity::Normal, "FailedBinding", message.to_owned())
         }
     };
-    plan.events.push(say(claim, severity, reason, message));
+    plan.events.push(new_event(claim, severity, reason, message));
 }
 
 /// Notes who is to make the volume: provisioners look for claims with their name.
@@ -203,7 +203,7 @@ fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
 }
 
 fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, observed: &Observed<'_>, plan: &mut Plan) {
-    let failed = |message: &str| say(claim, Severity::Warning, "ProvisioningFailed", message);
+    let failed = |message: &str| new_event(claim, Severity::Warning, "ProvisioningFailed", message);
     if let Some(why) = claim.spec.as_ref().and_then(local_path::refusal) {
         plan.events.push(failed(why));
         return;
@@ -242,12 +242,12 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, observed: &Obs
     }
     if class.parameters.as_ref().is_some_and(|parameters| !parameters.is_empty()) {
         let message = format!("{LOCAL_PROVISIONER} takes no parameters; those of the StorageClass have no effect");
-        plan.events.push(say(claim, Severity::Warning, "ParametersIgnored", message));
+        plan.events.push(new_event(claim, Severity::Warning, "ParametersIgnored", message));
     }
     let message = format!("Successfully provisioned volume pvc-{}", object::uid(&claim.metadata));
     plan.steps.push(Step {
         action,
-        then: Some(say(claim, Severity::Normal, "ProvisioningSucceeded", message)),
+        then: Some(new_event(claim, Severity::Normal, "ProvisioningSucceeded", message)),
         otherwise: Some(failed("failed to provision volume: ")),
     });
 }
@@ -306,7 +306,7 @@ fn lose(claim: &PersistentVolumeClaim, was_named: bool, is_there: bool, plan: &m
         _ => ("ClaimLost", "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!"),
     };
     if claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Lost") {
-        plan.events.push(say(claim, Severity::Warning, reason, message));
+        plan.events.push(new_event(claim, Severity::Warning, reason, message));
     }
     let status = PersistentVolumeClaimStatus { phase: Some("Lost".to_owned()), ..Default::default() };
     write_status(claim, status, plan);

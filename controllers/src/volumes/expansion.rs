@@ -40,7 +40,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         let patch = json!({"spec": {"capacity": spec.resources.and_then(|resources| resources.requests)}});
         let target = Target::exact(&persistent_volume::ROW, &volume.metadata);
         let done = event(Severity::Normal, "VolumeResizeSuccessful", "Resize volume succeeded");
-        plan.act_and_say(Action::Patch { target, subresource: "", patch }, done);
+        plan.act_with_event(Action::Patch { target, subresource: "", patch }, done);
     } else {
         let message = "waiting for an external controller to expand this PVC";
         plan.events.push(event(Severity::Normal, "ExternalExpanding", message));

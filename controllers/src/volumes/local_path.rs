@@ -6,7 +6,7 @@ use crate::plan::Action;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
-use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, LOCAL_FOLDER, LOCAL_PROVISIONER, class_of_claim};
+use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, class_of_claim};
 use serde_json::json;
 
 /// Why no folder can be what a claim asks for. A volume made all the same would never be given to it.
@@ -24,7 +24,7 @@ pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
 
 /// The volume for a claim on `node`; `None` where the node has not said where volumes go.
 pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Option<Action> {
-    let folder = super::annotation(&node.metadata, LOCAL_FOLDER)?.trim_end_matches('/');
+    let folder = super::annotation(&node.metadata, LOCAL_DIRECTORY)?.trim_end_matches('/');
     let (metadata, spec) = (&claim.metadata, claim.spec.clone().unwrap_or_default());
     let (namespace, claim_name, uid) = (object::namespace(metadata), object::name(metadata), object::uid(metadata));
     let name = format!("pvc-{uid}");

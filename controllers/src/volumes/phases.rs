@@ -4,8 +4,8 @@
 use super::matching::reaches;
 use super::{BOUND_BY_CONTROLLER, PROVISIONED_BY, annotation};
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
+use crate::expectations::InFlight;
 use crate::informer::{Caches, Change, Object};
-use crate::ledger::InFlight;
 use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
 use k8s_openapi::api::core::v1::{Node, ObjectReference, PersistentVolume, PersistentVolumeClaim};

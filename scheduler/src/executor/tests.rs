@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::fixtures::{PodFixture, node, pod};
+use crate::object_cache::ObjectCache;
 use crate::recorder::EventWrite;
 use crate::scheduler::Change;
-use crate::surroundings::Surroundings;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
@@ -135,7 +135,7 @@ impl Testbed {
         let (leader, leads) = watch::channel(leading);
         tokio::spawn(Executor::new(fake.clone(), "scheduler-1", vec![Profile::default()], receiver, leads).run());
         let bed = Self { fake, inputs, leader };
-        for nothing in Surroundings::nothing() {
+        for nothing in ObjectCache::nothing() {
             bed.send(Input::Surroundings(nothing)).await;
         }
         bed.send(Input::Node(Change::Relist)).await;

@@ -1,6 +1,6 @@
 //! ImageLocality: nodes that have a pod's images already are better, the more so the larger these are.
 
-use super::{Case, MAX_SCORE, PLAIN, Plugin, Score, score_each};
+use super::{CycleContext, MAX_SCORE, PLAIN, Plugin, Score, score_each};
 
 const MIB: i64 = 1024 * 1024;
 /// Images that are smaller together than this count nothing, in bytes.
@@ -11,8 +11,8 @@ const MOST_BYTES: i64 = 1_000 * MIB;
 pub(super) const PLUGIN: Plugin = Plugin { name: "ImageLocality", score: Some(Score { weight: 1, score }), ..PLAIN };
 
 /// An image that few nodes have counts less, so that pods do not all go to the one that has it.
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let (snapshot, images) = (case.snapshot, &case.pod.rules.images);
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let (snapshot, images) = (context.snapshot, &context.pod.rules.images);
     let all = snapshot.nodes().len() as i64;
     let known: Vec<(&str, i64)> =
         images.iter().map(|image| (&**image, snapshot.nodes_with(image) as i64)).filter(|(_, on)| *on > 0).collect();
@@ -20,7 +20,7 @@ fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
         return false;
     }
     let most = MOST_BYTES * images.len() as i64;
-    score_each(case, nodes, scores, |node| {
+    score_each(context, nodes, scores, |node| {
         let here = known.iter().filter_map(|(image, on)| node.spec.images.get(*image).map(|bytes| bytes * on / all));
         let bytes = here.sum::<i64>().clamp(LEAST_BYTES, most);
         MAX_SCORE * (bytes - LEAST_BYTES) / (most - LEAST_BYTES)

@@ -1,12 +1,12 @@
 //! InterPodAffinity: pods that want to be beside others, or away from them; what they ask of a pod that comes later too.
 
-use super::{Case, MAX_SCORE, Plugin, Prepared, Rejection, Score};
+use super::{CycleContext, CycleState, MAX_SCORE, Plugin, Rejection, Score};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::pod_affinity::PodTerm;
 use crate::snapshot::Snapshot;
-use crate::topology::{NOWHERE, Places};
+use crate::topology::{Domains, NO_DOMAIN};
 use std::sync::Arc;
 
 const NOT_BESIDE: &str = "node(s) didn't match pod affinity rules";
@@ -26,31 +26,31 @@ pub(super) const PLUGIN: Plugin = Plugin {
 
 /// How many pods of one kind are in each place.
 #[derive(Debug)]
-struct Tally {
-    places: Arc<Places>,
+struct DomainCounts {
+    domains: Arc<Domains>,
     counts: Vec<i64>,
 }
 
-impl Tally {
+impl DomainCounts {
     fn new(snapshot: &Snapshot, key: &str) -> Self {
-        let places = snapshot.places(key);
-        Self { counts: vec![0; places.count], places }
+        let domains = snapshot.domains(key);
+        Self { counts: vec![0; domains.count], domains }
     }
 
     fn add(&mut self, position: usize, count: i64) {
-        let place = self.places.of[position];
-        if place != NOWHERE {
-            self.counts[place as usize] += count;
+        let domain = self.domains.of[position];
+        if domain != NO_DOMAIN {
+            self.counts[domain as usize] += count;
         }
     }
 
     /// `None` where the node is in no place.
     fn at(&self, node: &NodeInfo) -> Option<i64> {
-        self.counts.get(self.places.of[node.position] as usize).copied()
+        self.counts.get(self.domains.of[node.position] as usize).copied()
     }
 
     /// Counts `weight` for each pod of a crowd.
-    fn add_crowd(&mut self, on: &[(u32, u32)], weight: i64) {
+    fn add_class(&mut self, on: &[(u32, u32)], weight: i64) {
         on.iter().for_each(|(position, count)| self.add(*position as usize, weight * i64::from(*count)));
     }
 }
@@ -59,120 +59,121 @@ impl Tally {
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
     /// For each required term, pods that all of them choose.
-    wanted: Vec<Tally>,
+    wanted: Vec<DomainCounts>,
     /// The pod is what it wants to be beside: where there is none yet, it may be the first.
     may_be_first: bool,
     /// For each forbidden term, the pods it chooses.
-    unwanted: Vec<Tally>,
+    unwanted: Vec<DomainCounts>,
     /// Pods that do not want this one beside them, by the label that says where that is.
-    against: Vec<(Box<str>, Tally)>,
+    against: Vec<(Box<str>, DomainCounts)>,
 }
 
 /// Whether all required terms of `pod` choose `other`.
-fn is_wanted(case: &Case<'_>, other: &PodInfo) -> bool {
-    let namespaces = &case.snapshot.surroundings().namespaces;
-    case.pod.traits.affinity.required.iter().all(|term| term.matches(&other.traits, namespaces))
+fn is_wanted(context: &CycleContext<'_>, other: &PodInfo) -> bool {
+    let namespaces = &context.snapshot.object_cache().namespaces;
+    context.pod.traits.affinity.required.iter().all(|term| term.matches(&other.traits, namespaces))
 }
 
-fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
-    let Case { pod, snapshot, .. } = *case;
-    let (rules, crowds) = (&pod.traits.affinity, snapshot.crowds());
-    let namespaces = &snapshot.surroundings().namespaces;
-    let tallies = |terms: &[PodTerm]| terms.iter().map(|t| Tally::new(snapshot, &t.topology_key)).collect::<Vec<_>>();
-    let mut wanted = tallies(&rules.required);
+fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rejection> {
+    let CycleContext { pod, snapshot, .. } = *context;
+    let (rules, pod_classes) = (&pod.traits.affinity, snapshot.pod_classes());
+    let namespaces = &snapshot.object_cache().namespaces;
+    let all_counts =
+        |terms: &[PodTerm]| terms.iter().map(|t| DomainCounts::new(snapshot, &t.topology_key)).collect::<Vec<_>>();
+    let mut wanted = all_counts(&rules.required);
     if let Some(first) = rules.required.first() {
-        for crowd in crowds.in_reach(first) {
-            if rules.required.iter().all(|term| term.matches(&crowd.traits, namespaces)) {
-                wanted.iter_mut().for_each(|tally| tally.add_crowd(&crowd.on, 1));
+        for class in pod_classes.in_reach(first) {
+            if rules.required.iter().all(|term| term.matches(&class.traits, namespaces)) {
+                wanted.iter_mut().for_each(|counts| counts.add_class(&class.on, 1));
             }
         }
     }
-    let mut unwanted = tallies(&rules.forbidden);
-    for (term, tally) in rules.forbidden.iter().zip(&mut unwanted) {
-        crowds.matching(term, namespaces).for_each(|crowd| tally.add_crowd(&crowd.on, 1));
+    let mut unwanted = all_counts(&rules.forbidden);
+    for (term, counts) in rules.forbidden.iter().zip(&mut unwanted) {
+        pod_classes.matching(term, namespaces).for_each(|class| counts.add_class(&class.on, 1));
     }
-    let mut against: Vec<(Box<str>, Tally)> = Vec::new();
-    for crowd in crowds.particular() {
-        for term in crowd.traits.affinity.forbidden.iter().filter(|term| term.matches(&pod.traits, namespaces)) {
-            tally_of(&mut against, snapshot, &term.topology_key).add_crowd(&crowd.on, 1);
+    let mut against: Vec<(Box<str>, DomainCounts)> = Vec::new();
+    for class in pod_classes.with_affinity() {
+        for term in class.traits.affinity.forbidden.iter().filter(|term| term.matches(&pod.traits, namespaces)) {
+            counts_of(&mut against, snapshot, &term.topology_key).add_class(&class.on, 1);
         }
     }
     if !(wanted.is_empty() && unwanted.is_empty() && against.is_empty()) {
-        let may_be_first = is_wanted(case, pod);
-        prepared.affinity = Some(Neighbours { wanted, may_be_first, unwanted, against });
+        let may_be_first = is_wanted(context, pod);
+        state.affinity = Some(Neighbours { wanted, may_be_first, unwanted, against });
     }
     Ok(())
 }
 
-fn tally_of<'a>(all: &'a mut Vec<(Box<str>, Tally)>, snapshot: &Snapshot, key: &str) -> &'a mut Tally {
+fn counts_of<'a>(all: &'a mut Vec<(Box<str>, DomainCounts)>, snapshot: &Snapshot, key: &str) -> &'a mut DomainCounts {
     let at = all.iter().position(|(known, _)| **known == *key).unwrap_or_else(|| {
-        all.push((key.into(), Tally::new(snapshot, key)));
+        all.push((key.into(), DomainCounts::new(snapshot, key)));
         all.len() - 1
     });
     &mut all[at].1
 }
 
-fn filter(prepared: &Prepared, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    let Some(neighbours) = &prepared.affinity else { return Ok(()) };
+fn filter(state: &CycleState, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    let Some(neighbours) = &state.affinity else { return Ok(()) };
     let Neighbours { wanted, may_be_first, unwanted, against } = neighbours;
-    if !wanted.iter().all(|tally| tally.at(node).is_some_and(|count| count > 0)) {
-        let placed = wanted.iter().all(|tally| tally.at(node).is_some());
-        let nobody = || wanted.iter().all(|tally| tally.counts.iter().all(|count| *count == 0));
-        if !(placed && *may_be_first && nobody()) {
-            return Err(Rejection::lasting(NOT_BESIDE));
+    if !wanted.iter().all(|counts| counts.at(node).is_some_and(|count| count > 0)) {
+        let placed = wanted.iter().all(|counts| counts.at(node).is_some());
+        let no_match = || wanted.iter().all(|counts| counts.counts.iter().all(|count| *count == 0));
+        if !(placed && *may_be_first && no_match()) {
+            return Err(Rejection::unresolvable(NOT_BESIDE));
         }
     }
-    let met = |tally: &Tally| tally.at(node).is_some_and(|count| count > 0);
+    let met = |counts: &DomainCounts| counts.at(node).is_some_and(|count| count > 0);
     if unwanted.iter().any(met) {
-        return Err(Rejection::curable(NOT_AWAY));
+        return Err(Rejection::resolvable(NOT_AWAY));
     }
-    if against.iter().any(|(_, tally)| met(tally)) {
-        return Err(Rejection::curable(NOT_WANTED));
+    if against.iter().any(|(_, counts)| met(counts)) {
+        return Err(Rejection::resolvable(NOT_WANTED));
     }
     Ok(())
 }
 
-fn displace(prepared: &mut Prepared, case: &Case<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
-    let namespaces = &case.snapshot.surroundings().namespaces;
-    if let Some(neighbours) = &mut prepared.affinity {
-        if !neighbours.wanted.is_empty() && is_wanted(case, other) {
-            neighbours.wanted.iter_mut().for_each(|tally| tally.add(node.position, change));
+fn displace(state: &mut CycleState, context: &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
+    let namespaces = &context.snapshot.object_cache().namespaces;
+    if let Some(neighbours) = &mut state.affinity {
+        if !neighbours.wanted.is_empty() && is_wanted(context, other) {
+            neighbours.wanted.iter_mut().for_each(|counts| counts.add(node.position, change));
         }
-        for (term, tally) in case.pod.traits.affinity.forbidden.iter().zip(&mut neighbours.unwanted) {
+        for (term, counts) in context.pod.traits.affinity.forbidden.iter().zip(&mut neighbours.unwanted) {
             if term.matches(&other.traits, namespaces) {
-                tally.add(node.position, change);
+                counts.add(node.position, change);
             }
         }
     }
-    for term in other.traits.affinity.forbidden.iter().filter(|term| term.matches(&case.pod.traits, namespaces)) {
+    for term in other.traits.affinity.forbidden.iter().filter(|term| term.matches(&context.pod.traits, namespaces)) {
         // A pod that comes may be the first that minds.
-        let neighbours = prepared.affinity.get_or_insert_default();
-        tally_of(&mut neighbours.against, case.snapshot, &term.topology_key).add(node.position, change);
+        let neighbours = state.affinity.get_or_insert_default();
+        counts_of(&mut neighbours.against, context.snapshot, &term.topology_key).add(node.position, change);
     }
 }
 
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let Case { pod, snapshot, .. } = *case;
-    let crowds = snapshot.crowds();
-    let namespaces = &snapshot.surroundings().namespaces;
-    let mut tallies = Vec::new();
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let CycleContext { pod, snapshot, .. } = *context;
+    let pod_classes = snapshot.pod_classes();
+    let namespaces = &snapshot.object_cache().namespaces;
+    let mut all_counts = Vec::new();
     for (weight, term) in &pod.traits.affinity.preferred {
-        let tally = tally_of(&mut tallies, snapshot, &term.topology_key);
-        crowds.matching(term, namespaces).for_each(|crowd| tally.add_crowd(&crowd.on, *weight));
+        let counts = counts_of(&mut all_counts, snapshot, &term.topology_key);
+        pod_classes.matching(term, namespaces).for_each(|class| counts.add_class(&class.on, *weight));
     }
-    for crowd in crowds.particular() {
-        let rules = &crowd.traits.affinity;
+    for class in pod_classes.with_affinity() {
+        let rules = &class.traits.affinity;
         let required = rules.required.iter().map(|term| (REQUIRED_WEIGHT, term));
         for (weight, term) in required.chain(rules.preferred.iter().map(|(weight, term)| (*weight, term))) {
             if term.matches(&pod.traits, namespaces) {
-                tally_of(&mut tallies, snapshot, &term.topology_key).add_crowd(&crowd.on, weight);
+                counts_of(&mut all_counts, snapshot, &term.topology_key).add_class(&class.on, weight);
             }
         }
     }
-    if tallies.is_empty() {
+    if all_counts.is_empty() {
         return false;
     }
-    super::score_each(case, nodes, scores, |node| tallies.iter().filter_map(|(_, tally)| tally.at(node)).sum());
+    super::score_each(context, nodes, scores, |node| all_counts.iter().filter_map(|(_, counts)| counts.at(node)).sum());
     let (least, most) = (scores.iter().copied().min().unwrap_or(0), scores.iter().copied().max().unwrap_or(0));
     let range = most - least;
     scores.iter_mut().for_each(|s| *s = if range > 0 { MAX_SCORE * (*s - least) / range } else { 0 });
@@ -181,7 +182,7 @@ fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
 
 /// Namespaces' labels are not at hand here: a rule that goes by them may be helped.
 fn may_choose(terms: &[PodTerm], pod: &PodInfo) -> bool {
-    let nothing = crate::surroundings::Namespaces::default();
+    let nothing = crate::object_cache::Namespaces::default();
     terms.iter().any(|term| term.named_namespaces().is_none() || term.matches(&pod.traits, &nothing))
 }
 
@@ -196,7 +197,7 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
                 || may_choose(&other.traits.affinity.forbidden, pod)
         }
         ClusterEvent::SurroundingsChanged => rules.terms().any(|term| term.named_namespaces().is_none()),
-        _ => event.moves_places(),
+        _ => event.changes_topology(),
     }
 }
 

@@ -23,12 +23,15 @@ use std::borrow::Cow;
 
 pub use volume_binding::VolumeStep;
 
+#[doc(hidden)]
+pub use crate::compat::plugins::*;
+
 /// The best score of a node by one plugin, before its weight.
 pub const MAX_SCORE: i64 = 100;
 
 /// A pod to be placed in a cluster, by a profile.
 #[derive(Clone, Copy, Debug)]
-pub struct Case<'a> {
+pub struct CycleContext<'a> {
     /// The pod.
     pub pod: &'a PodInfo,
     /// The cluster.
@@ -58,11 +61,11 @@ const PLAIN: Plugin =
     Plugin { name: "", prepare: None, filter: None, displace: None, score: None, helps: |_, _| false };
 
 /// Fills in the plugin's part. An error refuses every node.
-pub type Prepare = fn(&Case<'_>, &mut Prepared) -> Result<(), Rejection>;
+pub type Prepare = fn(&CycleContext<'_>, &mut CycleState) -> Result<(), Rejection>;
 /// `Ok` where the pod may go to the node.
-pub type Filter = fn(&Prepared, &PodInfo, &NodeInfo) -> Result<(), Rejection>;
+pub type Filter = fn(&CycleState, &PodInfo, &NodeInfo) -> Result<(), Rejection>;
 /// `change` is how many pods like the other one come to the node.
-pub type Displace = fn(&mut Prepared, &Case<'_>, other: &PodInfo, node: &NodeInfo, change: i64);
+pub type Displace = fn(&mut CycleState, &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64);
 
 /// How a plugin scores.
 #[derive(Clone, Copy)]
@@ -70,44 +73,44 @@ pub struct Score {
     /// What its scores are multiplied by, unless the profile says otherwise.
     pub weight: i64,
     /// Gives each of the nodes (by position) 0 to [`MAX_SCORE`]; `false` where it cannot tell them apart.
-    pub score: fn(&Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool,
+    pub score: fn(&CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool,
 }
 
 /// What plugins have worked out for one pod. A part is empty where the plugin lets every node pass.
 #[derive(Debug, Default)]
-pub struct Prepared {
+pub struct CycleState {
     affinity: Option<inter_pod_affinity::Neighbours>,
     spread: Vec<pod_topology_spread::Spread>,
     volumes: Option<volume_binding::Volumes>,
     exclusive: Option<volume_restrictions::Exclusive>,
 }
 
-impl Prepared {
+impl CycleState {
     /// For one pod. An error refuses every node, by the plugin at that position.
-    pub fn new(case: &Case<'_>) -> Result<Self, (usize, Rejection)> {
-        let mut prepared = Self::default();
+    pub fn new(context: &CycleContext<'_>) -> Result<Self, (usize, Rejection)> {
+        let mut state = Self::default();
         for (position, plugin) in PLUGINS.iter().enumerate() {
-            if let Some(prepare) = plugin.prepare.filter(|_| case.profile.filters(position)) {
-                prepare(case, &mut prepared).map_err(|rejection| (position, rejection))?;
+            if let Some(prepare) = plugin.prepare.filter(|_| context.profile.filters(position)) {
+                prepare(context, &mut state).map_err(|rejection| (position, rejection))?;
             }
         }
-        Ok(prepared)
+        Ok(state)
     }
 
     /// Asks every filter about a node.
-    pub fn filter(&self, case: &Case<'_>, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
+    pub fn filter(&self, context: &CycleContext<'_>, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
         for (position, plugin) in PLUGINS.iter().enumerate() {
-            if let Some(filter) = plugin.filter.filter(|_| case.profile.filters(position)) {
-                filter(self, case.pod, node).map_err(|rejection| (position, rejection))?;
+            if let Some(filter) = plugin.filter.filter(|_| context.profile.filters(position)) {
+                filter(self, context.pod, node).map_err(|rejection| (position, rejection))?;
             }
         }
         Ok(())
     }
 
     /// Takes in that `change` pods like `other` come to a node, for a what-if.
-    pub fn displace(&mut self, case: &Case<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
+    pub fn displace(&mut self, context: &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
         for displace in PLUGINS.iter().filter_map(|plugin| plugin.displace) {
-            displace(self, case, other, node, change);
+            displace(self, context, other, node, change);
         }
     }
 
@@ -135,13 +138,13 @@ pub struct Rejection {
 
 impl Rejection {
     /// Fewer pods on the node would not help.
-    pub fn lasting(reason: impl Into<Cow<'static, str>>) -> Self {
+    pub fn unresolvable(reason: impl Into<Cow<'static, str>>) -> Self {
         Self { reason: reason.into(), more: Vec::new(), curable_by_preemption: false }
     }
 
     /// Fewer pods on the node might help.
-    pub fn curable(reason: impl Into<Cow<'static, str>>) -> Self {
-        Self { curable_by_preemption: true, ..Self::lasting(reason) }
+    pub fn resolvable(reason: impl Into<Cow<'static, str>>) -> Self {
+        Self { curable_by_preemption: true, ..Self::unresolvable(reason) }
     }
 
     /// Every reason.
@@ -169,9 +172,9 @@ pub static PLUGINS: [Plugin; 12] = [
 /// Position in [`PLUGINS`] of the plugin that limits a pod to named nodes.
 pub const NODE_AFFINITY: usize = 3;
 /// The plugins whose answer about a node depends on more than the node and what the pod asks of it.
-pub const WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9);
+pub const CLUSTER_WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9);
 /// The plugins that a new pod somewhere may help.
-pub const SOCIABLE: PluginSet = PluginSet(1 << 8 | 1 << 9);
+pub const AFFECTED_BY_BINDINGS: PluginSet = PluginSet(1 << 8 | 1 << 9);
 
 /// A set of plugins, by their positions in [`PLUGINS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -218,8 +221,8 @@ impl PluginSet {
 }
 
 /// Fills in the score of each node.
-fn score_each(case: &Case<'_>, nodes: &[usize], scores: &mut [i64], score: impl Fn(&NodeInfo) -> i64) {
-    let all = case.snapshot.nodes();
+fn score_each(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64], score: impl Fn(&NodeInfo) -> i64) {
+    let all = context.snapshot.nodes();
     scores.iter_mut().zip(nodes).for_each(|(slot, position)| *slot = score(&all[*position]));
 }
 
@@ -261,8 +264,11 @@ mod tests {
     fn the_table_is_consistent() {
         assert_eq!(PLUGINS[NODE_AFFINITY].name, "NodeAffinity");
         let names = |set: PluginSet| set.iter().map(|plugin| plugin.name).collect::<Vec<_>>();
-        assert_eq!(names(WIDE), ["VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity"]);
-        assert_eq!(names(SOCIABLE), ["PodTopologySpread", "InterPodAffinity"]);
+        assert_eq!(
+            names(CLUSTER_WIDE),
+            ["VolumeRestrictions", "VolumeBinding", "PodTopologySpread", "InterPodAffinity"]
+        );
+        assert_eq!(names(AFFECTED_BY_BINDINGS), ["PodTopologySpread", "InterPodAffinity"]);
         let mut names: Vec<_> = PLUGINS.iter().map(|p| p.name).collect();
         names.sort_unstable();
         names.dedup();

@@ -1,6 +1,6 @@
 //! NodeAffinity: `nodeSelector` and node affinity terms, required and preferred.
 
-use super::{Case, PLAIN, Plugin, Prepared, Rejection, Score, more_is_better, score_each};
+use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection, Score, more_is_better, score_each};
 use crate::cluster_event::ClusterEvent;
 use crate::node::{NodeInfo, NodeSpec};
 use crate::pod::PodInfo;
@@ -14,16 +14,16 @@ fn allows(pod: &PodInfo, node: &NodeSpec) -> bool {
     pod.rules.affinity.allows(&node.name, &node.labels)
 }
 
-fn filter(_: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    if allows(pod, &node.spec) { Ok(()) } else { Err(Rejection::lasting(REASON)) }
+fn filter(_: &CycleState, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    if allows(pod, &node.spec) { Ok(()) } else { Err(Rejection::unresolvable(REASON)) }
 }
 
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let affinity = &case.pod.rules.affinity;
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let affinity = &context.pod.rules.affinity;
     if affinity.preferred.is_empty() {
         return false;
     }
-    score_each(case, nodes, scores, |node| affinity.preference(&node.spec.name, &node.spec.labels));
+    score_each(context, nodes, scores, |node| affinity.preference(&node.spec.name, &node.spec.labels));
     more_is_better(scores);
     true
 }
@@ -42,8 +42,8 @@ mod tests {
     #[test]
     fn labels_decide() {
         let picky = pod("p").selector("disk", "ssd").info();
-        let filter = |pod, node| filter(&Prepared::default(), pod, &node);
-        assert_eq!(filter(&picky, node("n").with(&[])), Err(Rejection::lasting(REASON)));
+        let filter = |pod, node| filter(&CycleState::default(), pod, &node);
+        assert_eq!(filter(&picky, node("n").with(&[])), Err(Rejection::unresolvable(REASON)));
         assert_eq!(filter(&picky, node("n").label("disk", "ssd").with(&[])), Ok(()));
         assert_eq!(filter(&pod("p").info(), node("n").with(&[])), Ok(()));
     }

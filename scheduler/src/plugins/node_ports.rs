@@ -1,6 +1,6 @@
 //! NodePorts: two pods do not take the same port of a node.
 
-use super::{PLAIN, Plugin, Prepared, Rejection};
+use super::{CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
 use crate::host_port::collide;
 use crate::node::NodeInfo;
@@ -10,9 +10,9 @@ const REASON: &str = "node(s) didn't have free ports for the requested pod ports
 
 pub(super) const PLUGIN: Plugin = Plugin { name: "NodePorts", filter: Some(filter), helps, ..PLAIN };
 
-fn filter(_: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+fn filter(_: &CycleState, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     if collide(&pod.ports, &node.usage.ports) {
-        return Err(Rejection::curable(REASON));
+        return Err(Rejection::resolvable(REASON));
     }
     Ok(())
 }
@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn a_taken_port_refuses() {
-        let filter = |pod: &PodInfo, node| filter(&Prepared::default(), pod, node);
+        let filter = |pod: &PodInfo, node| filter(&CycleState::default(), pod, node);
         let busy = node("n").with(&[pod("a").port(80)]);
         assert!(filter(&pod("b").port(80).info(), &busy).is_err_and(|r| r.curable_by_preemption));
         assert_eq!(filter(&pod("b").port(81).info(), &busy), Ok(()));

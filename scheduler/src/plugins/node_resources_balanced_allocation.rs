@@ -1,18 +1,18 @@
 //! NodeResourcesBalancedAllocation: nodes whose CPU and memory would be used to a similar share are better.
 
-use super::{Case, MAX_SCORE, PLAIN, Plugin, Score, score_each};
+use super::{CycleContext, MAX_SCORE, PLAIN, Plugin, Score, score_each};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
 pub(super) const PLUGIN: Plugin =
     Plugin { name: "NodeResourcesBalancedAllocation", score: Some(Score { weight: 1, score }), ..PLAIN };
 
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let requests = &case.pod.demand.requests;
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let requests = &context.pod.demand.requests;
     if requests.cpu_milli == 0 && requests.memory_bytes == 0 {
         return false;
     }
-    score_each(case, nodes, scores, |node| balance(case.pod, node));
+    score_each(context, nodes, scores, |node| balance(context.pod, node));
     true
 }
 

@@ -1,7 +1,7 @@
 //! NodeResourcesFit: requests fit into what is left of a node; nodes with more left over are better, or the fuller
 //! ones, as the profile has it.
 
-use super::{Case, MAX_SCORE, PLAIN, Plugin, Rejection, Score, score_each};
+use super::{CycleContext, MAX_SCORE, PLAIN, Plugin, Rejection, Score, score_each};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
@@ -28,7 +28,7 @@ fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     if fits {
         return Ok(());
     }
-    let mut rejection = Rejection::curable(if full { "Too many pods" } else { "" });
+    let mut rejection = Rejection::resolvable(if full { "Too many pods" } else { "" });
     let mut check = |reason: Cow<'static, str>, wanted: i64, have: i64, used: i64| {
         if lacks(wanted, have, used) {
             if rejection.reason.is_empty() {
@@ -48,9 +48,9 @@ fn filter(pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     Err(rejection)
 }
 
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let packs = case.profile.packs;
-    score_each(case, nodes, scores, |node| share(case.pod, node, packs));
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let packs = context.profile.packs;
+    score_each(context, nodes, scores, |node| share(context.pod, node, packs));
     true
 }
 

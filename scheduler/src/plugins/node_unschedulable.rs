@@ -1,6 +1,6 @@
 //! NodeUnschedulable: no new pods on cordoned nodes, unless they tolerate the taint that goes with it.
 
-use super::{PLAIN, Plugin, Prepared, Rejection};
+use super::{CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
 use crate::node::{NodeInfo, NodeSpec};
 use crate::pod::PodInfo;
@@ -19,8 +19,8 @@ fn allows(pod: &PodInfo, node: &NodeSpec) -> bool {
     tolerated(&pod.rules.tolerations, &taint)
 }
 
-fn filter(_: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    if allows(pod, &node.spec) { Ok(()) } else { Err(Rejection::lasting(REASON)) }
+fn filter(_: &CycleState, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    if allows(pod, &node.spec) { Ok(()) } else { Err(Rejection::unresolvable(REASON)) }
 }
 
 fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
@@ -38,10 +38,10 @@ mod tests {
         let plain = pod("p").info();
         for (pod, node, expected) in [
             (&plain, node("n").with(&[]), Ok(())),
-            (&plain, node("n").cordoned().with(&[]), Err(Rejection::lasting(REASON))),
+            (&plain, node("n").cordoned().with(&[]), Err(Rejection::unresolvable(REASON))),
             (&tolerant, node("n").cordoned().with(&[]), Ok(())),
         ] {
-            assert_eq!(filter(&Prepared::default(), pod, &node), expected);
+            assert_eq!(filter(&CycleState::default(), pod, &node), expected);
         }
     }
 

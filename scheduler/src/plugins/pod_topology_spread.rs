@@ -1,18 +1,18 @@
 //! PodTopologySpread: pods spread evenly over zones, hosts, or any other places; those of one controller by themselves.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>
 
-use super::{Case, MAX_SCORE, Plugin, Prepared, Rejection, Score};
+use super::{CycleContext, CycleState, MAX_SCORE, Plugin, Rejection, Score};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::pod_attributes::PodAttributes;
 use crate::spread_rule::SpreadRule;
-use crate::topology::{HOSTNAME, NOWHERE, Places, ZONE};
-use crate::traits::Traits;
+use crate::topology::{Domains, HOSTNAME, NO_DOMAIN, ZONE};
 use kubus_proto::toleration::tolerated;
 use std::sync::Arc;
 
 const UNEVEN: &str = "node(s) didn't match pod topology spread constraints";
-const NO_PLACE: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
+const MISSING_LABEL: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
 /// What pods with a controller and no rules of their own are spread over, and by how many pods places may differ.
 /// <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/#internal-default-constraints>
 const DEFAULTS: [(&str, i64); 2] = [(HOSTNAME, 3), (ZONE, 5)];
@@ -31,7 +31,7 @@ pub(super) const PLUGIN: Plugin = Plugin {
 pub(super) struct Spread {
     /// Position of the rule among the pod's.
     rule: usize,
-    places: Arc<Places>,
+    domains: Arc<Domains>,
     /// Nodes whose pods count; empty where all do.
     counted: Vec<bool>,
     /// Pods by place; `None` where no node of the place counts.
@@ -45,86 +45,92 @@ pub(super) struct Spread {
 
 impl Spread {
     fn count_least(&mut self, min_places: usize) {
-        let places = self.pods.iter().flatten().count();
-        self.least = if places < min_places { 0 } else { self.pods.iter().flatten().copied().min().unwrap_or(0) };
+        let domains = self.pods.iter().flatten().count();
+        self.least = if domains < min_places { 0 } else { self.pods.iter().flatten().copied().min().unwrap_or(0) };
     }
 }
 
 /// Whether the pods of a node count by `rule`.
-fn counts(case: &Case<'_>, rule: &SpreadRule, node: &NodeInfo) -> bool {
-    let rules = &case.pod.rules;
+fn counts(context: &CycleContext<'_>, rule: &SpreadRule, node: &NodeInfo) -> bool {
+    let rules = &context.pod.rules;
     let taints = || node.spec.taints.iter().filter(|taint| taint.effect.forbids());
     (!rule.honours_affinity || rules.affinity.allows(&node.spec.name, &node.spec.labels))
         && (!rule.honours_taints || taints().all(|taint| tolerated(&rules.tolerations, taint)))
 }
 
-/// Which nodes count by `rule`, where not all do: they are in a place by every one of `all_places`.
-fn counted(case: &Case<'_>, rule: Option<&SpreadRule>, all_places: &[Arc<Places>]) -> Vec<bool> {
-    let nodes = case.snapshot.nodes();
-    let everywhere = all_places.iter().all(|places| !places.of.contains(&NOWHERE));
-    let choosy = rule.filter(|rule| rule.honours_taints || !case.pod.rules.affinity.is_empty());
+/// Which nodes count by `rule`, where not all do: they are in a place by every one of `all_domains`.
+fn counted(context: &CycleContext<'_>, rule: Option<&SpreadRule>, all_domains: &[Arc<Domains>]) -> Vec<bool> {
+    let nodes = context.snapshot.nodes();
+    let everywhere = all_domains.iter().all(|domains| !domains.of.contains(&NO_DOMAIN));
+    let choosy = rule.filter(|rule| rule.honours_taints || !context.pod.rules.affinity.is_empty());
     if everywhere && choosy.is_none() {
         return Vec::new();
     }
-    let placed = |node: &NodeInfo| all_places.iter().all(|places| places.of[node.position] != NOWHERE);
-    nodes.iter().map(|node| placed(node) && choosy.is_none_or(|rule| counts(case, rule, node))).collect()
+    let placed = |node: &NodeInfo| all_domains.iter().all(|domains| domains.of[node.position] != NO_DOMAIN);
+    nodes.iter().map(|node| placed(node) && choosy.is_none_or(|rule| counts(context, rule, node))).collect()
 }
 
 /// Adds the pods of every crowd that `matches` to their places.
-fn add_pods(case: &Case<'_>, places: &Places, counted: &[bool], matches: impl Fn(&Traits) -> bool, pods: &mut [i64]) {
-    let crowds = case.snapshot.crowds().in_namespace(&case.pod.traits.namespace);
-    for (position, count) in crowds.filter(|crowd| matches(&crowd.traits)).flat_map(|crowd| &crowd.on) {
-        let place = places.of[*position as usize];
-        if place != NOWHERE && counted.get(*position as usize).copied().unwrap_or(true) {
-            pods[place as usize] += i64::from(*count);
+fn add_pods(
+    context: &CycleContext<'_>,
+    domains: &Domains,
+    counted: &[bool],
+    matches: impl Fn(&PodAttributes) -> bool,
+    pods: &mut [i64],
+) {
+    let pod_classes = context.snapshot.pod_classes().in_namespace(&context.pod.traits.namespace);
+    for (position, count) in pod_classes.filter(|class| matches(&class.traits)).flat_map(|class| &class.on) {
+        let domain = domains.of[*position as usize];
+        if domain != NO_DOMAIN && counted.get(*position as usize).copied().unwrap_or(true) {
+            pods[domain as usize] += i64::from(*count);
         }
     }
 }
 
-fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
-    let Case { pod, snapshot, .. } = *case;
+fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rejection> {
+    let CycleContext { pod, snapshot, .. } = *context;
     let strict = pod.rules.spread.iter().enumerate().filter(|(_, rule)| rule.strict);
-    let all_places: Vec<Arc<Places>> = strict.clone().map(|(_, rule)| snapshot.places(&rule.topology_key)).collect();
-    for ((at, rule), places) in strict.zip(&all_places) {
-        let counted = counted(case, Some(rule), &all_places);
-        let mut sums = vec![0; places.count];
-        add_pods(case, places, &counted, |traits| rule.counts(&pod.traits.namespace, traits), &mut sums);
-        let mut pods = vec![None; places.count];
-        for (position, place) in places.of.iter().enumerate() {
-            if *place != NOWHERE && counted.get(position).copied().unwrap_or(true) {
-                pods[*place as usize] = Some(sums[*place as usize]);
+    let all_domains: Vec<Arc<Domains>> = strict.clone().map(|(_, rule)| snapshot.domains(&rule.topology_key)).collect();
+    for ((at, rule), domains) in strict.zip(&all_domains) {
+        let counted = counted(context, Some(rule), &all_domains);
+        let mut sums = vec![0; domains.count];
+        add_pods(context, domains, &counted, |traits| rule.counts(&pod.traits.namespace, traits), &mut sums);
+        let mut pods = vec![None; domains.count];
+        for (position, domain) in domains.of.iter().enumerate() {
+            if *domain != NO_DOMAIN && counted.get(position).copied().unwrap_or(true) {
+                pods[*domain as usize] = Some(sums[*domain as usize]);
             }
         }
         let own = i64::from(rule.includes_itself(&pod.traits.labels));
-        let places = places.clone();
-        let mut spread = Spread { rule: at, places, counted, pods, least: 0, max_skew: rule.max_skew, own };
+        let domains = domains.clone();
+        let mut spread = Spread { rule: at, domains, counted, pods, least: 0, max_skew: rule.max_skew, own };
         spread.count_least(rule.min_places);
-        prepared.spread.push(spread);
+        state.spread.push(spread);
     }
     Ok(())
 }
 
-fn filter(prepared: &Prepared, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    for spread in &prepared.spread {
-        let place = spread.places.of[node.position];
-        if place == NOWHERE {
-            return Err(Rejection::lasting(NO_PLACE));
+fn filter(state: &CycleState, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    for spread in &state.spread {
+        let domain = spread.domains.of[node.position];
+        if domain == NO_DOMAIN {
+            return Err(Rejection::unresolvable(MISSING_LABEL));
         }
-        if spread.pods[place as usize].unwrap_or(0) + spread.own - spread.least > spread.max_skew {
-            return Err(Rejection::curable(UNEVEN));
+        if spread.pods[domain as usize].unwrap_or(0) + spread.own - spread.least > spread.max_skew {
+            return Err(Rejection::resolvable(UNEVEN));
         }
     }
     Ok(())
 }
 
-fn displace(prepared: &mut Prepared, case: &Case<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
-    for spread in &mut prepared.spread {
-        let rule = &case.pod.rules.spread[spread.rule];
-        let place = spread.places.of[node.position];
-        if place != NOWHERE
+fn displace(state: &mut CycleState, context: &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
+    for spread in &mut state.spread {
+        let rule = &context.pod.rules.spread[spread.rule];
+        let domain = spread.domains.of[node.position];
+        if domain != NO_DOMAIN
             && spread.counted.get(node.position).copied().unwrap_or(true)
-            && rule.counts(&case.pod.traits.namespace, &other.traits)
-            && let Some(pods) = &mut spread.pods[place as usize]
+            && rule.counts(&context.pod.traits.namespace, &other.traits)
+            && let Some(pods) = &mut spread.pods[domain as usize]
         {
             *pods += change;
             spread.count_least(rule.min_places);
@@ -133,8 +139,8 @@ fn displace(prepared: &mut Prepared, case: &Case<'_>, other: &PodInfo, node: &No
 }
 
 /// Fewer pods in a node's places are better. Where there are many places a pod more weighs more.
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    let Case { pod, snapshot, .. } = *case;
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    let CycleContext { pod, snapshot, .. } = *context;
     let own: Vec<&SpreadRule> = pod.rules.spread.iter().filter(|rule| !rule.strict).collect();
     let by_default = pod.rules.spread.is_empty() && pod.traits.controller.is_some();
     if own.is_empty() && !by_default {
@@ -145,32 +151,32 @@ fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
     } else {
         own.iter().map(|rule| (&*rule.topology_key, rule.max_skew, Some(*rule))).collect()
     };
-    let all_places: Vec<Arc<Places>> = rules.iter().map(|(key, ..)| snapshot.places(key)).collect();
+    let all_domains: Vec<Arc<Domains>> = rules.iter().map(|(key, ..)| snapshot.domains(key)).collect();
     // A pod's own rules leave out nodes that are not in all places; the default ones take them as they are.
-    let needed = if by_default { &[][..] } else { &all_places[..] };
-    let left_out = |position: usize| needed.iter().any(|places| places.of[position] == NOWHERE);
+    let needed = if by_default { &[][..] } else { &all_domains[..] };
+    let left_out = |position: usize| needed.iter().any(|domains| domains.of[position] == NO_DOMAIN);
     let mut sums = vec![0f64; nodes.len()];
-    for ((_, max_skew, rule), places) in rules.iter().zip(&all_places) {
-        let counted = counted(case, *rule, needed);
-        let mut pods = vec![0; places.count];
+    for ((_, max_skew, rule), domains) in rules.iter().zip(&all_domains) {
+        let counted = counted(context, *rule, needed);
+        let mut pods = vec![0; domains.count];
         match rule {
             Some(rule) => {
-                add_pods(case, places, &counted, |traits| rule.counts(&pod.traits.namespace, traits), &mut pods);
+                add_pods(context, domains, &counted, |traits| rule.counts(&pod.traits.namespace, traits), &mut pods);
             }
             None => {
-                let fellow = |traits: &Traits| !traits.terminating && traits.controller == pod.traits.controller;
-                add_pods(case, places, &counted, fellow, &mut pods);
+                let fellow = |traits: &PodAttributes| !traits.terminating && traits.controller == pod.traits.controller;
+                add_pods(context, domains, &counted, fellow, &mut pods);
             }
         }
-        let mut seen = vec![false; places.count];
+        let mut seen = vec![false; domains.count];
         for position in nodes.iter().filter(|position| !left_out(**position)) {
-            if let Some(seen) = seen.get_mut(places.of[*position] as usize) {
+            if let Some(seen) = seen.get_mut(domains.of[*position] as usize) {
                 *seen = true;
             }
         }
         let weight = ((seen.iter().filter(|seen| **seen).count() + 2) as f64).ln();
         for (sum, position) in sums.iter_mut().zip(nodes) {
-            if let Some(count) = pods.get(places.of[*position] as usize) {
+            if let Some(count) = pods.get(domains.of[*position] as usize) {
                 *sum += *count as f64 * weight + (*max_skew - 1) as f64;
             }
         }
@@ -198,9 +204,9 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
         ClusterEvent::PodPlaced(other) | ClusterEvent::PodRemoved { pod: other, .. } => about(other),
         // Nodes with taints that it does not tolerate may no longer count.
         ClusterEvent::NodeUpdated { before, after } if before.taints != after.spec.taints => {
-            event.moves_places() || pod.rules.spread.iter().any(|rule| rule.strict && rule.honours_taints)
+            event.changes_topology() || pod.rules.spread.iter().any(|rule| rule.strict && rule.honours_taints)
         }
-        _ => event.moves_places(),
+        _ => event.changes_topology(),
     }
 }
 
@@ -239,28 +245,28 @@ mod tests {
     fn no_place_gets_too_far_ahead() {
         let strict = |changes| spread("p", "DoNotSchedule", changes);
         for (a, b, pod, expected) in [
-            (0, 0, strict(json!({})), ["", "", "", NO_PLACE]),
-            (1, 0, strict(json!({})), [UNEVEN, UNEVEN, "", NO_PLACE]),
-            (1, 0, strict(json!({"maxSkew": 2})), ["", "", "", NO_PLACE]),
-            (2, 2, strict(json!({})), ["", "", "", NO_PLACE]),
-            (1, 1, strict(json!({"minDomains": 3})), [UNEVEN, UNEVEN, UNEVEN, NO_PLACE]),
-            (1, 0, strict(json!({"labelSelector": {"matchLabels": {"app": "db"}}})), ["", "", "", NO_PLACE]),
-            (1, 0, strict(json!({"matchLabelKeys": ["version"]})), [UNEVEN, UNEVEN, "", NO_PLACE]),
+            (0, 0, strict(json!({})), ["", "", "", MISSING_LABEL]),
+            (1, 0, strict(json!({})), [UNEVEN, UNEVEN, "", MISSING_LABEL]),
+            (1, 0, strict(json!({"maxSkew": 2})), ["", "", "", MISSING_LABEL]),
+            (2, 2, strict(json!({})), ["", "", "", MISSING_LABEL]),
+            (1, 1, strict(json!({"minDomains": 3})), [UNEVEN, UNEVEN, UNEVEN, MISSING_LABEL]),
+            (1, 0, strict(json!({"labelSelector": {"matchLabels": {"app": "db"}}})), ["", "", "", MISSING_LABEL]),
+            (1, 0, strict(json!({"matchLabelKeys": ["version"]})), [UNEVEN, UNEVEN, "", MISSING_LABEL]),
             (
                 1,
                 0,
                 strict(json!({"matchLabelKeys": ["version"]})).labels(json!({"app": "web", "version": "2"})),
-                ["", "", "", NO_PLACE],
+                ["", "", "", MISSING_LABEL],
             ),
             // Zone b does not count where the pod cannot go there, so that the emptiest zone is a itself.
-            (1, 0, strict(json!({})).selector("disk", "ssd"), ["", "", "", NO_PLACE]),
+            (1, 0, strict(json!({})).selector("disk", "ssd"), ["", "", "", MISSING_LABEL]),
             (
                 1,
                 0,
                 strict(json!({"nodeAffinityPolicy": "Ignore"})).selector("disk", "ssd"),
-                [UNEVEN, UNEVEN, "", NO_PLACE],
+                [UNEVEN, UNEVEN, "", MISSING_LABEL],
             ),
-            (1, 0, strict(json!({"nodeTaintsPolicy": "Honor"})), ["", "", "", NO_PLACE]),
+            (1, 0, strict(json!({"nodeTaintsPolicy": "Honor"})), ["", "", "", MISSING_LABEL]),
             (1, 0, spread("p", "ScheduleAnyway", json!({})), ["", "", "", ""]),
         ] {
             assert_eq!(refusals(&PLUGIN, &zones(a, b), &pod), expected, "{a} {b} {}", pod.json["spec"]);

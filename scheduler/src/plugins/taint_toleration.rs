@@ -1,6 +1,6 @@
 //! TaintToleration: taints keep pods away that do not tolerate them, and PreferNoSchedule taints make a node worse.
 
-use super::{Case, PLAIN, Plugin, Prepared, Rejection, Score, less_is_better, score_each};
+use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection, Score, less_is_better, score_each};
 use crate::cluster_event::ClusterEvent;
 use crate::node::{NodeInfo, NodeSpec};
 use crate::pod::PodInfo;
@@ -13,24 +13,24 @@ fn untolerated<'n>(pod: &PodInfo, node: &'n NodeSpec) -> Option<&'n Taint> {
     node.taints.iter().find(|taint| taint.effect.forbids() && !tolerated(&pod.rules.tolerations, taint))
 }
 
-fn filter(_: &Prepared, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+fn filter(_: &CycleState, pod: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
     match untolerated(pod, &node.spec) {
         None => Ok(()),
         Some(taint) => {
             let reason = format!("node(s) had untolerated taint {{{}: {}}}", taint.key, taint.value);
-            Err(Rejection::lasting(reason))
+            Err(Rejection::unresolvable(reason))
         }
     }
 }
 
 /// Fewer PreferNoSchedule taints that the pod does not tolerate are better.
-fn score(case: &Case<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
-    if !case.snapshot.has_soft_taints() {
+fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
+    if !context.snapshot.has_soft_taints() {
         return false;
     }
-    score_each(case, nodes, scores, |node| {
+    score_each(context, nodes, scores, |node| {
         let soft = node.spec.taints.iter().filter(|taint| taint.effect == Effect::PreferNoSchedule);
-        soft.map(|taint| i64::from(!tolerated(&case.pod.rules.tolerations, taint))).sum()
+        soft.map(|taint| i64::from(!tolerated(&context.pod.rules.tolerations, taint))).sum()
     });
     less_is_better(scores);
     true
@@ -60,8 +60,8 @@ mod tests {
                 Some("node(s) had untolerated taint {lost: }"),
             ),
         ] {
-            let expected = expected.map_or(Ok(()), |reason| Err(Rejection::lasting(reason)));
-            assert_eq!(filter(&Prepared::default(), &pod.info(), &node), expected);
+            let expected = expected.map_or(Ok(()), |reason| Err(Rejection::unresolvable(reason)));
+            assert_eq!(filter(&CycleState::default(), &pod.info(), &node), expected);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Plugins asked alone, for their tests: a small cluster, and one pod.
 
-use super::{Case, Plugin, Prepared};
+use super::{CycleContext, CycleState, Plugin};
 use crate::fixtures::{NodeFixture, PodFixture, node, pod};
 use crate::node::NodeInfo;
 use crate::profile::Profile;
@@ -21,14 +21,14 @@ pub(super) fn cluster(nodes: impl IntoIterator<Item = (NodeFixture, Vec<PodFixtu
 /// What the plugin's filter says of each node: nothing, or its first reason.
 pub(super) fn refusals(plugin: &Plugin, snapshot: &Snapshot, pod: &PodFixture) -> Vec<String> {
     let (pod, profile) = (pod.clone().info(), Profile::default());
-    let case = Case { pod: &pod, snapshot, profile: &profile };
-    let mut prepared = Prepared::default();
+    let context = CycleContext { pod: &pod, snapshot, profile: &profile };
+    let mut state = CycleState::default();
     if let Some(prepare) = plugin.prepare
-        && let Err(rejection) = prepare(&case, &mut prepared)
+        && let Err(rejection) = prepare(&context, &mut state)
     {
         return vec![format!("all: {}", rejection.reason)];
     }
-    let ask = |node: &NodeInfo| (plugin.filter.expect("filters"))(&prepared, &pod, node);
+    let ask = |node: &NodeInfo| (plugin.filter.expect("filters"))(&state, &pod, node);
     snapshot.nodes().iter().map(|node| ask(node).err().map_or(String::new(), |r| r.reason.into_owned())).collect()
 }
 
@@ -38,7 +38,11 @@ pub(super) fn scores(plugin: &Plugin, snapshot: &Snapshot, pod: &PodFixture) -> 
     let nodes: Vec<usize> = (0..snapshot.nodes().len()).collect();
     let mut scores = vec![0; nodes.len()];
     let score = plugin.score.expect("scores").score;
-    if score(&Case { pod: &pod, snapshot, profile: &profile }, &nodes, &mut scores) { scores } else { Vec::new() }
+    if score(&CycleContext { pod: &pod, snapshot, profile: &profile }, &nodes, &mut scores) {
+        scores
+    } else {
+        Vec::new()
+    }
 }
 
 /// Whether an attempt for `pod` beside what a node has gives the same when pods are displaced as when they never were.
@@ -50,14 +54,14 @@ pub(super) fn displaced_like_absent(plugin: &Plugin, wants: &PodFixture, others:
     };
     let (all, none) = (with(others.to_vec()), with(vec![]));
     let (pod, profile) = (wants.clone().info(), Profile::default());
-    let case = Case { pod: &pod, snapshot: &all, profile: &profile };
-    let mut prepared = Prepared::default();
-    (plugin.prepare.expect("prepares"))(&case, &mut prepared).expect("not refused");
+    let context = CycleContext { pod: &pod, snapshot: &all, profile: &profile };
+    let mut state = CycleState::default();
+    (plugin.prepare.expect("prepares"))(&context, &mut state).expect("not refused");
     for other in others {
-        (plugin.displace.expect("displaces"))(&mut prepared, &case, &other.clone().info(), &all.nodes()[0], -1);
+        (plugin.displace.expect("displaces"))(&mut state, &context, &other.clone().info(), &all.nodes()[0], -1);
     }
     let answers: Vec<bool> =
-        all.nodes().iter().map(|n| (plugin.filter.expect("filters"))(&prepared, &pod, n).is_ok()).collect();
+        all.nodes().iter().map(|n| (plugin.filter.expect("filters"))(&state, &pod, n).is_ok()).collect();
     let expected: Vec<bool> = refusals(plugin, &none, wants).iter().map(String::is_empty).collect();
     assert_eq!(answers, expected);
 }

@@ -1,7 +1,7 @@
 //! VolumeBinding: pods go where their volumes can be reached; volumes that wait for a pod are made or chosen where it goes.
 //! <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>
 
-use super::{Case, PLAIN, Plugin, Prepared, Rejection};
+use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::{PodClaim, PodInfo};
@@ -80,18 +80,18 @@ impl Volumes {
     }
 }
 
-fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
-    let Case { pod, snapshot, .. } = *case;
+fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rejection> {
+    let CycleContext { pod, snapshot, .. } = *context;
     if pod.rules.claims.is_empty() {
         return Ok(());
     }
-    let surroundings = snapshot.surroundings();
+    let object_cache = snapshot.object_cache();
     let mut volumes = Volumes::default();
     for (PodClaim { name, ephemeral }, key) in pod.rules.claims.iter().zip(pod.claim_keys()) {
-        let refuse = |why: &str| Err(Rejection::lasting(format!("persistentvolumeclaim \"{name}\" {why}")));
-        let Some(claim) = surroundings.claims.get(&key) else {
+        let refuse = |why: &str| Err(Rejection::unresolvable(format!("persistentvolumeclaim \"{name}\" {why}")));
+        let Some(claim) = object_cache.claims.get(&key) else {
             if *ephemeral {
-                return Err(Rejection::lasting(format!("{UNMADE} \"{name}\"")));
+                return Err(Rejection::unresolvable(format!("{UNMADE} \"{name}\"")));
             }
             return refuse("not found");
         };
@@ -101,28 +101,28 @@ fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
         // Somebody else's data is not for a pod that asks for a volume of its own.
         if *ephemeral && claim.owner.as_deref() != Some(&*pod.uid) {
             let why = format!("PVC {key} was not created for pod {} (pod is not owner)", pod.full_name());
-            return Err(Rejection::lasting(why));
+            return Err(Rejection::unresolvable(why));
         }
         if let Some(bound) = &claim.volume {
-            match surroundings.volumes.get(bound) {
+            match object_cache.volumes.get(bound) {
                 Some(volume) => volumes.bound.push(volume.clone()),
                 None => return refuse(&format!("bound to non-existent persistentvolume \"{bound}\"")),
             }
             continue;
         }
         // Another volume that was kept for a claim with a volume of its choice would be taken from it again and again.
-        let class = surroundings.classes.get(&claim.class).filter(|class| class.waits_for_pod && !claim.is_promised);
-        let Some(class) = class else { return Err(Rejection::lasting(UNBOUND)) };
+        let class = object_cache.classes.get(&claim.class).filter(|class| class.waits_for_pod && !claim.is_promised);
+        let Some(class) = class else { return Err(Rejection::unresolvable(UNBOUND)) };
         if let Some(source) = &claim.source {
             // A clone is created where its source is.
             let volume =
-                surroundings.claims.get(&format!("{}/{source}", claim.namespace)).and_then(|c| c.volume.as_ref());
-            match volume.and_then(|name| surroundings.volumes.get(name)) {
+                object_cache.claims.get(&format!("{}/{source}", claim.namespace)).and_then(|c| c.volume.as_ref());
+            match volume.and_then(|name| object_cache.volumes.get(name)) {
                 Some(volume) => volumes.bound.push(volume.clone()),
                 None => return refuse(&format!("is a clone of \"{source}\", which is missing or not bound")),
             }
         }
-        let all = surroundings.volumes.iter().map(|(_, volume)| volume);
+        let all = object_cache.volumes.iter().map(|(_, volume)| volume);
         let mut free: Vec<Arc<Volume>> = all.filter(|volume| volume.suits(claim)).cloned().collect();
         if free.iter().any(|volume| volume.is_reserved()) {
             free.retain(|volume| volume.is_reserved());
@@ -132,23 +132,23 @@ fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
         let settled = claim.selected_node.clone().filter(|node| snapshot.position(node).is_some());
         volumes.waiting.push(Waiting { claim: claim.clone(), class: class.clone(), settled, free });
     }
-    prepared.volumes = Some(volumes);
+    state.volumes = Some(volumes);
     Ok(())
 }
 
-fn filter(prepared: &Prepared, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
-    let Some(volumes) = &prepared.volumes else { return Ok(()) };
+fn filter(state: &CycleState, _: &PodInfo, node: &NodeInfo) -> Result<(), Rejection> {
+    let Some(volumes) = &state.volumes else { return Ok(()) };
     if !volumes.bound.iter().all(|volume| volume.reaches(&node.spec)) {
-        return Err(Rejection::lasting(ELSEWHERE));
+        return Err(Rejection::unresolvable(ELSEWHERE));
     }
     if !volumes.waiting.is_empty() && volumes.choose(node).is_none() {
-        return Err(Rejection::lasting(NONE_TO_BIND));
+        return Err(Rejection::unresolvable(NONE_TO_BIND));
     }
     Ok(())
 }
 
 fn helps(_: &PodInfo, event: &ClusterEvent<'_>) -> bool {
-    matches!(event, ClusterEvent::SurroundingsChanged) || event.moves_places()
+    matches!(event, ClusterEvent::SurroundingsChanged) || event.changes_topology()
 }
 
 #[cfg(test)]
@@ -157,13 +157,13 @@ mod tests {
     use super::*;
     use crate::change::Change;
     use crate::fixtures::{PodFixture, node, pod};
+    use crate::object_cache::CacheChange;
     use crate::profile::Profile;
     use crate::snapshot::Snapshot;
-    use crate::surroundings::SurroundingChange;
     use kubus_proto::storage::CLASS_ANNOTATION;
     use serde_json::{Value, json};
 
-    fn claim(name: &str, class: &str, changes: Value) -> SurroundingChange {
+    fn claim(name: &str, class: &str, changes: Value) -> CacheChange {
         let mut claim = json!({"metadata": {"namespace": "default", "name": name, "annotations": {}},
             "spec": {"storageClassName": class, "accessModes": ["ReadWriteOnce"],
                 "resources": {"requests": {"storage": "1Gi"}}},
@@ -187,15 +187,15 @@ mod tests {
         if let Some(class) = changes["older"].as_str() {
             claim["metadata"]["annotations"] = json!({CLASS_ANNOTATION: class});
         }
-        SurroundingChange::Claim(Change::Seen(Claim::read(&serde_json::from_value(claim).expect("claim")).expect("k")))
+        CacheChange::Claim(Change::Seen(Claim::read(&serde_json::from_value(claim).expect("claim")).expect("k")))
     }
 
-    fn volume(name: &str, class: &str, size: &str, host: &str) -> SurroundingChange {
+    fn volume(name: &str, class: &str, size: &str, host: &str) -> CacheChange {
         volume_for(None, name, class, size, host)
     }
 
     /// One that may be kept for a claim.
-    fn volume_for(claim: Option<&str>, name: &str, class: &str, size: &str, host: &str) -> SurroundingChange {
+    fn volume_for(claim: Option<&str>, name: &str, class: &str, size: &str, host: &str) -> CacheChange {
         let expression = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [host]});
         let reference = claim.map(|name| json!({"namespace": "default", "name": name}));
         let volume = json!({"metadata": {"name": name}, "spec": {"storageClassName": class, "claimRef": reference,
@@ -203,12 +203,12 @@ mod tests {
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}}},
             "status": {"phase": "Available"}});
         let read = Volume::read(&serde_json::from_value(volume).expect("volume")).expect("named");
-        SurroundingChange::Volume(Change::Seen(read))
+        CacheChange::Volume(Change::Seen(read))
     }
 
-    fn class(name: &str, mode: &str, provisioner: &str) -> SurroundingChange {
+    fn class(name: &str, mode: &str, provisioner: &str) -> CacheChange {
         let class = json!({"metadata": {"name": name}, "provisioner": provisioner, "volumeBindingMode": mode});
-        SurroundingChange::Class(Change::Seen(Class::read(&serde_json::from_value(class).expect("class")).expect("n")))
+        CacheChange::Class(Change::Seen(Class::read(&serde_json::from_value(class).expect("class")).expect("n")))
     }
 
     fn using(claims: &[&str]) -> PodFixture {
@@ -216,7 +216,7 @@ mod tests {
         pod("p").spec("volumes", volumes.collect())
     }
 
-    fn with(changes: Vec<SurroundingChange>) -> Snapshot {
+    fn with(changes: Vec<CacheChange>) -> Snapshot {
         let mut snapshot = cluster([(node("n1"), vec![]), (node("n2"), vec![])]);
         let classes = [
             class("standard", "WaitForFirstConsumer", "kubus.io/local-path"),
@@ -292,12 +292,13 @@ mod tests {
     #[test]
     fn each_claim_gets_a_volume_of_its_own() {
         let one = || vec![claim("a", "manual", json!({})), claim("b", "manual", json!({}))];
-        let steps = |volumes: Vec<SurroundingChange>| -> Option<Vec<String>> {
+        let steps = |volumes: Vec<CacheChange>| -> Option<Vec<String>> {
             let snapshot = with(one().into_iter().chain(volumes).collect());
             let (pod, profile) = (using(&["a", "b"]).info(), Profile::default());
-            let mut prepared = Prepared::default();
-            prepare(&Case { pod: &pod, snapshot: &snapshot, profile: &profile }, &mut prepared).expect("no refusal");
-            let steps = prepared.volumes.expect("claims").choose(&snapshot.nodes()[0])?;
+            let mut state = CycleState::default();
+            prepare(&CycleContext { pod: &pod, snapshot: &snapshot, profile: &profile }, &mut state)
+                .expect("no refusal");
+            let steps = state.volumes.expect("claims").choose(&snapshot.nodes()[0])?;
             let text = |step| match step {
                 VolumeStep::Make { claim } => format!("{}: new", claim.name),
                 VolumeStep::Keep { volume, claim } => format!("{}: {}", claim.name, volume.name),

@@ -1,7 +1,7 @@
 //! VolumeRestrictions: a claim that is for one pod (ReadWriteOncePod) is used by one at a time, wherever that is.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>
 
-use super::{Case, PLAIN, Plugin, Prepared, Rejection};
+use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
@@ -27,25 +27,25 @@ pub(super) struct Exclusive {
     uses: i64,
 }
 
-fn prepare(case: &Case<'_>, prepared: &mut Prepared) -> Result<(), Rejection> {
-    let Case { pod, snapshot, .. } = *case;
-    let known = &snapshot.surroundings().claims;
+fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rejection> {
+    let CycleContext { pod, snapshot, .. } = *context;
+    let known = &snapshot.object_cache().claims;
     let is_exclusive = |key: &String| known.get(key).is_some_and(|claim| claim.is_for_one_pod());
     let claims: Vec<String> = pod.claim_keys().filter(is_exclusive).collect();
     let uses: i64 = claims.iter().map(|key| i64::from(snapshot.claim_users().count(key))).sum();
-    prepared.exclusive = (uses > 0).then_some(Exclusive { claims, uses });
+    state.exclusive = (uses > 0).then_some(Exclusive { claims, uses });
     Ok(())
 }
 
-fn filter(prepared: &Prepared, _: &PodInfo, _: &NodeInfo) -> Result<(), Rejection> {
-    match &prepared.exclusive {
-        Some(exclusive) if exclusive.uses > 0 => Err(Rejection::curable(IN_USE)),
+fn filter(state: &CycleState, _: &PodInfo, _: &NodeInfo) -> Result<(), Rejection> {
+    match &state.exclusive {
+        Some(exclusive) if exclusive.uses > 0 => Err(Rejection::resolvable(IN_USE)),
         _ => Ok(()),
     }
 }
 
-fn displace(prepared: &mut Prepared, _: &Case<'_>, other: &PodInfo, _: &NodeInfo, change: i64) {
-    if let Some(Exclusive { claims, uses }) = &mut prepared.exclusive {
+fn displace(state: &mut CycleState, _: &CycleContext<'_>, other: &PodInfo, _: &NodeInfo, change: i64) {
+    if let Some(Exclusive { claims, uses }) = &mut state.exclusive {
         *uses += other.claim_keys().filter(|key| claims.contains(key)).map(|_| change).sum::<i64>();
     }
 }
@@ -62,10 +62,10 @@ mod tests {
     use crate::change::Change;
     use crate::cycle;
     use crate::fixtures::{PodFixture, node, pod};
+    use crate::object_cache::CacheChange;
     use crate::preemption;
     use crate::profile::Profile;
     use crate::snapshot::Snapshot;
-    use crate::surroundings::SurroundingChange;
     use crate::volume::{Claim, Class};
     use serde_json::json;
 
@@ -79,12 +79,12 @@ mod tests {
         let class = json!({"metadata": {"name": "standard"}, "provisioner": "x/y",
             "volumeBindingMode": "WaitForFirstConsumer"});
         let class = Class::read(&serde_json::from_value(class).expect("class")).expect("named");
-        snapshot.observe(SurroundingChange::Class(Change::Seen(class)));
+        snapshot.observe(CacheChange::Class(Change::Seen(class)));
         for name in ["data", "other"] {
             let claim = json!({"metadata": {"namespace": "default", "name": name},
                 "spec": {"storageClassName": "standard", "accessModes": [mode]}});
             let claim = Claim::read(&serde_json::from_value(claim).expect("claim")).expect("named");
-            snapshot.observe(SurroundingChange::Claim(Change::Seen(claim)));
+            snapshot.observe(CacheChange::Claim(Change::Seen(claim)));
         }
         snapshot
     }
@@ -114,10 +114,10 @@ mod tests {
         for (name, at) in [("x", "n1"), ("y", "n2")] {
             snapshot.set_pod(pod(name).arc(), at.into());
         }
-        let case = Case { pod: &wants, snapshot: &snapshot, profile: &Profile::default() };
-        let error = cycle::schedule(&case, 0, 0).expect_err("its claim is in use");
+        let context = CycleContext { pod: &wants, snapshot: &snapshot, profile: &Profile::default() };
+        let error = cycle::schedule(&context, 0, 0).expect_err("its claim is in use");
         for seed in 0..2 {
-            let eviction = preemption::find(&case, &error, seed).expect("room can be made");
+            let eviction = preemption::find(&context, &error, seed).expect("room can be made");
             let victims: Vec<&str> = eviction.victims.iter().map(|victim| &*victim.name).collect();
             assert_eq!((&*eviction.node, victims), ("n2", vec!["user"]));
         }

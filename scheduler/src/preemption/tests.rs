@@ -4,9 +4,9 @@ use super::*;
 use crate::change::Change;
 use crate::cycle;
 use crate::fixtures::{NodeFixture, PodFixture, budget, node, pod};
+use crate::object_cache::CacheChange;
 use crate::profile::Profile;
 use crate::snapshot::Snapshot;
-use crate::surroundings::SurroundingChange;
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -22,10 +22,10 @@ fn cluster(nodes: Vec<(NodeFixture, Vec<PodFixture>)>) -> Snapshot {
 }
 
 fn preempt(snapshot: &Snapshot, pod: &PodInfo) -> Result<Eviction, String> {
-    let case = Case { pod, snapshot, profile: &Profile::default() };
+    let case = CycleContext { pod, snapshot, profile: &Profile::default() };
     let mut error = cycle::schedule(&case, 0, 0).expect_err("fits nowhere");
-    find(&case, &error, 0).map_err(|fruitless| {
-        error.preemption = Some(fruitless);
+    find(&case, &error, 0).map_err(|failure| {
+        error.preemption = Some(failure);
         error.to_string()
     })
 }
@@ -83,7 +83,7 @@ fn budgets_are_kept_where_possible() {
     let web = |name: &str, priority| one(name, "1", priority).labels(json!({"app": "web"}));
     let protect = |snapshot: &mut Snapshot, allowed| {
         let budget = ("default/web".into(), budget("web", json!({"app": "web"}), allowed));
-        snapshot.observe(SurroundingChange::Budget(Change::Seen(budget)));
+        snapshot.observe(CacheChange::Budget(Change::Seen(budget)));
     };
     let mut snapshot =
         cluster(vec![(node("n1").cpu("1"), vec![web("a", 1)]), (node("n2").cpu("1"), vec![one("b", "1", 9)])]);
@@ -125,9 +125,9 @@ fn nodes_that_have_gone_meanwhile_are_passed_over() {
     let full = |name: &str, pod: &str| (node(name).cpu("1"), vec![one(pod, "1", 0)]);
     let mut snapshot = cluster(vec![full("n1", "a"), full("n2", "b")]);
     let (wants, profile) = (one("p", "1", 10).info(), Profile::default());
-    let error = cycle::schedule(&Case { pod: &wants, snapshot: &snapshot, profile: &profile }, 0, 0);
+    let error = cycle::schedule(&CycleContext { pod: &wants, snapshot: &snapshot, profile: &profile }, 0, 0);
     snapshot.remove_node("n2");
-    let case = Case { pod: &wants, snapshot: &snapshot, profile: &profile };
+    let case = CycleContext { pod: &wants, snapshot: &snapshot, profile: &profile };
     let eviction = find(&case, &error.expect_err("fits nowhere"), 0).expect("room can be made");
     assert_eq!(&*eviction.node, "n1");
 }
@@ -137,7 +137,7 @@ fn one_eviction_at_a_time() {
     let mut snapshot = cluster(vec![(node("n1").cpu("2"), vec![one("a", "1", 0), one("b", "1", 1)])]);
     let first = one("p", "1", 10).arc();
     let eviction = preempt(&snapshot, &first).expect("room can be made");
-    snapshot.doom(eviction.victims[0].uid.clone());
+    snapshot.mark_victim(eviction.victims[0].uid.clone());
     snapshot.nominate(first, "n1".into());
     assert_eq!(outcome(&snapshot, one("p", "1", 10)), "not eligible due to a terminating pod on the nominated node.");
     assert_eq!(outcome(&snapshot, one("q", "1", 10)), "n1: b", "another does not take the room that is made for it");
@@ -175,15 +175,15 @@ proptest! {
         }).collect());
         let wants = make("new".to_owned(), cpu, priority, port, alone).info();
         let profile = Profile::default();
-        let case = Case { pod: &wants, snapshot: &cluster, profile: &profile };
+        let case = CycleContext { pod: &wants, snapshot: &cluster, profile: &profile };
         if let Err(error) = cycle::schedule(&case, 0, seed)
             && let Ok(eviction) = find(&case, &error, seed)
         {
             let fits_there = |gone: &[Arc<PodInfo>]| {
                 let mut after = cluster.clone();
                 gone.iter().for_each(|victim| _ = after.remove_pod(&victim.uid));
-                let case = Case { pod: &wants, snapshot: &after, profile: &profile };
-                let prepared = Prepared::new(&case).expect("prepared");
+                let case = CycleContext { pod: &wants, snapshot: &after, profile: &profile };
+                let prepared = CycleState::new(&case).expect("prepared");
                 prepared.filter(&case, after.node(&eviction.node).expect("node")).is_ok()
             };
             prop_assert!(!eviction.victims.is_empty());

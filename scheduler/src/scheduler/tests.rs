@@ -3,7 +3,7 @@
 use super::*;
 use crate::fixtures::{NodeFixture, PodFixture, node, pod};
 use crate::host_port::collide;
-use crate::surroundings::Surroundings;
+use crate::object_cache::ObjectCache;
 use kubus_proto::ApiError;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ fn started(nodes: Vec<NodeFixture>, pods: Vec<PodFixture>) -> Scheduler {
 }
 
 fn see_nothing_else(scheduler: &mut Scheduler) {
-    for nothing in Surroundings::nothing() {
-        scheduler.observe_surroundings(nothing, 0);
+    for nothing in ObjectCache::nothing() {
+        scheduler.observe_object(nothing, 0);
     }
 }
 
@@ -106,10 +106,10 @@ fn a_pod_that_was_decided_counts_until_its_fate_is_known() {
     scheduler.settle(&a, Outcome::NotSent, 0);
     assert_eq!(decide(&mut scheduler, 0), ["a -> n1"], "what was not sent is free to be tried at once");
     scheduler.settle(&a, Outcome::Unknown, 0);
-    assert_eq!(scheduler.next_due_ms(), Some(DOUBT_LIMIT_MS));
-    assert!(decide(&mut scheduler, DOUBT_LIMIT_MS - 1).is_empty());
+    assert_eq!(scheduler.next_due_ms(), Some(UNKNOWN_BIND_TIMEOUT_MS));
+    assert!(decide(&mut scheduler, UNKNOWN_BIND_TIMEOUT_MS - 1).is_empty());
     assert_eq!(requested(&scheduler, "n1"), 1_000, "it may be there");
-    assert_eq!(decide(&mut scheduler, DOUBT_LIMIT_MS), ["a -> n1"], "it never showed");
+    assert_eq!(decide(&mut scheduler, UNKNOWN_BIND_TIMEOUT_MS), ["a -> n1"], "it never showed");
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn a_pod_is_bound_when_its_volumes_are() {
         let claim = serde_json::json!({"metadata": {"namespace": "default", "name": "data", "annotations": notes},
             "spec": {"storageClassName": "standard", "volumeName": volume}, "status": {"phase": volume.map(|_| "Bound")}});
         let claim = crate::volume::Claim::read(&serde_json::from_value(claim).expect("claim")).expect("named");
-        SurroundingChange::Claim(Change::Seen(claim))
+        CacheChange::Claim(Change::Seen(claim))
     };
     let claim = |volume| named(volume, None);
     let class = serde_json::json!({"metadata": {"name": "standard"}, "provisioner": "x/y",
@@ -303,19 +303,19 @@ fn a_pod_is_bound_when_its_volumes_are() {
     let volumes = serde_json::json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
     let start = || {
         let mut scheduler = started(vec![node("n1")], vec![pod("a").cpu("1").spec("volumes", volumes.clone())]);
-        scheduler.observe_surroundings(SurroundingChange::Class(Change::Seen(class.clone())), 0);
-        scheduler.observe_surroundings(claim(None), 0);
+        scheduler.observe_object(CacheChange::Class(Change::Seen(class.clone())), 0);
+        scheduler.observe_object(claim(None), 0);
         assert_eq!(decide(&mut scheduler, 0), ["a prepares volumes on n1"]);
         assert_eq!(requested(&scheduler, "n1"), 1_000);
         scheduler
     };
     let mut scheduler = start();
     assert!(decide(&mut scheduler, 60_000).is_empty());
-    scheduler.observe_surroundings(claim(Some("pv")), 60_000);
+    scheduler.observe_object(claim(Some("pv")), 60_000);
     assert_eq!(decide(&mut scheduler, 60_000), ["a -> n1"]);
 
     let mut scheduler = start();
-    scheduler.observe_surroundings(claim(Some("pv")), 0);
+    scheduler.observe_object(claim(Some("pv")), 0);
     scheduler.observe_node(Change::Gone("n1".into()), 0);
     scheduler.take_over(0);
     assert!(!decide(&mut scheduler, 0).contains(&"a -> n1".to_owned()), "what was decided before another led is void");
@@ -326,9 +326,9 @@ fn a_pod_is_bound_when_its_volumes_are() {
     assert_eq!(late[1], "a prepares volumes on n1", "it has waited long enough");
 
     let mut scheduler = start();
-    scheduler.observe_surroundings(named(None, Some("n1")), 0);
+    scheduler.observe_object(named(None, Some("n1")), 0);
     assert!(decide(&mut scheduler, 5_000).is_empty());
-    scheduler.observe_surroundings(named(None, None), 5_000);
+    scheduler.observe_object(named(None, None), 5_000);
     assert_eq!(decide(&mut scheduler, 5_000), ["a prepares volumes on n1"], "its volume could not be made there");
 
     let mut scheduler = start();

@@ -1,18 +1,18 @@
 //! The watches of custom kinds: one begins with each definition and ends after it. Where there are none, nothing runs.
 
-use super::CustomKind;
+use super::CustomResource;
 use crate::informer::Caches;
 use crate::informer::watch::{Listener, bare, follow};
 use kubus_client::Bus;
 use kubus_client::watch::Progress;
 use kubus_proto::KindRow;
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// How often a kind whose definition is gone is looked at while objects of it are left.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const DRAIN_POLL: Duration = Duration::from_millis(500);
 
 /// What is to be done about a kind.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ enum Step {
     End,
 }
 
-fn step(kind: &CustomKind, watched: Option<&'static KindRow>, now: Duration) -> Step {
+fn step(kind: &CustomResource, watched: Option<&'static KindRow>, now: Duration) -> Step {
     match watched {
         _ if kind.is_over(now) => Step::End,
         _ if !kind.is_defined() => Step::Wait,
@@ -43,11 +43,11 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
     let mut running: HashMap<String, (&'static KindRow, AbortHandle)> = HashMap::default();
     loop {
         changes.mark_unchanged();
-        let mut is_parting = false;
+        let mut is_draining = false;
         for (name, kind) in caches.custom.all() {
             match step(&kind, running.get(&name).map(|(row, _)| *row), listener.monotonic()) {
                 Step::Nothing => {}
-                Step::Wait => is_parting |= running.contains_key(&name),
+                Step::Wait => is_draining |= running.contains_key(&name),
                 Step::End => {
                     if let Some((row, watch)) = running.remove(&name) {
                         tracing::info!(kind = row.kind, group = row.group, "a custom kind is gone");
@@ -73,9 +73,9 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
             }
         }
         while watches.try_join_next().is_some() {}
-        if is_parting {
+        if is_draining {
             // Whichever comes first; everything is looked at either way.
-            let _ = tokio::time::timeout(LOOK_AGAIN, changes.changed()).await;
+            let _ = tokio::time::timeout(DRAIN_POLL, changes.changed()).await;
         } else if changes.changed().await.is_err() {
             return;
         }

@@ -13,15 +13,18 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
+#[doc(hidden)]
+pub use crate::compat::custom::*;
+
 /// How long the first listing of a kind is waited for. One that cannot be listed, because its conversion webhook is down
 /// say, must not keep the objects of others from being deleted.
-const LISTING_PATIENCE: Duration = Duration::from_secs(30);
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the last objects of a kind whose definition is gone are still waited for.
-const PARTING: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A custom kind.
 #[derive(Clone, Debug)]
-pub struct CustomKind {
+pub struct CustomResource {
     /// Its row, at a version that is served.
     pub row: &'static KindRow,
     /// Metadata of its objects.
@@ -32,7 +35,7 @@ pub struct CustomKind {
     since: Duration,
 }
 
-impl CustomKind {
+impl CustomResource {
     /// Whether its definition is there.
     pub fn is_defined(&self) -> bool {
         !self.served.is_empty()
@@ -40,18 +43,18 @@ impl CustomKind {
 
     /// Whether nothing more will be heard of it.
     pub fn is_over(&self, now: Duration) -> bool {
-        !self.is_defined() && (self.store.is_empty() || now >= self.since + PARTING)
+        !self.is_defined() && (self.store.is_empty() || now >= self.since + DRAIN_TIMEOUT)
     }
 }
 
 /// All custom kinds, by the names of their definitions.
 #[derive(Debug)]
-pub struct CustomKinds {
-    kinds: RwLock<BTreeMap<String, CustomKind>>,
+pub struct CustomResources {
+    kinds: RwLock<BTreeMap<String, CustomResource>>,
     changes: watch::Sender<()>,
 }
 
-impl Default for CustomKinds {
+impl Default for CustomResources {
     fn default() -> Self {
         Self { kinds: RwLock::default(), changes: watch::Sender::new(()) }
     }
@@ -121,7 +124,7 @@ pub fn appeared(change: &Change) -> Option<(String, String)> {
     is_news.then_some((after.kind.group, after.kind.kind))
 }
 
-impl CustomKinds {
+impl CustomResources {
     /// Takes in a change of a definition at `now`, monotonic. Gives the former row and the new one where objects are seen
     /// in another version from now on.
     pub fn apply(&self, change: &Change, now: Duration) -> Option<(&'static KindRow, &'static KindRow)> {
@@ -141,7 +144,7 @@ impl CustomKinds {
         let former = known.map(|known| known.row).filter(|former| !std::ptr::eq(*former, row));
         // A definition that comes back finds what was known of its objects; a listing says what has become of them.
         let store = known.map(|known| known.store.clone()).unwrap_or_default();
-        kinds.insert(name, CustomKind { row, store, served, since: now });
+        kinds.insert(name, CustomResource { row, store, served, since: now });
         drop(kinds);
         self.changes.send_replace(());
         former.map(|former| (former, row))
@@ -161,7 +164,7 @@ impl CustomKinds {
     }
 
     /// All of them with the names of their definitions.
-    pub fn all(&self) -> Vec<(String, CustomKind)> {
+    pub fn all(&self) -> Vec<(String, CustomResource)> {
         self.read().iter().map(|(name, kind)| (name.clone(), kind.clone())).collect()
     }
 
@@ -181,11 +184,11 @@ impl CustomKinds {
     /// Whether objects may exist that no cache shows because their kind was not listed yet.
     pub fn are_listing(&self, now: Duration) -> bool {
         let waits =
-            |kind: &CustomKind| kind.is_defined() && !kind.store.is_ready() && now < kind.since + LISTING_PATIENCE;
+            |kind: &CustomResource| kind.is_defined() && !kind.store.is_ready() && now < kind.since + LIST_TIMEOUT;
         self.read().values().any(waits)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<String, CustomKind>> {
+    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<String, CustomResource>> {
         self.kinds.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -229,7 +232,7 @@ pub(crate) mod tests {
 
     #[test]
     fn kinds_follow_their_definitions() {
-        let kinds = CustomKinds::default();
+        let kinds = CustomResources::default();
         let mut before = None;
         // What is defined, whether that is news, the version that is followed, and whether v1 and v2 are known.
         for (after, news, followed, known) in [
@@ -256,9 +259,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_kind_is_waited_for_and_parted_from_in_time() {
-        let kinds = CustomKinds::default();
+        let kinds = CustomResources::default();
         kinds.apply(&Change { row: &ROW, before: None, after: stored(&["v1"]) }, SECOND);
-        assert!(kinds.are_listing(2 * SECOND) && !kinds.are_listing(SECOND + LISTING_PATIENCE));
+        assert!(kinds.are_listing(2 * SECOND) && !kinds.are_listing(SECOND + LIST_TIMEOUT));
         let (name, kind) = kinds.all().remove(0);
         let widget: DynamicObject =
             serde_json::from_value(json!({"metadata": {"name": "a", "namespace": "ns", "uid": "u"}})).expect("widget");
@@ -271,7 +274,7 @@ pub(crate) mod tests {
         kinds.apply(&Change { row: &ROW, before: stored(&["v1"]), after: None }, 2 * SECOND);
         let parting = kinds.all().remove(0).1;
         assert!(!parting.is_over(3 * SECOND), "an object is left");
-        assert!(parting.is_over(2 * SECOND + PARTING), "nobody can tell of it any more");
+        assert!(parting.is_over(2 * SECOND + DRAIN_TIMEOUT), "nobody can tell of it any more");
         kinds.forget(&name);
         assert_eq!(kinds.all().len(), 1, "it may come back with its definition");
         kind.store.apply(Event::Delete(widget), 3 * SECOND);

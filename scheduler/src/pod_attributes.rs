@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Of one pod.
 #[derive(Clone, Debug)]
-pub struct Traits {
+pub struct PodAttributes {
     /// Namespace.
     pub namespace: Box<str>,
     /// Labels.
@@ -22,7 +22,7 @@ pub struct Traits {
     hash: u64,
 }
 
-impl Traits {
+impl PodAttributes {
     /// From a Pod of the API.
     pub fn read(pod: &Pod) -> Self {
         let metadata = &pod.metadata;
@@ -38,7 +38,7 @@ impl Traits {
     }
 }
 
-impl PartialEq for Traits {
+impl PartialEq for PodAttributes {
     fn eq(&self, other: &Self) -> bool {
         self.hash == other.hash
             && self.terminating == other.terminating
@@ -49,9 +49,9 @@ impl PartialEq for Traits {
     }
 }
 
-impl Eq for Traits {}
+impl Eq for PodAttributes {}
 
-impl Hash for Traits {
+impl Hash for PodAttributes {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.hash);
     }
@@ -74,7 +74,7 @@ mod tests {
             let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": uid,
                 "controller": controller});
             let pod = json!({"metadata": {"namespace": "a", "labels": {"app": app}, "ownerReferences": [owner]}});
-            Traits::read(&serde_json::from_value(pod).expect("pod"))
+            PodAttributes::read(&serde_json::from_value(pod).expect("pod"))
         };
         assert_eq!(read("a", true, "x"), read("a", true, "x"));
         assert_ne!(read("a", true, "x"), read("b", true, "x"));

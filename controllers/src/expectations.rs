@@ -3,14 +3,14 @@
 
 use crate::object::Key;
 use kubus_proto::KindRow;
-use kubus_proto::chance::{HashMap, HashSet};
+use kubus_proto::rng::{HashMap, HashSet};
 use std::time::Duration;
 
 /// How long a write is waited for before the caches are believed again.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a write that was not answered is waited for: the request's own deadline is over by then, so it was either
 /// carried out and is about to show, or never will be.
-pub const DOUBT: Duration = Duration::from_secs(5);
+pub const UNCERTAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Most writes remembered for one key; beyond it the oldest are given up.
 const PER_OWNER_LIMIT: usize = 4_096;
 
@@ -39,7 +39,7 @@ struct Entry {
     /// Revision of the write, once its answer is there.
     revision: Option<u64>,
     /// When the answer came.
-    answered: Option<Duration>,
+    confirmed_at: Option<Duration>,
     expires: Duration,
 }
 
@@ -86,11 +86,11 @@ impl InFlight {
 
 /// All expectations.
 #[derive(Debug, Default)]
-pub struct Ledger {
+pub struct Expectations {
     entries: HashMap<Owner, Vec<Entry>>,
 }
 
-impl Ledger {
+impl Expectations {
     /// A write is about to be sent. It counts from now on, since its event may overtake its answer.
     pub fn expect(&mut self, owner: &Owner, row: &'static KindRow, key: Key, expected: Expected, now: Duration) {
         let entries = self.entries.entry(owner.clone()).or_default();
@@ -98,16 +98,16 @@ impl Ledger {
         if entries.len() >= PER_OWNER_LIMIT {
             entries.remove(0);
         }
-        entries.push(Entry { row, key, expected, revision: None, answered: None, expires: now + PATIENCE });
+        entries.push(Entry { row, key, expected, revision: None, confirmed_at: None, expires: now + TIMEOUT });
     }
 
     /// The write was carried out, at `revision` where the answer told it.
     pub fn confirm(&mut self, owner: &Owner, row: &KindRow, key: &Key, revision: u64, now: Duration) {
         for entry in self.entries.get_mut(owner).into_iter().flatten() {
-            if std::ptr::eq(entry.row, row) && entry.key == *key && entry.answered.is_none() {
+            if std::ptr::eq(entry.row, row) && entry.key == *key && entry.confirmed_at.is_none() {
                 entry.revision = (revision > 0).then_some(revision);
-                entry.answered = Some(now);
-                entry.expires = now + PATIENCE;
+                entry.confirmed_at = Some(now);
+                entry.expires = now + TIMEOUT;
             }
         }
     }
@@ -115,7 +115,7 @@ impl Ledger {
     /// The write was refused: it will not show up.
     pub fn refuse(&mut self, owner: &Owner, row: &KindRow, key: &Key) {
         if let Some(entries) = self.entries.get_mut(owner) {
-            entries.retain(|e| !(std::ptr::eq(e.row, row) && e.key == *key && e.answered.is_none()));
+            entries.retain(|e| !(std::ptr::eq(e.row, row) && e.key == *key && e.confirmed_at.is_none()));
             if entries.is_empty() {
                 self.entries.remove(owner);
             }
@@ -123,10 +123,10 @@ impl Ledger {
     }
 
     /// No answer came: the write may or may not show up.
-    pub fn doubt(&mut self, owner: &Owner, row: &KindRow, key: &Key, now: Duration) {
+    pub fn mark_uncertain(&mut self, owner: &Owner, row: &KindRow, key: &Key, now: Duration) {
         for entry in self.entries.get_mut(owner).into_iter().flatten() {
-            if std::ptr::eq(entry.row, row) && entry.key == *key && entry.answered.is_none() {
-                entry.expires = now + DOUBT;
+            if std::ptr::eq(entry.row, row) && entry.key == *key && entry.confirmed_at.is_none() {
+                entry.expires = now + UNCERTAIN_TIMEOUT;
             }
         }
     }
@@ -154,13 +154,13 @@ impl Ledger {
 
     /// No answers will come any more: leadership was lost meanwhile. What was sent before may still show up, and without
     /// it a replica that is back at once would make everything twice.
-    pub fn doubt_all(&mut self, now: Duration) {
+    pub fn mark_all_uncertain(&mut self, now: Duration) {
         self.entries.retain(|_, entries| {
             entries.retain(|entry| entry.expires > now);
             !entries.is_empty()
         });
-        for entry in self.entries.values_mut().flatten().filter(|entry| entry.answered.is_none()) {
-            entry.expires = entry.expires.min(now + DOUBT);
+        for entry in self.entries.values_mut().flatten().filter(|entry| entry.confirmed_at.is_none()) {
+            entry.expires = entry.expires.min(now + UNCERTAIN_TIMEOUT);
         }
     }
 }
@@ -171,8 +171,8 @@ impl Entry {
             return true;
         }
         // A listing that began after the answer shows the write, or what has become of it since.
-        if let (Some(answered), Some(listed)) = (self.answered, view.listed(self.row))
-            && listed > answered
+        if let (Some(confirmed_at), Some(listed)) = (self.confirmed_at, view.listed(self.row))
+            && listed > confirmed_at
         {
             return true;
         }
@@ -219,61 +219,70 @@ mod tests {
 
     #[test]
     fn writes_count_until_the_cache_shows_them() {
-        let (mut ledger, mut cache) = (Ledger::default(), Cache::default());
+        let (mut expectations, mut cache) = (Expectations::default(), Cache::default());
         let owner: Owner = ("replicaset", Key::new("ns", "web"));
         let (a, b, c) = (Key::new("ns", "a"), Key::new("ns", "b"), Key::new("ns", "c"));
         cache.objects.insert(b.clone(), seen("ub", 3, false));
         cache.objects.insert(c.clone(), seen("uc", 4, false));
         cache.revision = 4;
-        ledger.expect(&owner, &pod::ROW, a.clone(), Expected::Created, at(0));
-        ledger.expect(&owner, &pod::ROW, b.clone(), Expected::Deleted { uid: "ub".into() }, at(0));
-        ledger.expect(&owner, &replica_set::ROW, c.clone(), Expected::Changed, at(0));
-        ledger.confirm(&owner, &replica_set::ROW, &c, 9, at(1));
-        let flight = ledger.in_flight(&owner, &cache, at(1));
+        expectations.expect(&owner, &pod::ROW, a.clone(), Expected::Created, at(0));
+        expectations.expect(&owner, &pod::ROW, b.clone(), Expected::Deleted { uid: "ub".into() }, at(0));
+        expectations.expect(&owner, &replica_set::ROW, c.clone(), Expected::Changed, at(0));
+        expectations.confirm(&owner, &replica_set::ROW, &c, 9, at(1));
+        let flight = expectations.in_flight(&owner, &cache, at(1));
         assert!(flight.created.contains(&a) && flight.deleted.contains("ub") && flight.changed.contains(&c));
-        assert_eq!(flight.expires, Some(PATIENCE));
+        assert_eq!(flight.expires, Some(TIMEOUT));
 
         cache.objects.insert(a.clone(), seen("ua", 5, false));
         cache.objects.insert(b.clone(), seen("ub", 6, true));
         cache.revision = 6;
-        let flight = ledger.in_flight(&owner, &cache, at(2));
+        let flight = expectations.in_flight(&owner, &cache, at(2));
         assert!(flight.created.is_empty() && flight.deleted.is_empty() && flight.changed.contains(&c));
         cache.objects.insert(c, seen("uc", 9, false));
-        assert!(ledger.in_flight(&owner, &cache, at(2)).is_empty());
+        assert!(expectations.in_flight(&owner, &cache, at(2)).is_empty());
     }
 
     #[test]
     fn refused_overtaken_relisted_and_expired_writes_are_forgotten() {
-        let (mut ledger, mut cache) = (Ledger::default(), Cache::default());
+        let (mut expectations, mut cache) = (Expectations::default(), Cache::default());
         let owner: Owner = ("replicaset", Key::new("ns", "web"));
         let a = Key::new("ns", "a");
-        let expect = |ledger: &mut Ledger| ledger.expect(&owner, &pod::ROW, a.clone(), Expected::Created, at(0));
+        let expect = |expectations: &mut Expectations| {
+            expectations.expect(&owner, &pod::ROW, a.clone(), Expected::Created, at(0))
+        };
 
-        expect(&mut ledger);
-        ledger.refuse(&owner, &pod::ROW, &a);
-        assert!(ledger.in_flight(&owner, &cache, at(0)).is_empty(), "refused");
+        expect(&mut expectations);
+        expectations.refuse(&owner, &pod::ROW, &a);
+        assert!(expectations.in_flight(&owner, &cache, at(0)).is_empty(), "refused");
 
-        expect(&mut ledger);
-        ledger.confirm(&owner, &pod::ROW, &a, 7, at(1));
-        assert!(!ledger.in_flight(&owner, &cache, at(1)).is_empty());
+        expect(&mut expectations);
+        expectations.confirm(&owner, &pod::ROW, &a, 7, at(1));
+        assert!(!expectations.in_flight(&owner, &cache, at(1)).is_empty());
         cache.revision = 8;
-        assert!(ledger.in_flight(&owner, &cache, at(1)).is_empty(), "made and deleted again before the cache looked");
+        assert!(
+            expectations.in_flight(&owner, &cache, at(1)).is_empty(),
+            "made and deleted again before the cache looked"
+        );
 
         cache.revision = 0;
-        expect(&mut ledger);
-        ledger.confirm(&owner, &pod::ROW, &a, 7, at(1));
+        expect(&mut expectations);
+        expectations.confirm(&owner, &pod::ROW, &a, 7, at(1));
         cache.listed = Some(at(2));
-        assert!(ledger.in_flight(&owner, &cache, at(2)).is_empty(), "a listing after the answer decides");
+        assert!(expectations.in_flight(&owner, &cache, at(2)).is_empty(), "a listing after the answer decides");
 
         cache.listed = None;
-        expect(&mut ledger);
-        assert!(!ledger.in_flight(&owner, &cache, PATIENCE - at(1)).is_empty());
-        assert!(ledger.in_flight(&owner, &cache, PATIENCE).is_empty(), "expired");
+        expect(&mut expectations);
+        assert!(!expectations.in_flight(&owner, &cache, TIMEOUT - at(1)).is_empty());
+        assert!(expectations.in_flight(&owner, &cache, TIMEOUT).is_empty(), "expired");
 
-        expect(&mut ledger);
-        ledger.doubt_all(at(1));
-        assert_eq!(ledger.in_flight(&owner, &cache, at(1)).expires, Some(at(1) + DOUBT), "sent by a former leader");
-        ledger.doubt_all(at(1) + DOUBT);
-        assert!(ledger.in_flight(&owner, &cache, at(1)).is_empty(), "given up");
+        expect(&mut expectations);
+        expectations.mark_all_uncertain(at(1));
+        assert_eq!(
+            expectations.in_flight(&owner, &cache, at(1)).expires,
+            Some(at(1) + UNCERTAIN_TIMEOUT),
+            "sent by a former leader"
+        );
+        expectations.mark_all_uncertain(at(1) + UNCERTAIN_TIMEOUT);
+        assert!(expectations.in_flight(&owner, &cache, at(1)).is_empty(), "given up");
     }
 }

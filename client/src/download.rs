@@ -7,13 +7,13 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 /// Attempts for a server that responds with 5xx.
 const ATTEMPT_LIMIT: usize = 3;
 /// Timeout of one attempt.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum body size in bytes.
-const PAGE_LIMIT_BYTES: u64 = 64 << 20;
+const BODY_LIMIT_BYTES: u64 = 64 << 20;
 
 /// A URL cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PageError {
+pub enum DownloadError {
     /// The request failed or the body could not be read.
     #[error("unable to read URL {address:?}: {reason}")]
     Unreadable {
@@ -35,25 +35,25 @@ pub enum PageError {
 }
 
 /// Returns the body of the URL `address`.
-pub async fn read(address: &str) -> Result<String, PageError> {
+pub async fn read(address: &str) -> Result<String, DownloadError> {
     let name = address.to_owned();
     let read = tokio::task::spawn_blocking(move || fetch(&name)).await;
-    read.map_err(|error| PageError::Unreadable { address: address.to_owned(), reason: error.to_string() })?
+    read.map_err(|error| DownloadError::Unreadable { address: address.to_owned(), reason: error.to_string() })?
 }
 
-fn fetch(address: &str) -> Result<String, PageError> {
-    let unreadable = |reason: String| PageError::Unreadable { address: address.to_owned(), reason };
+fn fetch(address: &str) -> Result<String, DownloadError> {
+    let unreadable = |reason: String| DownloadError::Unreadable { address: address.to_owned(), reason };
     let agent = agent();
     for attempt in 1.. {
-        let mut answer = agent.get(address).call().map_err(|error| unreadable(error.to_string()))?;
-        let status = answer.status();
+        let mut response = agent.get(address).call().map_err(|error| unreadable(error.to_string()))?;
+        let status = response.status();
         if status.is_success() {
-            let body = answer.body_mut().with_config().limit(PAGE_LIMIT_BYTES).read_to_string();
+            let body = response.body_mut().with_config().limit(BODY_LIMIT_BYTES).read_to_string();
             return body.map_err(|error| unreadable(error.to_string()));
         }
         if !status.is_server_error() || attempt == ATTEMPT_LIMIT {
             let (code, status) = (status.as_u16(), status.to_string());
-            return Err(PageError::Refused { address: address.to_owned(), code, status });
+            return Err(DownloadError::Refused { address: address.to_owned(), code, status });
         }
     }
     unreachable!("the last attempt returns")
@@ -70,7 +70,7 @@ fn agent() -> ureq::Agent {
         .build();
     let config = ureq::Agent::config_builder()
         .tls_config(tls)
-        .timeout_global(Some(ANSWER_LIMIT))
+        .timeout_global(Some(TIMEOUT))
         .http_status_as_error(false)
         .user_agent(format!("kubus/{}", kubus_proto::VERSION));
     config.build().into()
@@ -86,10 +86,10 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = format!("http://{}/f.yml", listener.local_addr().expect("an address"));
         let server = std::thread::spawn(move || {
-            for answer in ["503 Service Unavailable", "200 OK", "404 Not Found"] {
+            for response in ["503 Service Unavailable", "200 OK", "404 Not Found"] {
                 let (mut stream, _) = listener.accept().expect("a client");
                 let _ = stream.read(&mut [0; 4096]).expect("a request");
-                write!(stream, "HTTP/1.1 {answer}\r\ncontent-length: 4\r\nconnection: close\r\n\r\na: 1")
+                write!(stream, "HTTP/1.1 {response}\r\ncontent-length: 4\r\nconnection: close\r\n\r\na: 1")
                     .expect("an answer");
             }
         });

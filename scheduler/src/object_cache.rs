@@ -4,7 +4,7 @@ use crate::budget::Budget;
 use crate::change::{Change, Listing};
 use crate::pod_affinity::Labels;
 use crate::volume::{Claim, Class, Volume};
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
 /// A change of an object that is known by `namespace/name`, or by its name where it is in none.
@@ -12,7 +12,7 @@ pub type ObjectChange<T> = Change<Arc<str>, (Arc<str>, T)>;
 
 /// A change of one of the kinds.
 #[derive(Clone, Debug)]
-pub enum SurroundingChange {
+pub enum CacheChange {
     /// Of a PersistentVolumeClaim.
     Claim(ObjectChange<Claim>),
     /// Of a PersistentVolume.
@@ -27,18 +27,18 @@ pub enum SurroundingChange {
 
 /// All objects of one kind.
 #[derive(Clone, Debug)]
-pub struct Shelf<T> {
+pub struct Store<T> {
     objects: HashMap<Arc<str>, Arc<T>>,
     listing: Listing,
 }
 
-impl<T> Default for Shelf<T> {
+impl<T> Default for Store<T> {
     fn default() -> Self {
         Self { objects: HashMap::default(), listing: Listing::default() }
     }
 }
 
-impl<T: PartialEq> Shelf<T> {
+impl<T: PartialEq> Store<T> {
     /// One object.
     pub fn get(&self, key: &str) -> Option<&Arc<T>> {
         self.objects.get(key)
@@ -73,32 +73,32 @@ impl<T: PartialEq> Shelf<T> {
 }
 
 /// Labels of every namespace.
-pub type Namespaces = Shelf<Labels>;
+pub type Namespaces = Store<Labels>;
 
 /// All of them.
 #[derive(Clone, Debug, Default)]
-pub struct Surroundings {
+pub struct ObjectCache {
     /// Claims, by `namespace/name`.
-    pub claims: Shelf<Claim>,
+    pub claims: Store<Claim>,
     /// Volumes.
-    pub volumes: Shelf<Volume>,
+    pub volumes: Store<Volume>,
     /// Storage classes.
-    pub classes: Shelf<Class>,
+    pub classes: Store<Class>,
     /// Labels of namespaces.
     pub namespaces: Namespaces,
     /// Disruption budgets, by `namespace/name`.
-    pub budgets: Shelf<Budget>,
+    pub budgets: Store<Budget>,
 }
 
-impl Surroundings {
+impl ObjectCache {
     /// Takes in a change; `false` where it changes nothing.
-    pub fn observe(&mut self, change: SurroundingChange) -> bool {
+    pub fn observe(&mut self, change: CacheChange) -> bool {
         match change {
-            SurroundingChange::Claim(change) => self.claims.observe(change),
-            SurroundingChange::Volume(change) => self.volumes.observe(change),
-            SurroundingChange::Class(change) => self.classes.observe(change),
-            SurroundingChange::Namespace(change) => self.namespaces.observe(change),
-            SurroundingChange::Budget(change) => self.budgets.observe(change),
+            CacheChange::Claim(change) => self.claims.observe(change),
+            CacheChange::Volume(change) => self.volumes.observe(change),
+            CacheChange::Class(change) => self.classes.observe(change),
+            CacheChange::Namespace(change) => self.namespaces.observe(change),
+            CacheChange::Budget(change) => self.budgets.observe(change),
         }
     }
 
@@ -112,13 +112,13 @@ impl Surroundings {
     }
 
     /// A listing of each kind that shows nothing.
-    pub fn nothing() -> [SurroundingChange; 5] {
+    pub fn nothing() -> [CacheChange; 5] {
         [
-            SurroundingChange::Claim(Change::Listed),
-            SurroundingChange::Volume(Change::Listed),
-            SurroundingChange::Class(Change::Listed),
-            SurroundingChange::Namespace(Change::Listed),
-            SurroundingChange::Budget(Change::Listed),
+            CacheChange::Claim(Change::Listed),
+            CacheChange::Volume(Change::Listed),
+            CacheChange::Class(Change::Listed),
+            CacheChange::Namespace(Change::Listed),
+            CacheChange::Budget(Change::Listed),
         ]
     }
 }

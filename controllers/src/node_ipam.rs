@@ -26,7 +26,7 @@ pub static CONTROLLER: Controller = Controller {
 
 /// Where the ranges come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PodRanges {
+pub struct PodCidrs {
     /// The range of the whole cluster.
     pub cluster: Ipv4Net,
     /// Length of the prefix of a node's range, in bits.
@@ -37,7 +37,7 @@ pub struct PodRanges {
     pub node_ipv6_length: u8,
 }
 
-fn lacks_range(node: &Node) -> bool {
+fn lacks_cidr(node: &Node) -> bool {
     let range = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_deref());
     range.unwrap_or_default().is_empty() && !object::is_deleting(&node.metadata)
 }
@@ -45,20 +45,20 @@ fn lacks_range(node: &Node) -> bool {
 /// A node that lacks a range makes work, and one that goes: another may wait for its range.
 fn keys_of_node(_: &Caches, change: &Change) -> Vec<Key> {
     match &change.after {
-        Some(Object::Node(node)) if !lacks_range(node) => Vec::new(),
+        Some(Object::Node(node)) if !lacks_cidr(node) => Vec::new(),
         _ => vec![Key::default()],
     }
 }
 
 fn reconcile(o: &Observation<'_>, _: &Key) -> Plan {
     match o.settings.pod_ranges {
-        Some(ranges) if o.caches.nodes.all().iter().any(|node| lacks_range(node)) => plan(ranges, o.live),
+        Some(ranges) if o.caches.nodes.all().iter().any(|node| lacks_cidr(node)) => plan(ranges, o.live),
         _ => Plan::nothing(),
     }
 }
 
 /// Gives every node without ranges the first that nobody has.
-pub fn plan(ranges: PodRanges, live: &Live) -> Plan {
+pub fn plan(ranges: PodCidrs, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let services = Lookup::Object { row: &service_cidr::ROW, namespace: String::new(), name: SERVICE_CIDR.to_owned() };
     let nodes = Lookup::list(&node::ROW);
@@ -81,7 +81,7 @@ pub fn plan(ranges: PodRanges, live: &Live) -> Plan {
     let subnets = ranges.cluster_ipv6.subnets(ranges.node_ipv6_length).into_iter().flatten().map(IpNet::from);
     let mut free_ipv6 = subnets.filter(is_free);
     let is_dual_stack = is_dual_stack(services);
-    for node in nodes.iter().filter(|node| lacks_range(node)) {
+    for node in nodes.iter().filter(|node| lacks_cidr(node)) {
         let second = if is_dual_stack { free_ipv6.next().map(Some) } else { Some(None) };
         let (Some(first), Some(second)) = (free.next(), second) else {
             let message = format!("Node {} status is now: CIDRNotAvailable", object::name(&node.metadata));
@@ -109,9 +109,9 @@ mod tests {
     use super::*;
     use crate::simulation::Simulation;
 
-    fn ranges(cluster: &str) -> PodRanges {
+    fn ranges(cluster: &str) -> PodCidrs {
         let cluster_ipv6 = "fd00:10:244::/56".parse().expect("a range");
-        PodRanges { cluster: cluster.parse().expect("a range"), node_length: 24, cluster_ipv6, node_ipv6_length: 64 }
+        PodCidrs { cluster: cluster.parse().expect("a range"), node_length: 24, cluster_ipv6, node_ipv6_length: 64 }
     }
 
     fn add(simulation: &Simulation, name: &str, spec: Value) {

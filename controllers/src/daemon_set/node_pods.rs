@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// One node.
 #[derive(Debug)]
-pub struct Site {
+pub struct NodePods {
     /// Its name.
     pub node: String,
     /// What it means to the set.
@@ -22,7 +22,7 @@ pub struct Site {
 
 /// By what pods are told apart.
 #[derive(Clone, Copy)]
-pub struct Standard<'a> {
+pub struct PodCriteria<'a> {
     /// Hash of the present template.
     pub hash: &'a str,
     /// How long a pod must be ready to be available.
@@ -31,7 +31,7 @@ pub struct Standard<'a> {
     pub now: Timestamp,
 }
 
-impl Standard<'_> {
+impl PodCriteria<'_> {
     /// Whether the pod is of the present template.
     pub fn is_new(&self, pod: &Pod) -> bool {
         pod.metadata.labels.as_ref().and_then(|l| l.get(HASH_LABEL)).is_some_and(|h| h == self.hash)
@@ -46,41 +46,41 @@ impl Standard<'_> {
 /// The pod of a former template and that of the present one.
 type OldAndNew<'a> = (Option<&'a Arc<Pod>>, Option<&'a Arc<Pod>>);
 
-impl Site {
+impl NodePods {
     /// The old and the new pod that run here. `None` where there are several of one sort.
-    pub fn old_and_new(&self, standard: &Standard<'_>) -> Option<OldAndNew<'_>> {
+    pub fn old_and_new(&self, criteria: &PodCriteria<'_>) -> Option<OldAndNew<'_>> {
         let running = self.pods.iter().filter(|p| !object::is_deleting(&p.metadata));
-        let (new, old): (Vec<_>, Vec<_>) = running.partition(|p| standard.is_new(p));
+        let (new, old): (Vec<_>, Vec<_>) = running.partition(|p| criteria.is_new(p));
         (new.len() <= 1 && old.len() <= 1).then(|| (old.first().copied(), new.first().copied()))
     }
 }
 
 /// Sorts `pods` to their nodes. The second part are pods that never got to a node and never will: it is gone.
-pub fn gather(placement: &Placement, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> (Vec<Site>, Vec<Arc<Pod>>) {
-    let mut sites: BTreeMap<String, Site> = nodes
+pub fn gather(placement: &Placement, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> (Vec<NodePods>, Vec<Arc<Pod>>) {
+    let mut by_node: BTreeMap<String, NodePods> = nodes
         .iter()
         .map(|n| {
             let node = object::name(&n.metadata).to_owned();
-            (node.clone(), Site { node, eligibility: placement.on(n), pods: Vec::new() })
+            (node.clone(), NodePods { node, eligibility: placement.on(n), pods: Vec::new() })
         })
         .collect();
-    let mut homeless = Vec::new();
+    let mut unschedulable = Vec::new();
     for pod in pods {
         let deleting = object::is_deleting(&pod.metadata);
         if deleting && pods::is_finished(pod) {
             continue;
         }
-        match node_of(pod).and_then(|node| sites.get_mut(&node)) {
-            Some(site) => site.pods.push(pod.clone()),
+        match node_of(pod).and_then(|node| by_node.get_mut(&node)) {
+            Some(on_node) => on_node.pods.push(pod.clone()),
             // Those on a node that is gone are removed with it.
-            None if pods::node_name(pod).is_none() && !deleting => homeless.push(pod.clone()),
+            None if pods::node_name(pod).is_none() && !deleting => unschedulable.push(pod.clone()),
             None => {}
         }
     }
-    for site in sites.values_mut() {
-        site.pods.sort_by_cached_key(|p| {
+    for on_node in by_node.values_mut() {
+        on_node.pods.sort_by_cached_key(|p| {
             (pods::node_name(p).is_none(), object::created(&p.metadata), object::name(&p.metadata).to_owned())
         });
     }
-    (sites.into_values().collect(), homeless)
+    (by_node.into_values().collect(), unschedulable)
 }

@@ -1,23 +1,22 @@
-//! Random numbers, ids and the time of day. A simulation gives all of them from its seed, so that a run can be repeated.
+//! Random numbers, uuids and hash map ordering. A simulation derives them all from its seed, so that a run is
+//! reproducible.
 
-use jiff::Timestamp;
 use std::cell::Cell;
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use uuid::Uuid;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
-    static CLOCK: Cell<Option<fn() -> i64>> = const { Cell::new(None) };
 }
 
-/// Makes the random numbers and the clock of this thread those of a simulation: the numbers follow from `seed`, and `clock`
-/// tells milliseconds since 1970.
+/// Makes this thread deterministic: random numbers follow from `seed`, and [`crate::clock::now`] calls `clock`, which
+/// returns Unix milliseconds.
 pub fn simulate(seed: u64, clock: fn() -> i64) {
     SEED.set(Some(seed));
-    CLOCK.set(Some(clock));
+    crate::clock::simulate(clock);
 }
 
-/// A random number; from the system's generator where nothing is simulated.
+/// A random number, from the seed in a simulation and from the system otherwise.
 pub fn random() -> u64 {
     let Some(seed) = SEED.get() else { return rand::random() };
     // SplitMix64. (G. Steele, D. Lea, C. Flood, Fast splittable pseudorandom number generators, 2014.)
@@ -28,13 +27,13 @@ pub fn random() -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// A random number from 0 up to and without 1.
+/// A random number in `[0, 1)`.
 pub fn fraction() -> f64 {
-    // As many bits as a double keeps.
+    // An `f64` has 53 bits of precision.
     (random() >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// An id that nothing else has.
+/// A random (version 4) uuid.
 pub fn uuid() -> Uuid {
     if SEED.get().is_none() {
         return Uuid::new_v4();
@@ -44,24 +43,17 @@ pub fn uuid() -> Uuid {
         .into_uuid()
 }
 
-/// The time of day.
-pub fn now() -> Timestamp {
-    let simulated = CLOCK.get().and_then(|clock| Timestamp::from_millisecond(clock()).ok());
-    simulated.unwrap_or_else(Timestamp::now)
-}
-
-/// Orders the keys of maps: unknown to whoever chooses them, as with the standard library's, but the same in each run of a
-/// simulation.
+/// A randomly keyed hasher like the standard `RandomState`, but reproducible in a simulation.
 #[derive(Clone, Debug)]
-pub struct Order(u64);
+pub struct SeededState(u64);
 
-impl Default for Order {
+impl Default for SeededState {
     fn default() -> Self {
         Self(random())
     }
 }
 
-impl BuildHasher for Order {
+impl BuildHasher for SeededState {
     type Hasher = DefaultHasher;
 
     fn build_hasher(&self) -> DefaultHasher {
@@ -71,10 +63,10 @@ impl BuildHasher for Order {
     }
 }
 
-/// A map for what decides: what follows from the order of its keys can be repeated.
-pub type HashMap<K, V> = std::collections::HashMap<K, V, Order>;
-/// The same without values.
-pub type HashSet<K> = std::collections::HashSet<K, Order>;
+/// A map whose iteration order is reproducible in a simulation. Use it wherever the order affects decisions.
+pub type HashMap<K, V> = std::collections::HashMap<K, V, SeededState>;
+/// A set whose iteration order is reproducible in a simulation.
+pub type HashSet<K> = std::collections::HashSet<K, SeededState>;
 
 #[cfg(test)]
 mod tests {

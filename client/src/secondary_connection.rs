@@ -13,13 +13,13 @@ const PERIOD: Duration = Duration::from_secs(5);
 
 /// The second connection, if there is one. Clones share it.
 #[derive(Clone)]
-pub struct Witness(watch::Receiver<Option<Bus>>);
+pub struct SecondaryConnection(watch::Receiver<Option<Bus>>);
 
-impl Witness {
+impl SecondaryConnection {
     /// Starts maintaining it for the agent that uses `bus` and the credentials in `file`.
     pub fn start(bus: Bus, file: PathBuf) -> Self {
         let (sender, receiver) = watch::channel(None);
-        tokio::spawn(keep(bus, file, sender));
+        tokio::spawn(maintain(bus, file, sender));
         Self(receiver)
     }
 
@@ -35,7 +35,7 @@ impl Witness {
 
 /// Maintains the connection while other hosts run NATS servers. Does nothing on a host without one, and returns in a
 /// single-host cluster.
-async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
+async fn maintain(bus: Bus, file: PathBuf, sender: watch::Sender<Option<Bus>>) {
     let Some(nats) = bus.nats() else { return };
     let mut known: Option<Vec<String>> = None;
     loop {
@@ -54,13 +54,13 @@ async fn keep(bus: Bus, file: PathBuf, witness: watch::Sender<Option<Bus>>) {
             let credentials = Credentials { servers: servers.clone(), ..credentials };
             if let Ok(new) = tokio::time::timeout(PERIOD, Bus::connect_renewing(&credentials, &file)).await {
                 tracing::debug!(?servers, "opened a secondary connection to another host's NATS server");
-                witness.send_replace(Some(new));
+                sender.send_replace(Some(new));
                 known = Some(servers);
             }
         }
         tokio::select! {
             () = tokio::time::sleep(PERIOD) => {}
-            () = witness.closed() => return,
+            () = sender.closed() => return,
         }
     }
 }

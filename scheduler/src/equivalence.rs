@@ -1,40 +1,40 @@
 //! Pods that look alike to the rules of others, counted together by node: a rule is compared with a few crowds instead of
 //! with every pod.
 
+use crate::object_cache::Namespaces;
 use crate::pod_affinity::PodTerm;
-use crate::surroundings::Namespaces;
-use crate::traits::Traits;
-use kubus_proto::chance::HashMap;
+use crate::pod_attributes::PodAttributes;
+use kubus_proto::rng::HashMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Pods of equal traits.
 #[derive(Clone, Debug)]
-pub struct Crowd {
+pub struct EquivalenceClass {
     /// What they have in common.
-    pub traits: Arc<Traits>,
+    pub traits: Arc<PodAttributes>,
     /// How many are on which node, sorted by the node's position.
     pub on: Vec<(u32, u32)>,
 }
 
 /// All pods that are on known nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Crowds {
-    all: Vec<Crowd>,
-    numbers: HashMap<Arc<Traits>, u32>,
+pub struct EquivalenceClasses {
+    all: Vec<EquivalenceClass>,
+    numbers: HashMap<Arc<PodAttributes>, u32>,
     /// Numbers without a pod, to be given again.
     free: Vec<u32>,
     by_namespace: HashMap<Box<str>, BTreeSet<u32>>,
     /// Those that have rules about others.
-    particular: BTreeSet<u32>,
+    with_affinity: BTreeSet<u32>,
 }
 
-impl Crowds {
+impl EquivalenceClasses {
     /// A pod is on the node at `position`.
-    pub fn add(&mut self, traits: &Arc<Traits>, position: usize) {
+    pub fn add(&mut self, traits: &Arc<PodAttributes>, position: usize) {
         let number = match self.numbers.get(traits) {
             Some(number) => *number,
-            None => self.found(traits),
+            None => self.create_class(traits),
         };
         let (on, position) = (&mut self.all[number as usize].on, position as u32);
         match on.binary_search_by_key(&position, |(at, _)| *at) {
@@ -44,7 +44,7 @@ impl Crowds {
     }
 
     /// A pod is no longer on the node at `position`.
-    pub fn remove(&mut self, traits: &Arc<Traits>, position: usize) {
+    pub fn remove(&mut self, traits: &Arc<PodAttributes>, position: usize) {
         let Some(number) = self.numbers.get(traits).copied() else { return };
         let (on, position) = (&mut self.all[number as usize].on, position as u32);
         let Ok(at) = on.binary_search_by_key(&position, |(at, _)| *at) else { return };
@@ -53,22 +53,22 @@ impl Crowds {
             on.remove(at);
         }
         if on.is_empty() {
-            self.dissolve(number);
+            self.remove_class(number);
         }
     }
 
     /// Every crowd in `namespace`.
-    pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Crowd> {
+    pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &EquivalenceClass> {
         self.by_namespace.get(namespace).into_iter().flatten().map(|number| &self.all[*number as usize])
     }
 
     /// Every crowd whose pods have rules about others.
-    pub fn particular(&self) -> impl Iterator<Item = &Crowd> {
-        self.particular.iter().map(|number| &self.all[*number as usize])
+    pub fn with_affinity(&self) -> impl Iterator<Item = &EquivalenceClass> {
+        self.with_affinity.iter().map(|number| &self.all[*number as usize])
     }
 
     /// Every crowd that `term` could choose, by its namespace.
-    pub fn in_reach<'a>(&'a self, term: &'a PodTerm) -> Box<dyn Iterator<Item = &'a Crowd> + 'a> {
+    pub fn in_reach<'a>(&'a self, term: &'a PodTerm) -> Box<dyn Iterator<Item = &'a EquivalenceClass> + 'a> {
         match term.named_namespaces() {
             Some(names) => Box::new(names.iter().flat_map(|name| self.in_namespace(name))),
             None => Box::new(self.by_namespace.values().flatten().map(|number| &self.all[*number as usize])),
@@ -80,34 +80,34 @@ impl Crowds {
         &'a self,
         term: &'a PodTerm,
         namespaces: &'a Namespaces,
-    ) -> impl Iterator<Item = &'a Crowd> + 'a {
-        self.in_reach(term).filter(|crowd| term.matches(&crowd.traits, namespaces))
+    ) -> impl Iterator<Item = &'a EquivalenceClass> + 'a {
+        self.in_reach(term).filter(|class| term.matches(&class.traits, namespaces))
     }
 
-    fn found(&mut self, traits: &Arc<Traits>) -> u32 {
-        let crowd = Crowd { traits: traits.clone(), on: Vec::new() };
+    fn create_class(&mut self, traits: &Arc<PodAttributes>) -> u32 {
+        let class = EquivalenceClass { traits: traits.clone(), on: Vec::new() };
         let number = match self.free.pop() {
             Some(number) => {
-                self.all[number as usize] = crowd;
+                self.all[number as usize] = class;
                 number
             }
             None => {
-                self.all.push(crowd);
+                self.all.push(class);
                 self.all.len() as u32 - 1
             }
         };
         self.numbers.insert(traits.clone(), number);
         self.by_namespace.entry(traits.namespace.clone()).or_default().insert(number);
         if !traits.affinity.is_empty() {
-            self.particular.insert(number);
+            self.with_affinity.insert(number);
         }
         number
     }
 
-    fn dissolve(&mut self, number: u32) {
+    fn remove_class(&mut self, number: u32) {
         let traits = self.all[number as usize].traits.clone();
         self.numbers.remove(&traits);
-        self.particular.remove(&number);
+        self.with_affinity.remove(&number);
         if let Some(numbers) = self.by_namespace.get_mut(&traits.namespace) {
             numbers.remove(&number);
             if numbers.is_empty() {
@@ -127,18 +127,18 @@ mod tests {
     #[test]
     fn like_pods_are_one_crowd_for_as_long_as_there_is_one() {
         let web = |name: &str| pod(name).labels(json!({"app": "web"})).info().traits;
-        let mut crowds = Crowds::default();
-        crowds.add(&web("a"), 3);
-        crowds.add(&web("b"), 1);
-        crowds.add(&web("c"), 3);
-        crowds.add(&pod("x").info().traits, 1);
-        let on: Vec<_> = crowds.in_namespace("default").map(|crowd| crowd.on.clone()).collect();
+        let mut pod_classes = EquivalenceClasses::default();
+        pod_classes.add(&web("a"), 3);
+        pod_classes.add(&web("b"), 1);
+        pod_classes.add(&web("c"), 3);
+        pod_classes.add(&pod("x").info().traits, 1);
+        let on: Vec<_> = pod_classes.in_namespace("default").map(|class| class.on.clone()).collect();
         assert_eq!(on, [vec![(1, 1), (3, 2)], vec![(1, 1)]]);
         for position in [3, 3, 1] {
-            crowds.remove(&web("a"), position);
+            pod_classes.remove(&web("a"), position);
         }
-        assert_eq!(crowds.in_namespace("default").count(), 1);
-        crowds.remove(&pod("x").info().traits, 1);
-        assert_eq!(crowds.in_namespace("default").count() + crowds.numbers.len(), 0);
+        assert_eq!(pod_classes.in_namespace("default").count(), 1);
+        pod_classes.remove(&pod("x").info().traits, 1);
+        assert_eq!(pod_classes.in_namespace("default").count() + pod_classes.numbers.len(), 0);
     }
 }

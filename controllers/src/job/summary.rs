@@ -1,14 +1,14 @@
 //! What the pods of a job add up to, and what the status must note of them.
 
-use super::ending::Ending;
 use super::failure_policy::{self, Verdict};
 use super::indexes::{self, Indexes};
+use super::outcome::JobOutcome;
 use super::tracking;
-use crate::ledger::InFlight;
+use crate::expectations::InFlight;
 use crate::{object, pods};
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::chance::HashSet;
+use kubus_proto::rng::HashSet;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failur
 const UNCOUNTED_LIMIT: i32 = 500;
 
 /// The pods of a job, sorted by what they mean.
-pub struct Tally {
+pub struct PodSummary {
     /// All of them.
     pub pods: Vec<Arc<Pod>>,
     /// Those that run or are about to.
@@ -86,7 +86,7 @@ fn has_failed(pod: &Pod, spec: &JobSpec) -> bool {
     }
 }
 
-impl Tally {
+impl PodSummary {
     /// Adds up. Pods whose finalizer is just being removed are on record already.
     pub fn of(job: &Job, spec: &JobSpec, pods: &[Arc<Pod>], in_flight: &InFlight) -> Self {
         let status = settle(job.status.clone().unwrap_or_default(), pods);
@@ -96,7 +96,7 @@ impl Tally {
         let completions = spec.completions.unwrap_or(0);
         let parse = |text: &Option<String>| Indexes::parse(text.as_deref().unwrap_or_default(), completions);
         let going = |p: &Arc<Pod>| in_flight.deleted.contains(object::uid(&p.metadata));
-        let mut tally = Self {
+        let mut summary = Self {
             active: pods.iter().filter(|p| pods::is_active(p) && !going(p)).cloned().collect(),
             terminating: pods
                 .iter()
@@ -114,18 +114,18 @@ impl Tally {
         };
         for pod in pods.iter().filter(|p| tracking::is_tracked(p)) {
             if in_flight.changed.contains(&object::Key::of(&pod.metadata)) {
-                tally.untracking.push(pod.clone());
+                summary.untracking.push(pod.clone());
             } else if recorded.contains(object::uid(&pod.metadata)) {
-                tally.ended.push((pod.clone(), End::Recorded));
+                summary.ended.push((pod.clone(), End::Recorded));
             } else {
-                tally.take(pod, spec);
+                summary.take(pod, spec);
             }
         }
         if indexes::is_indexed(spec) {
-            tally.succeeded = tally.succeeded_indexes.count();
-            tally.choose_last_failed(spec);
+            summary.succeeded = summary.succeeded_indexes.count();
+            summary.choose_last_failed(spec);
         }
-        tally
+        summary
     }
 
     fn take(&mut self, pod: &Arc<Pod>, spec: &JobSpec) {
@@ -188,11 +188,11 @@ impl Tally {
     }
 
     /// Puts the ends of pods on record. When the job ends or is deleted no pod is kept for its sake.
-    pub fn record(&self, spec: &JobSpec, ending: Option<&Ending>, deleting: bool) -> Record {
+    pub fn record(&self, spec: &JobSpec, outcome: Option<&JobOutcome>, deleting: bool) -> Record {
         let mut status = self.status.clone();
         let mut uncounted = status.uncounted_terminated_pods.take().unwrap_or_default();
         let mut untrack = Vec::new();
-        let is_over = ending.is_some() || deleting;
+        let is_over = outcome.is_some() || deleting;
         for (pod, end) in &self.ended {
             let uid = object::uid(&pod.metadata);
             let waits = |last: &Arc<Pod>| object::uid(&last.metadata) == uid;
@@ -204,7 +204,7 @@ impl Tally {
                 continue;
             }
             // Pods that a successful job no longer needs have not failed.
-            let is_dismissed = ending.is_some_and(|e| e.is_success) && pods::phase(pod) != "Failed";
+            let is_dismissed = outcome.is_some_and(|e| e.is_success) && pods::phase(pod) != "Failed";
             match end {
                 End::Succeeded if !indexes::is_indexed(spec) => note(&mut uncounted.succeeded, uid),
                 End::Failed if !is_dismissed => note(&mut uncounted.failed, uid),
@@ -221,7 +221,7 @@ impl Tally {
                     && (deleting || object::is_deleting(&p.metadata))
             };
             for pod in self.pods.iter().filter(is_leaving) {
-                if ending.is_some_and(|e| !e.is_success) && indexes::counts(pod, spec) {
+                if outcome.is_some_and(|e| !e.is_success) && indexes::counts(pod, spec) {
                     note(&mut uncounted.failed, object::uid(&pod.metadata));
                 }
                 untrack.push(pod.clone());

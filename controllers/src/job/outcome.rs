@@ -4,7 +4,7 @@
 use super::failure_policy::{self, Verdict};
 use super::indexes::{self, Indexes};
 use super::status;
-use super::tally::Tally;
+use super::summary::PodSummary;
 use crate::plan::{EventDraft, Severity};
 use crate::pods;
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Why a job is over.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct JobOutcome {
     /// Whether it did what it should.
     pub is_success: bool,
     /// CamelCase word.
@@ -23,7 +23,7 @@ pub struct Ending {
     pub message: String,
 }
 
-impl Ending {
+impl JobOutcome {
     fn new(is_success: bool, reason: &str, message: impl Into<String>) -> Self {
         Self { is_success, reason: reason.to_owned(), message: message.into() }
     }
@@ -44,10 +44,10 @@ impl Ending {
     }
 
     /// Whether the job must end before its work is done.
-    pub fn decide(now: Timestamp, job: &Job, spec: &JobSpec, tally: &Tally) -> Option<Self> {
+    pub fn decide(now: Timestamp, job: &Job, spec: &JobSpec, summary: &PodSummary) -> Option<Self> {
         let failed = |reason, message: &str| Some(Self::new(false, reason, message));
         if spec.pod_failure_policy.is_some() {
-            let verdicts = tally.failures().map(|pod| failure_policy::judge(spec, pod));
+            let verdicts = summary.failures().map(|pod| failure_policy::judge(spec, pod));
             for verdict in verdicts {
                 if let Verdict::FailJob(message) = verdict {
                     return failed("PodFailurePolicy", &message);
@@ -55,7 +55,7 @@ impl Ending {
             }
         }
         let limit = spec.backoff_limit.unwrap_or(i32::MAX);
-        if tally.failed > limit || restarts_exceed(spec, limit, &tally.active) {
+        if summary.failed > limit || restarts_exceed(spec, limit, &summary.active) {
             return failed("BackoffLimitExceeded", "Job has reached the specified backoff limit");
         }
         if deadline(now, spec, &job.status.clone().unwrap_or_default()) == Some(Duration::ZERO) {
@@ -64,7 +64,7 @@ impl Ending {
         if !indexes::is_indexed(spec) {
             return None;
         }
-        let (given_up, done) = (tally.failed_indexes.count(), tally.succeeded_indexes.count());
+        let (given_up, done) = (summary.failed_indexes.count(), summary.succeeded_indexes.count());
         if spec.max_failed_indexes.is_some_and(|most| given_up > most) {
             return failed(
                 "MaxFailedIndexesExceeded",
@@ -74,14 +74,14 @@ impl Ending {
         if given_up > 0 && given_up + done >= spec.completions.unwrap_or(0) {
             return failed("FailedIndexes", "Job has failed indexes");
         }
-        satisfied_rule(spec, &tally.succeeded_indexes)
+        satisfied_rule(spec, &summary.succeeded_indexes)
             .map(|rule| Self::new(true, "SuccessPolicy", format!("Matched rules at index {rule}")))
     }
 
     /// What is said when the job is over.
     pub fn event(&self, job: &Job) -> EventDraft {
         if self.is_success {
-            return super::say(job, Severity::Normal, "Completed", "Job completed");
+            return super::new_event(job, Severity::Normal, "Completed", "Job completed");
         }
         // Events have fixed reasons; these are all that a job can fail for.
         let reasons = [
@@ -92,7 +92,7 @@ impl Ending {
             "FailedIndexes",
         ];
         let reason = reasons.into_iter().find(|r| *r == self.reason).unwrap_or("Failed");
-        super::say(job, Severity::Warning, reason, self.message.clone())
+        super::new_event(job, Severity::Warning, reason, self.message.clone())
     }
 }
 

@@ -3,18 +3,18 @@
 
 use crate::object::Key;
 use k8s_openapi::api::autoscaling::v2::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior};
-use kubus_proto::chance::HashMap;
+use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// Longest time that a behaviour can look back.
-const MEMORY: Duration = Duration::from_secs(3_600);
+const HISTORY: Duration = Duration::from_secs(3_600);
 /// How long the highest wish stands before there are fewer pods, where nothing is said.
-const CALM: i32 = 300;
+const SCALE_DOWN_WINDOW_SECONDS: i32 = 300;
 
 /// One look at the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Look {
+pub struct Recommendation {
     /// When, monotonic.
     pub at: Duration,
     /// What the metrics asked for.
@@ -27,18 +27,18 @@ pub struct Look {
 
 /// What all autoscalers have wanted within the last hour, by their uids.
 #[derive(Debug, Default)]
-pub struct Looks(Mutex<HashMap<(Key, String), Vec<Look>>>);
+pub struct Recommendations(Mutex<HashMap<(Key, String), Vec<Recommendation>>>);
 
-impl Looks {
+impl Recommendations {
     /// What one autoscaler remembers. The first time it remembers `current`, so that a new leader does not act at once on
     /// what it has not seen going on.
-    pub fn of(&self, key: &Key, uid: &str, now: Duration, current: i32) -> Vec<Look> {
+    pub fn of(&self, key: &Key, uid: &str, now: Duration, current: i32) -> Vec<Recommendation> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let looks = all.entry((key.clone(), uid.to_owned())).or_default();
-        if looks.is_empty() {
-            looks.push(Look { at: now, wanted: current, before: current, replicas: current });
+        let history = all.entry((key.clone(), uid.to_owned())).or_default();
+        if history.is_empty() {
+            history.push(Recommendation { at: now, wanted: current, before: current, replicas: current });
         }
-        looks.clone()
+        history.clone()
     }
 
     /// Forgets everything: another replica has led meanwhile.
@@ -49,22 +49,22 @@ impl Looks {
     /// When an autoscaler has last looked.
     pub fn last(&self, key: &Key, uid: &str) -> Option<Duration> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(&(key.clone(), uid.to_owned())).and_then(|looks| looks.last()).map(|look| look.at)
+        all.get(&(key.clone(), uid.to_owned())).and_then(|history| history.last()).map(|entry| entry.at)
     }
 
     /// Remembers a look, and forgets what nobody can ask for any more.
-    pub fn note(&self, key: &Key, uid: &str, look: Look) {
+    pub fn note(&self, key: &Key, uid: &str, entry: Recommendation) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, looks| looks.last().is_some_and(|last| last.at + MEMORY > look.at));
-        let looks = all.entry((key.clone(), uid.to_owned())).or_default();
-        looks.retain(|old| old.at + MEMORY > look.at);
-        looks.push(look);
+        all.retain(|_, history| history.last().is_some_and(|last| last.at + HISTORY > entry.at));
+        let history = all.entry((key.clone(), uid.to_owned())).or_default();
+        history.retain(|old| old.at + HISTORY > entry.at);
+        history.push(entry);
     }
 
     /// The last change was refused: it does not count.
     pub fn take_back(&self, key: &Key, uid: &str) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(last) = all.get_mut(&(key.clone(), uid.to_owned())).and_then(|looks| looks.last_mut()) {
+        if let Some(last) = all.get_mut(&(key.clone(), uid.to_owned())).and_then(|history| history.last_mut()) {
             last.replicas = last.before;
         }
     }
@@ -76,7 +76,7 @@ pub type Why = (&'static str, &'static str);
 /// The size after the wishes of the last time: no fewer pods than were wanted lately, no more than were wanted all the time.
 pub fn stabilize(
     now: Duration,
-    looks: &[Look],
+    history: &[Recommendation],
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
     (current, wanted): (i32, i32),
 ) -> (i32, Why) {
@@ -85,9 +85,10 @@ pub fn stabilize(
         Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
     };
     let (up, down) = rules(behavior);
-    let within = |window: Duration| looks.iter().filter(move |look| look.at + window > now).map(|look| look.wanted);
+    let within =
+        |window: Duration| history.iter().filter(move |entry| entry.at + window > now).map(|entry| entry.wanted);
     let least = within(window(up, 0)).fold(wanted, i32::min);
-    let most = within(window(down, CALM)).fold(wanted, i32::max);
+    let most = within(window(down, SCALE_DOWN_WINDOW_SECONDS)).fold(wanted, i32::max);
     let size = current.max(least).min(most);
     let why = match size.cmp(&wanted) {
         std::cmp::Ordering::Equal => ("ReadyForNewScale", "recommended size matches current size"),
@@ -110,35 +111,35 @@ fn rules(behavior: Option<&HorizontalPodAutoscalerBehavior>) -> (Option<&HPAScal
 /// The size within the bounds and the pace of the policies; the second part says whether it was held back, and by what.
 pub fn limit(
     now: Duration,
-    looks: &[Look],
+    history: &[Recommendation],
     behavior: Option<&HorizontalPodAutoscalerBehavior>,
     (current, wanted): (i32, i32),
     (least, most): (i32, i32),
 ) -> (i32, bool, Why) {
     let (up, down) = rules(behavior);
     if wanted > current {
-        let pace = match behavior {
+        let rate_limit = match behavior {
             // What is done where nothing is said is older than policies: double, or four to begin with, at each look.
             None => current.saturating_mul(2).max(4),
-            Some(_) => reach(now, looks, up, current, true).max(current),
+            Some(_) => reach(now, history, up, current, true).max(current),
         };
-        if wanted > pace.min(most) {
-            let why = if pace < most {
+        if wanted > rate_limit.min(most) {
+            let why = if rate_limit < most {
                 ("ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
             } else {
                 ("TooManyReplicas", "the desired replica count is more than the maximum replica count")
             };
-            return (pace.min(most), true, why);
+            return (rate_limit.min(most), true, why);
         }
     } else if wanted < current {
-        let pace = reach(now, looks, down, current, false).min(current);
-        if wanted < pace.max(least) {
-            let why = if pace > least {
+        let rate_limit = reach(now, history, down, current, false).min(current);
+        if wanted < rate_limit.max(least) {
+            let why = if rate_limit > least {
                 ("ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
             } else {
                 ("TooFewReplicas", "the desired replica count is less than the minimum replica count")
             };
-            return (pace.max(least), true, why);
+            return (rate_limit.max(least), true, why);
         }
     }
     let bounded = wanted.clamp(least, most);
@@ -157,7 +158,7 @@ pub fn limit(
 
 /// The farthest size that the policies of a direction allow now. Each counts from how many pods there would be without
 /// what the autoscaler has done in its period: what others have done meanwhile is none of its steps.
-fn reach(now: Duration, looks: &[Look], rules: Option<&HPAScalingRules>, current: i32, is_up: bool) -> i32 {
+fn reach(now: Duration, history: &[Recommendation], rules: Option<&HPAScalingRules>, current: i32, is_up: bool) -> i32 {
     let policy = |kind: &str, value| HPAScalingPolicy { type_: kind.to_owned(), value, period_seconds: 15 };
     let default = if is_up { vec![policy("Pods", 4), policy("Percent", 100)] } else { vec![policy("Percent", 100)] };
     let select = rules.and_then(|rules| rules.select_policy.as_deref()).unwrap_or("Max");
@@ -167,8 +168,8 @@ fn reach(now: Duration, looks: &[Look], rules: Option<&HPAScalingRules>, current
     let policies = rules.and_then(|rules| rules.policies.clone()).filter(|all| !all.is_empty()).unwrap_or(default);
     let size = |policy: &HPAScalingPolicy| {
         let period = Duration::from_secs(u64::try_from(policy.period_seconds).unwrap_or(0));
-        let recent = looks.iter().filter(|look| look.at + period > now);
-        let own: i64 = recent.map(|look| i64::from(look.replicas) - i64::from(look.before)).sum();
+        let recent = history.iter().filter(|entry| entry.at + period > now);
+        let own: i64 = recent.map(|entry| i64::from(entry.replicas) - i64::from(entry.before)).sum();
         let start = i64::from(current) - own;
         let value = i64::from(policy.value);
         let size = match (policy.type_.as_str(), is_up) {

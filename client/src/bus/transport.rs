@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 pub type Subscription = BoxStream<'static, Message>;
 
 /// Delivers messages, which may be lost, duplicated or delayed.
-pub trait Medium: Send + Sync + 'static {
+pub trait Transport: Send + Sync + 'static {
     /// Publishes a message, with an optional subject for replies.
     fn publish(&self, subject: Subject, reply: Option<Subject>, payload: Bytes) -> BoxFuture<'_, Result<(), String>>;
 
@@ -27,7 +27,7 @@ pub trait Medium: Send + Sync + 'static {
     fn max_payload(&self) -> usize;
 }
 
-impl Medium for async_nats::Client {
+impl Transport for async_nats::Client {
     fn publish(&self, subject: Subject, reply: Option<Subject>, payload: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let published = match reply {

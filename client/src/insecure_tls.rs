@@ -17,7 +17,7 @@ const HANDSHAKE_MS: u64 = 10_000;
 
 static CONNECTOR: LazyLock<Option<TlsConnector>> = LazyLock::new(|| {
     let provider = Arc::new(ring::default_provider());
-    let verifier = Arc::new(Anyone { provider: provider.clone() });
+    let verifier = Arc::new(InsecureVerifier { provider: provider.clone() });
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .ok()?
@@ -37,12 +37,12 @@ pub async fn connect<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> io::Re
 
 /// Accepts any server certificate. Handshake signatures are still verified.
 #[derive(Debug)]
-pub struct Anyone {
+pub struct InsecureVerifier {
     /// Supplies the signature verification algorithms.
     pub provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for InsecureVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

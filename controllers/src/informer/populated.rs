@@ -9,12 +9,12 @@ const TEXT: &str = "text";
 const TIME: &str = "1970-01-01T00:01:40Z";
 
 /// An object with something in every field.
-pub fn filled<K: DeserializeOwned>() -> K {
-    K::deserialize(Filled).expect("a Kubernetes type")
+pub fn populated<K: DeserializeOwned>() -> K {
+    K::deserialize(Populated).expect("a Kubernetes type")
 }
 
 /// Gives every type what it asks for.
-struct Filled;
+struct Populated;
 
 macro_rules! leaf {
     ($($method:ident $visit:ident $value:expr;)*) => {$(
@@ -24,7 +24,7 @@ macro_rules! leaf {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Filled {
+impl<'de> Deserializer<'de> for Populated {
     type Error = Error;
 
     leaf! {
@@ -35,7 +35,7 @@ impl<'de> Deserializer<'de> for Filled {
         deserialize_f64 visit_f64 0.5;
         deserialize_str visit_str TEXT;
         deserialize_string visit_str TEXT;
-        deserialize_option visit_some Filled;
+        deserialize_option visit_some Populated;
         deserialize_seq visit_seq Once(false);
         deserialize_map visit_map Once(false);
     }
@@ -43,7 +43,7 @@ impl<'de> Deserializer<'de> for Filled {
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
         match name {
             "Time" | "MicroTime" => visitor.visit_newtype_struct(StrDeserializer::new(TIME)),
-            _ => visitor.visit_newtype_struct(Filled),
+            _ => visitor.visit_newtype_struct(Populated),
         }
     }
 
@@ -69,7 +69,7 @@ impl<'de> SeqAccess<'de> for Once {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        if std::mem::replace(&mut self.0, true) { Ok(None) } else { seed.deserialize(Filled).map(Some) }
+        if std::mem::replace(&mut self.0, true) { Ok(None) } else { seed.deserialize(Populated).map(Some) }
     }
 }
 
@@ -84,7 +84,7 @@ impl<'de> MapAccess<'de> for Once {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(Filled)
+        seed.deserialize(Populated)
     }
 }
 
@@ -104,6 +104,6 @@ impl<'de> MapAccess<'de> for Fields {
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         self.0 = self.0.get(1..).unwrap_or_default();
-        seed.deserialize(Filled)
+        seed.deserialize(Populated)
     }
 }

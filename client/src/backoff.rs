@@ -1,0 +1,50 @@
+//! The backoff before a failed watch is restarted.
+
+use kube::runtime::utils::Backoff;
+use kubus_proto::rng;
+use std::time::Duration;
+
+/// The first delay; it doubles.
+const FIRST_DELAY: Duration = Duration::from_millis(100);
+/// The maximum delay.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+
+/// Exponential backoff with jitter and no retry limit.
+pub struct WatchBackoff {
+    next: Duration,
+}
+
+impl Default for WatchBackoff {
+    fn default() -> Self {
+        Self { next: FIRST_DELAY }
+    }
+}
+
+impl Iterator for WatchBackoff {
+    type Item = Duration;
+    fn next(&mut self) -> Option<Duration> {
+        let delay = self.next;
+        self.next = (delay * 2).min(MAX_DELAY);
+        Some(delay.mul_f64(0.5 + 0.5 * rng::fraction()))
+    }
+}
+
+impl Backoff for WatchBackoff {
+    fn reset(&mut self) {
+        *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_grow_to_a_bound_and_start_over() {
+        let mut backoff = WatchBackoff::default();
+        assert!(backoff.by_ref().take(20).all(|delay| delay <= MAX_DELAY));
+        assert!(backoff.next().is_some_and(|delay| delay >= MAX_DELAY / 2));
+        backoff.reset();
+        assert!(backoff.next().is_some_and(|delay| delay <= FIRST_DELAY));
+    }
+}

@@ -1,0 +1,83 @@
+//! Paths of release 0.1.0 that were moved or renamed.
+#![allow(missing_docs)]
+
+use crate::identity::Role;
+use crate::{Bus, Credentials};
+use kubus_proto::request::FencingToken;
+use std::time::Duration;
+
+pub mod root {
+    pub mod anyone {
+        pub use crate::insecure_tls::{InsecureVerifier as Anyone, connect};
+    }
+
+    pub mod page {
+        pub use crate::download::{DownloadError as PageError, read};
+    }
+
+    pub mod touch {
+        pub use crate::invalidation::subscribe;
+    }
+
+    pub mod waits {
+        pub use crate::backoff::WatchBackoff as Waits;
+    }
+
+    pub mod witness {
+        pub use crate::secondary_connection::SecondaryConnection as Witness;
+    }
+}
+
+pub mod bus {
+    pub mod medium {
+        pub use crate::bus::transport::{Subscription, Transport as Medium};
+    }
+}
+
+pub mod bus_token {
+    pub use crate::bus_token::OperatorKeys as Authority;
+}
+
+pub mod heartbeat {
+    pub use crate::heartbeat::disconnects as ends;
+}
+
+pub mod metrics {
+    pub use crate::metrics::{InFlight as InWork, spawn_server as tell};
+}
+
+pub mod watch {
+    pub use crate::watch::Requester as Asker;
+}
+
+impl Bus {
+    #[doc(hidden)]
+    pub async fn connect_patiently(credentials: &Credentials) -> Self {
+        Self::connect_retrying(credentials).await
+    }
+
+    #[doc(hidden)]
+    pub fn while_holding(&self, holding: FencingToken) -> Self {
+        self.with_fencing_token(holding)
+    }
+}
+
+impl crate::bus_token::OperatorKeys {
+    #[doc(hidden)]
+    pub fn vouch(
+        &self,
+        name: &str,
+        role: &Role,
+        public_key: &str,
+        life: Option<Duration>,
+    ) -> Result<String, nkeys::error::Error> {
+        self.issue_token(name, role, public_key, life)
+    }
+}
+
+impl crate::election::Election {
+    #[doc(hidden)]
+    pub fn holding(&self) -> FencingToken {
+        self.fencing_token()
+    }
+}

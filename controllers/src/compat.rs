@@ -1,0 +1,90 @@
+//! Paths of release 0.1.0 that were moved or renamed.
+#![allow(missing_docs)]
+
+use crate::api::ApiServer;
+use crate::expectations::Owner;
+use crate::object::Key;
+use crate::plan::{Action, EventDraft, Severity};
+use futures::Stream;
+use kubus_proto::KindRow;
+use kubus_proto::heartbeat::Heartbeat;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub mod root {
+    pub mod ledger {
+        pub use crate::expectations::{Expectations as Ledger, TIMEOUT as PATIENCE, UNCERTAIN_TIMEOUT as DOUBT, *};
+    }
+
+    pub mod node_ranges {
+        pub use crate::node_ipam::{PodCidrs as PodRanges, *};
+    }
+}
+
+pub mod autoscaler {
+    pub mod pace {
+        pub use crate::autoscaler::behavior::{Recommendation as Look, Recommendations as Looks, *};
+    }
+}
+
+pub mod custom {
+    pub use crate::informer::custom::{CustomResource as CustomKind, CustomResources as CustomKinds};
+}
+
+pub mod daemon_set {
+    pub mod sites {
+        pub use crate::daemon_set::node_pods::{NodePods as Site, PodCriteria as Standard, gather};
+    }
+}
+
+impl crate::expectations::Expectations {
+    #[doc(hidden)]
+    pub fn doubt(&mut self, owner: &Owner, row: &KindRow, key: &Key, now: Duration) {
+        self.mark_uncertain(owner, row, key, now);
+    }
+
+    #[doc(hidden)]
+    pub fn doubt_all(&mut self, now: Duration) {
+        self.mark_all_uncertain(now);
+    }
+}
+
+impl<A: ApiServer> crate::executor::Executor<A> {
+    #[doc(hidden)]
+    pub fn doubt_expectations(&self) {
+        self.mark_writes_uncertain();
+    }
+}
+
+impl crate::node_lifecycle::heartbeats::Heartbeats {
+    #[doc(hidden)]
+    pub fn hear(&self, heartbeat: Heartbeat, now: Duration) -> bool {
+        self.record(heartbeat, now)
+    }
+}
+
+impl crate::plan::Plan {
+    #[doc(hidden)]
+    pub fn act_and_say(&mut self, action: Action, then: EventDraft) {
+        self.act_with_event(action, then);
+    }
+}
+
+impl crate::pod_steps::PodOwner<'_> {
+    #[doc(hidden)]
+    pub fn say(&self, severity: Severity, reason: &'static str, message: impl Into<String>) -> EventDraft {
+        self.new_event(severity, reason, message)
+    }
+}
+
+impl<A: ApiServer> crate::run::Runtime<A> {
+    #[doc(hidden)]
+    pub async fn hear(self: Arc<Self>, heartbeats: impl Stream<Item = Heartbeat> + Unpin) {
+        self.receive_heartbeats(heartbeats).await;
+    }
+
+    #[doc(hidden)]
+    pub async fn hear_ends(self: Arc<Self>, ends: impl Stream<Item = String> + Unpin) {
+        self.receive_disconnects(ends).await;
+    }
+}
