@@ -13,6 +13,7 @@ pub mod credentials;
 pub mod download;
 pub mod election;
 pub mod etag;
+pub mod events;
 pub mod heartbeat;
 pub mod host;
 pub mod identity;

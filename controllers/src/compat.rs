@@ -37,6 +37,32 @@ pub mod daemon_set {
     }
 }
 
+pub mod recorder {
+    use crate::plan::{Action, EventDraft};
+    use crate::recorder::{EventKey, LIMITS, action};
+    use kubus_client::events::{self, Series};
+
+    pub struct Correlator(events::Correlator<EventKey>);
+
+    impl Default for Correlator {
+        fn default() -> Self {
+            Self(events::Correlator::new(LIMITS))
+        }
+    }
+
+    impl Correlator {
+        pub fn decide(&mut self, now: jiff::Timestamp, draft: &EventDraft) -> Action {
+            // `LIMITS` has no rate limit, so there always is a series.
+            let series = self.0.observe(&EventKey::of(draft), &draft.name, now);
+            action(draft, &series.unwrap_or_else(|| Series::new(&draft.name, now)))
+        }
+
+        pub fn forget(&mut self, draft: &EventDraft) {
+            self.0.forget(&EventKey::of(draft));
+        }
+    }
+}
+
 impl crate::expectations::Expectations {
     #[doc(hidden)]
     pub fn doubt(&mut self, owner: &Owner, row: &KindRow, key: &Key, now: Duration) {

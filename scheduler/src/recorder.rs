@@ -1,38 +1,31 @@
-//! Events about pods, a repeated one counted instead of made anew:
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
+//! Builds the scheduler's events. [`kubus_client::events`] aggregates and rate-limits repeated failures.
 
 use crate::pod::PodInfo;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kubus_proto::rng::HashMap;
-use std::collections::VecDeque;
+use kubus_client::events::{Correlator, Limits, RateLimit, SERIES_WINDOW_SECONDS, Series};
 use std::sync::Arc;
 
-/// How many series are remembered; an event of a forgotten one begins a new series.
-const SERIES_LIMIT: usize = 4_096;
-/// How long after its last event a series goes on, in seconds.
-const SERIES_SECONDS: i64 = 600;
-
-/// How often a series is written in quick succession; further repeats are only counted.
-const WRITE_BURST: u32 = 25;
-/// After how long one more repeat is written, in seconds.
-const WRITE_REFILL_SECONDS: i64 = 300;
+/// A pod can stay unschedulable indefinitely, so its events get client-go's default rate limit.
+const LIMITS: Limits = Limits {
+    window_seconds: Some(SERIES_WINDOW_SECONDS),
+    rate_limit: Some(RateLimit { burst: 25, refill_seconds: 300 }),
+};
 
 /// What happened to a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// It was bound.
     Scheduled,
-    /// It could not be.
+    /// It could not be scheduled or bound.
     FailedScheduling,
-    /// It is evicted for another.
+    /// It was preempted.
     Preempted,
 }
 
 impl EventKind {
-    /// Reason, type and action, as kube-scheduler has them.
-    fn words(self) -> (&'static str, &'static str, &'static str) {
+    /// The reason, type and action, as in kube-scheduler.
+    fn fields(self) -> (&'static str, &'static str, &'static str) {
         match self {
             EventKind::Scheduled => ("Scheduled", "Normal", "Binding"),
             EventKind::FailedScheduling => ("FailedScheduling", "Warning", "Scheduling"),
@@ -46,119 +39,49 @@ impl EventKind {
 pub struct EventWrite {
     /// The whole event.
     pub event: Event,
-    /// Whether it was written before with a lower count.
+    /// Whether the Event object should already exist with a lower count.
     pub repeated: bool,
 }
 
-#[derive(Debug)]
-struct Series {
-    name: String,
-    count: i32,
-    first: Timestamp,
-    last: Timestamp,
-    /// How many repeats may be written now.
-    credit: u32,
-    /// When credit was last given.
-    credited: Timestamp,
-}
-
-impl Series {
-    fn repeat(&mut self, now: Timestamp) {
-        self.count = self.count.saturating_add(1);
-        self.last = now;
-        while self.credit < WRITE_BURST && now.as_second() - self.credited.as_second() >= WRITE_REFILL_SECONDS {
-            self.credit += 1;
-            self.credited += jiff::SignedDuration::from_secs(WRITE_REFILL_SECONDS);
-        }
-        if self.credit == WRITE_BURST {
-            self.credited = now;
-        }
-    }
-
-    fn spend(&mut self) -> bool {
-        let may_write = self.credit > 0;
-        self.credit = self.credit.saturating_sub(1);
-        may_write
-    }
-}
-
-type SeriesKey = (Arc<str>, String);
-
-/// Remembers what was said of refused pods.
+/// Turns scheduling results into events.
 #[derive(Debug)]
 pub struct Recorder {
     instance: String,
-    series: HashMap<SeriesKey, Series>,
-    order: VecDeque<SeriesKey>,
+    /// FailedScheduling events by pod uid and message. The other kinds occur once per pod.
+    correlator: Correlator<(Arc<str>, String)>,
 }
 
 impl Recorder {
-    /// For the replica named `instance`.
+    /// Creates a recorder for the replica named `instance`.
     pub fn new(instance: &str) -> Self {
-        Self { instance: instance.to_owned(), series: HashMap::default(), order: VecDeque::new() }
+        Self { instance: instance.to_owned(), correlator: Correlator::new(LIMITS) }
     }
 
-    /// The event to write about `pod`; `None` where the same was said too often of late.
+    /// Returns the event to write about `pod`, or `None` if it is rate-limited.
     pub fn record(&mut self, pod: &PodInfo, kind: EventKind, message: String, now: Timestamp) -> Option<EventWrite> {
-        let fresh = || Series {
-            name: format!("{}.{:x}", pod.name, now.as_nanosecond()),
-            count: 1,
-            first: now,
-            last: now,
-            credit: WRITE_BURST,
-            credited: now,
+        let series = match kind {
+            EventKind::FailedScheduling => {
+                self.correlator.observe(&(pod.uid.clone(), message.clone()), &pod.name, now)?
+            }
+            EventKind::Scheduled | EventKind::Preempted => Series::new(&pod.name, now),
         };
-        if kind != EventKind::FailedScheduling {
-            return Some(EventWrite { event: self.event(pod, kind, message, &fresh()), repeated: false });
-        }
-        let key = (pod.uid.clone(), message.clone());
-        if let Some(series) = self.series.get_mut(&key) {
-            let goes_on = now.as_second() - series.last.as_second() <= SERIES_SECONDS;
-            if goes_on {
-                series.repeat(now);
-            } else {
-                *series = fresh();
-            }
-        } else {
-            if self.order.len() >= SERIES_LIMIT
-                && let Some(oldest) = self.order.pop_front()
-            {
-                self.series.remove(&oldest);
-            }
-            self.order.push_back(key.clone());
-            self.series.insert(key.clone(), fresh());
-        }
-        let may_write = self.series.get_mut(&key).is_some_and(Series::spend);
-        let series = self.series.get(&key).filter(|_| may_write)?;
-        Some(EventWrite { event: self.event(pod, kind, message, series), repeated: series.count > 1 })
-    }
-
-    fn event(&self, pod: &PodInfo, kind: EventKind, message: String, series: &Series) -> Event {
-        let (reason, type_, action) = kind.words();
+        let (reason, type_, action) = kind.fields();
         let text = |text: &str| Some(text.to_owned());
-        Event {
-            metadata: ObjectMeta {
-                name: Some(series.name.clone()),
-                namespace: text(&pod.traits.namespace),
-                ..ObjectMeta::default()
-            },
-            involved_object: reference(pod),
+        let event = Event {
             reason: text(reason),
             type_: text(type_),
             action: text(action),
             message: Some(message),
-            count: Some(series.count),
-            first_timestamp: Some(Time(series.first)),
-            last_timestamp: Some(Time(series.last)),
             source: Some(EventSource { component: text(&pod.scheduler), ..EventSource::default() }),
             reporting_component: text(&pod.scheduler),
             reporting_instance: Some(format!("{}-{}", pod.scheduler, self.instance)),
-            ..Event::default()
-        }
+            ..series.event(reference(pod))
+        };
+        Some(EventWrite { event, repeated: series.is_repeat() })
     }
 }
 
-/// Names a pod in an event.
+/// The reference to a pod in an event.
 pub fn reference(pod: &PodInfo) -> ObjectReference {
     let text = |text: &str| Some(text.to_owned());
     ObjectReference {
@@ -176,6 +99,7 @@ pub fn reference(pod: &PodInfo) -> ObjectReference {
 mod tests {
     use super::*;
     use crate::fixtures::pod;
+    use kubus_client::events::SERIES_LIMIT;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(1_800_000_000 + second).expect("time")
@@ -216,7 +140,7 @@ mod tests {
         assert_eq!(event["reportingComponent"], "default-scheduler");
         assert_eq!(event["reportingInstance"], "default-scheduler-scheduler-1");
         assert_eq!(event["firstTimestamp"], event["lastTimestamp"]);
-        assert!(recorder.series.is_empty(), "what happens once is not remembered");
+        assert!(recorder.correlator.series_count() == 0, "what happens once is not remembered");
     }
 
     #[test]
@@ -240,6 +164,6 @@ mod tests {
         for i in 0..SERIES_LIMIT + 10 {
             recorder.record(&web, EventKind::FailedScheduling, format!("reason {i}"), at(0));
         }
-        assert_eq!((recorder.series.len(), recorder.order.len()), (SERIES_LIMIT, SERIES_LIMIT));
+        assert_eq!(recorder.correlator.series_count(), SERIES_LIMIT);
     }
 }
