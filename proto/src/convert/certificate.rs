@@ -23,7 +23,8 @@ pub static REQUEST_V1BETA1: Conversion = Conversion {
     ..super::SAME
 };
 
-/// Who signs what such usages are for. Requests of a kubelet are told by their subject too, which nobody looks at here.
+/// The default signer for these usages. Kubernetes also recognizes a kubelet's request by its subject, which is not
+/// checked here.
 fn signer(usages: &Value) -> &'static str {
     let usages: Vec<&str> = usages.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if usages.contains(&"client auth") { "kubernetes.io/kube-apiserver-client" } else { "kubernetes.io/legacy-unknown" }

@@ -1,4 +1,5 @@
-//! RoleBinding and ClusterRoleBinding of `rbac.authorization.k8s.io/v1alpha1`: subjects with an apiVersion, `*` for everybody.
+//! RoleBinding and ClusterRoleBinding of `rbac.authorization.k8s.io/v1alpha1`: subjects have an apiVersion, and `*`
+//! means all users.
 
 use super::Conversion;
 use serde_json::{Map, Value, json};

@@ -1,4 +1,4 @@
-//! Follows steps through objects.
+//! Evaluates JSONPath expressions.
 
 use super::parse::{Part, Slice, Step};
 use super::{JsonPathError, Missing};

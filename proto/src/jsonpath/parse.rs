@@ -1,4 +1,4 @@
-//! Reads templates: what is read, and what is wrong with it, are client-go's.
+//! Parses JSONPath templates, with the syntax and errors of client-go.
 
 use super::JsonPathError;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! APIService: who serves a version of a group.
+//! APIService: registers the server of an API group version.
 
 use super::{KindRow, PLAIN, cells, status};
 use crate::table::{AGE, NAME, text};

@@ -1,4 +1,4 @@
-//! CertificateSigningRequest: a certificate that somebody asks for.
+//! CertificateSigningRequest: a request for a signed certificate.
 
 use super::{KindRow, PLAIN, Subresource, cells, status};
 use crate::table::{AGE, NAME, text};

@@ -1,4 +1,4 @@
-//! ClusterRole: rights in every namespace, on what lives in none, and on plain paths.
+//! ClusterRole: permissions in all namespaces, on cluster-scoped resources and on non-resource URLs.
 
 use super::{ALL_VERBS, KindRow, cells, no_fields, no_scope};
 use crate::table::{CREATED, NAME};

@@ -1,4 +1,4 @@
-//! ClusterRoleBinding: who has a role everywhere.
+//! ClusterRoleBinding: grants a ClusterRole in the whole cluster.
 
 use super::cells::binding_cells;
 use super::{ALL_VERBS, KindRow, no_fields, no_scope};

@@ -1,4 +1,4 @@
-//! ComponentStatus: whether a part of the control plane is well. Nothing of it is stored.
+//! ComponentStatus: the health of a control plane component. It is not stored.
 
 use super::{KindRow, PLAIN, Verb, cells};
 use crate::table::{NAME, text};

@@ -1,4 +1,4 @@
-//! CSIStorageCapacity: how much room a storage class has somewhere.
+//! CSIStorageCapacity: the capacity of a storage class in a topology segment.
 
 use super::{KindRow, PLAIN, cells};
 use crate::table::{CREATED, NAME};

@@ -14,7 +14,7 @@ use std::sync::{LazyLock, PoisonError, RwLock};
 /// Most definitions one process makes rows of, old versions of changed definitions included. A row is kept until the process
 /// ends, about 2 KiB each.
 pub const CUSTOM_ROWS_LIMIT: usize = 8_192;
-/// Where an apiserver tells the definitions of custom kinds: all of them here, one below `<group>/<version>/<plural>`.
+/// Lists the definitions of all custom resources. A single one is at `<group>/<version>/<plural>` below it.
 pub const DEFINITIONS_PATH: &str = "/kubus/v1/kinds";
 
 /// What can be done with the objects of a kind whose definition is being deleted.
@@ -50,7 +50,7 @@ pub struct ScalePaths {
     pub selector: String,
 }
 
-/// One version of a custom kind, as far as others than the apiserver need to know it.
+/// The parts of one custom resource version that components other than the API server need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Definition {

@@ -1,4 +1,4 @@
-//! CustomResourceDefinition: defines kinds while the cluster runs.
+//! CustomResourceDefinition: defines a custom resource.
 
 use super::{ALL_VERBS, KindRow, cells, no_fields, no_scope, status};
 use crate::table::{CREATED, NAME};

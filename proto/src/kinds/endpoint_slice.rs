@@ -16,7 +16,7 @@ pub static ROW: KindRow = KindRow {
     ..PLAIN
 };
 
-/// Most ports, and addresses, that are told.
+/// The maximum number of ports or addresses that are printed.
 const SHOWN_LIMIT: usize = 3;
 
 fn slice_cells(slice: &Value, now: Timestamp) -> Vec<Value> {

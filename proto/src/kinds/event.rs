@@ -1,4 +1,4 @@
-//! Event: something that happened to an object, for whoever asks why.
+//! Event: a report of something that happened to an object.
 
 use super::{ALL_VERBS, Fields, KindRow, cells, no_scope};
 use crate::table::{NAME, text, wide};

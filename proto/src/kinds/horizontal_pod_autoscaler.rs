@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler: as many pods as metrics ask for.
+//! HorizontalPodAutoscaler: scales a workload by metrics.
 
 use super::{KindRow, PLAIN, cells, status};
 use crate::table::{AGE, NAME, text};

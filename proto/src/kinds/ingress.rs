@@ -1,4 +1,4 @@
-//! Ingress: ways into the cluster by host and path.
+//! Ingress: HTTP routes into the cluster by host and path.
 
 use super::{KindRow, PLAIN, cells, status};
 use crate::table::{AGE, NAME, text};
@@ -18,7 +18,7 @@ pub static ROW: KindRow = KindRow {
     ..PLAIN
 };
 
-/// Most hosts that are told by name.
+/// The maximum number of hosts that are printed.
 const HOSTS_LIMIT: usize = 3;
 
 fn ingress_cells(ingress: &Value, now: Timestamp) -> Vec<Value> {

@@ -1,4 +1,4 @@
-//! IngressClass: who carries out Ingresses.
+//! IngressClass: selects the controller of an Ingress.
 
 use super::{KindRow, PLAIN, cells};
 use crate::table::{AGE, NAME, text};

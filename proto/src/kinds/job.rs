@@ -1,4 +1,4 @@
-//! Job: pods that run to their end.
+//! Job: pods that run to completion.
 
 use super::{Fields, KindRow, PLAIN, cells, status};
 use crate::table::{AGE, NAME, text, wide};

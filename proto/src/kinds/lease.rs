@@ -1,4 +1,4 @@
-//! Lease: who leads, and until when.
+//! Lease: a lock with an expiry, used for leader election.
 
 use super::{ALL_VERBS, KindRow, cells, no_fields, no_scope};
 use crate::table::{AGE, NAME, text};

@@ -1,4 +1,4 @@
-//! LimitRange: what pods and claims of a namespace may ask for, and what they get if they ask for nothing.
+//! LimitRange: bounds and defaults for the resources of pods and claims in a namespace.
 
 use super::{KindRow, PLAIN, cells};
 use crate::table::{CREATED, NAME};

@@ -1,5 +1,4 @@
-//! The kinds table: one row a kind, one file a row. Everything generic (API, watch, printing, discovery) reads it.
-//! A new kind is a file here, a line in [`KIND_TABLE`], and a behaviour file in the apiserver.
+//! The kinds table, with one row and one file per kind. The API, watches, printing and discovery all read it.
 
 use crate::event::Selectable;
 use crate::table::Column;
@@ -124,7 +123,7 @@ pub const VIEW_VERBS: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
 pub struct Subresource {
     /// Last segment of the path.
     pub name: &'static str,
-    /// Kind of what is sent and answered.
+    /// The kind of request and response bodies.
     pub kind: &'static str,
     /// Group and version of that kind, empty for the object's own.
     pub group_version: &'static str,

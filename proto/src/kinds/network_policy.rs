@@ -1,4 +1,4 @@
-//! NetworkPolicy: who may speak with which pods.
+//! NetworkPolicy: the traffic that is allowed to and from pods.
 
 use super::{KindRow, PLAIN, cells};
 use crate::table::{AGE, NAME, text};

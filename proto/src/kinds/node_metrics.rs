@@ -1,4 +1,4 @@
-//! NodeMetrics: what a node uses. Nothing of it is stored: nodes say it over the bus.
+//! NodeMetrics: a node's resource usage. It is not stored; nodes report it over NATS.
 
 use super::{KindRow, PLAIN, Verb, cells};
 use crate::table::{AGE, NAME, text};

@@ -1,4 +1,4 @@
-//! PersistentVolumeClaim: a wish for storage.
+//! PersistentVolumeClaim: a request for storage.
 
 use super::persistent_volume::{access_modes, phase, storage_class};
 use super::{KindRow, PLAIN, cells, status};

@@ -1,4 +1,4 @@
-//! Pod: containers that share a network, a host name and a fate.
+//! Pod: containers that are scheduled together and share a network namespace.
 
 use super::{ALL_VERBS, Fields, KindRow, Subresource, VIEW_VERBS, Verb, cells, status};
 use crate::table::{AGE, NAME, text, wide};

@@ -1,4 +1,4 @@
-//! PodMetrics: what the containers of a pod use. Nothing of it is stored: nodes say it over the bus.
+//! PodMetrics: the resource usage of a pod's containers. It is not stored; nodes report it over NATS.
 
 use super::node_metrics::metrics_cells;
 use super::{KindRow, PLAIN, Verb, cells};

@@ -1,4 +1,4 @@
-//! Reviews: questions about who somebody is and what they may do. They are answered as they are created, and not stored.
+//! Authentication and authorization reviews. A create request returns the result, and nothing is stored.
 
 use super::{KindRow, PLAIN, Verb, cells};
 use crate::table::{AGE, NAME};
@@ -10,7 +10,7 @@ const AUTHORIZATION: &str = "authorization.k8s.io";
 pub static TOKEN: KindRow = review(AUTHENTICATION, "TokenReview", "tokenreviews", "tokenreview");
 /// Row of SelfSubjectReview: who asks.
 pub static SELF: KindRow = review(AUTHENTICATION, "SelfSubjectReview", "selfsubjectreviews", "selfsubjectreview");
-/// Row of SubjectAccessReview: whether somebody may do something.
+/// Row of SubjectAccessReview: whether a user may perform an action.
 pub static ACCESS: KindRow =
     review(AUTHORIZATION, "SubjectAccessReview", "subjectaccessreviews", "subjectaccessreview");
 /// Row of LocalSubjectAccessReview: the same, in one namespace.

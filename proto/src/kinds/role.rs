@@ -1,4 +1,4 @@
-//! Role: rights in one namespace.
+//! Role: permissions in one namespace.
 
 use super::{ALL_VERBS, KindRow, cells, no_fields, no_scope};
 use crate::table::{CREATED, NAME};

@@ -1,4 +1,4 @@
-//! RoleBinding: who has a role in one namespace.
+//! RoleBinding: grants a role in one namespace.
 
 use super::cells::binding_cells;
 use super::{ALL_VERBS, KindRow, no_fields, no_scope};

@@ -1,4 +1,4 @@
-//! ServiceCIDR: ranges that addresses of services come from.
+//! ServiceCIDR: the CIDRs that cluster IPs are allocated from.
 
 use super::{KindRow, PLAIN, cells, status};
 use crate::table::{AGE, NAME, text};

@@ -1,4 +1,4 @@
-//! StorageClass: how volumes of a kind are made.
+//! StorageClass: how volumes are provisioned.
 
 use super::{KindRow, PLAIN, cells};
 use crate::table::{AGE, NAME, text};

@@ -31,7 +31,7 @@ impl ServedVersion {
         format!("{}/{}", self.group, self.version)
     }
 
-    /// What its users are told.
+    /// The deprecation warning for its clients.
     pub fn warning(&self) -> Option<String> {
         let (since, gone) = self.deprecated?;
         let (old, new, kind) = (self.api_version(), self.row.api_version(), self.row.kind);
@@ -137,13 +137,13 @@ pub static SERVED_VERSIONS: &[ServedVersion] = &[
     old("discovery.k8s.io", "v1beta1", &endpoint_slice::ROW, &convert::SLICE_V1BETA1, ("1.21", "1.25")),
 ];
 
-/// Kinds that are old in every version, and what their users are told.
+/// Kinds that are deprecated in every version, with their warnings.
 static OLD_KINDS: &[(&KindRow, &str)] = &[
     (&component_status::ROW, "v1 ComponentStatus is deprecated in v1.19+"),
     (&endpoints::ROW, "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"),
 ];
 
-/// What users of a kind are told whose stored version is old too.
+/// The warning for a kind whose storage version is deprecated too.
 pub fn old_kind(row: &KindRow) -> Option<&'static str> {
     OLD_KINDS.iter().find(|(old, _)| std::ptr::eq(*old, row)).map(|(_, warning)| *warning)
 }
