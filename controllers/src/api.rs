@@ -1,4 +1,5 @@
-//! Actions and lookups as requests on the bus. The only I/O towards the API besides the informers' watches.
+//! Sends actions and lookups as API requests. Apart from the informers' watches, this is the controllers' only API
+//! access.
 
 use crate::informer::custom::bare_row;
 use crate::plan::{Action, Found, Lookup, Propagation, Target};
@@ -13,25 +14,25 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::future::Future;
 
-/// How much of a namespace's content one lookup reads.
+/// The page size when listing a namespace's content.
 const CONTENT_LIMIT: usize = 100;
 const MERGE_PATCH: &str = "application/merge-patch+json";
-/// Names the manager of the fields that controllers write, as Kubernetes names it.
+/// Determines the field manager of the controllers' writes, as in Kubernetes.
 const USER_AGENT: &str = "kube-controller-manager/kubus";
 
-/// A request did not do what it should.
+/// A request failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// The API answered and refused; nothing was changed.
+    /// The API server rejected it; nothing was changed.
     #[error(transparent)]
     Refused(#[from] ApiError),
-    /// No answer came; it is not known whether something was changed.
-    #[error("no answer from the API: {0}")]
+    /// There was no response, so a write may or may not have been applied.
+    #[error("no response from the API server: {0}")]
     NoAnswer(String),
 }
 
 impl CallError {
-    /// The API's reason, if it answered.
+    /// The API server's reason, if it responded.
     pub fn reason(&self) -> Option<Reason> {
         match self {
             CallError::Refused(error) => Some(error.reason),
@@ -40,11 +41,11 @@ impl CallError {
     }
 }
 
-/// What controllers need of the API; tests put a simulated one in its place.
+/// The API as the controllers use it. Tests substitute a simulation.
 pub trait ApiServer: Send + Sync + 'static {
-    /// Carries out an action and gives the object's resourceVersion afterwards, `None` where it is gone.
+    /// Performs an action and returns the object's new resourceVersion; `None` if it was deleted.
     fn write(&self, action: &Action) -> impl Future<Output = Result<Option<String>, CallError>> + Send;
-    /// Answers a lookup from the newest state.
+    /// Performs a lookup against the newest state.
     fn look_up(&self, lookup: &Lookup) -> impl Future<Output = Result<Found, CallError>> + Send;
 }
 
@@ -55,7 +56,7 @@ pub struct BusApi {
 }
 
 impl BusApi {
-    /// Speaks over `bus`.
+    /// Sends requests over `bus`.
     pub fn new(bus: Bus) -> Self {
         Self { bus }
     }
@@ -69,7 +70,7 @@ impl BusApi {
     }
 }
 
-/// Reads an answer; one without a body says nothing.
+/// Decodes a response body; `None` if it is empty.
 fn read<T: DeserializeOwned>(body: &[u8]) -> Result<Option<T>, CallError> {
     if body.is_empty() {
         return Ok(None);
@@ -77,7 +78,7 @@ fn read<T: DeserializeOwned>(body: &[u8]) -> Result<Option<T>, CallError> {
     codec::decode(body).map_err(|error| CallError::NoAnswer(error.to_string()))
 }
 
-/// What counts of the answer to a write: of a whole object nothing else is read.
+/// The only part of a write's response that is decoded.
 #[derive(Deserialize)]
 struct Written {
     metadata: Option<Version>,
@@ -113,7 +114,7 @@ impl ApiServer for BusApi {
         }
         match (lookup, self.send(request).await) {
             (_, Ok(body)) => Ok(found(lookup, body.unwrap_or_default())),
-            // Only an answer that names the object is about the object: its kind may not be served at the moment.
+            // A 404 without the object's name may only mean that its resource is not being served.
             (Lookup::Object { .. }, Err(CallError::Refused(error)))
                 if error.reason == Reason::NotFound && !error.name.is_empty() =>
             {
@@ -148,7 +149,7 @@ fn found(lookup: &Lookup, body: Value) -> Found {
     }
 }
 
-/// The request that carries an action out, with its preconditions in the places Kubernetes has for them.
+/// Builds the request for an action, including its preconditions.
 pub fn request_of(action: &Action) -> Result<ApiRequest, codec::CodecError> {
     let (method, path, content_type, body) = match action {
         Action::Create { row, namespace, object, .. } => {

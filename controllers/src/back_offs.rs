@@ -1,4 +1,4 @@
-//! How long a failed pod is left where it is before another takes its place: longer with each that fails on its node.
+//! Exponential backoff for replacing a DaemonSet's failed pods, per node.
 
 use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -6,13 +6,13 @@ use std::time::Duration;
 
 /// Delay after a first failure.
 const FIRST: Duration = Duration::from_secs(1);
-/// Longest delay; after twice that without a failure all is forgotten.
+/// The maximum delay. An entry is dropped after twice this long without a failure.
 const LAST: Duration = Duration::from_secs(15 * 60);
 
-/// A place pods fail at: a set's uid and a node's name.
+/// A DaemonSet's uid and a node's name.
 type FailureKey = (String, String);
 
-/// The last pod that was given up at a place.
+/// The last failed pod that was released for replacement.
 #[derive(Debug)]
 struct LastFailure {
     pod: String,
@@ -20,13 +20,13 @@ struct LastFailure {
     delay: Duration,
 }
 
-/// Failures of all sets. It holds one entry for each node a pod of a set has failed on lately.
+/// The backoff state, with one entry per DaemonSet and node with a recent failure.
 #[derive(Debug, Default)]
 pub struct BackOffs(Mutex<HashMap<FailureKey, LastFailure>>);
 
 impl BackOffs {
-    /// How long the failed pod with uid `pod` must still be left alone. The same answer however often it is asked, but
-    /// for the time that passes.
+    /// How long to wait before replacing the failed pod with uid `pod`. Repeated calls for one pod do not increase the
+    /// delay.
     pub fn wait(&self, set: &str, node: &str, pod: &str, now: Duration) -> Duration {
         let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         failures.retain(|_, last| now < last.at + 2 * LAST);

@@ -1,4 +1,4 @@
-//! Gathers the rules of ClusterRoles that are made of others, found by their labels.
+//! Aggregates ClusterRoles: combines the rules of the roles that an `aggregationRule` selects.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
@@ -18,7 +18,7 @@ pub static CONTROLLER: Controller = Controller {
     first_keys: no_first_keys,
 };
 
-/// Writes the rules of every aggregated role that has others than it should.
+/// Updates every aggregated role whose rules are out of date.
 pub fn plan(live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let lookup = Lookup::list(&cluster_role::ROW);
@@ -46,7 +46,7 @@ pub fn plan(live: &Live) -> Plan {
     plan
 }
 
-/// The rules of all roles that a role's selectors take, each once. A selector that cannot be read takes none.
+/// The deduplicated rules of the selected roles. An invalid selector selects none.
 fn gathered(role: &Value, all: &[&Value]) -> Vec<Value> {
     let mut rules: Vec<Value> = Vec::new();
     for selector in role["aggregationRule"]["clusterRoleSelectors"].as_array().into_iter().flatten() {

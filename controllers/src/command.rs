@@ -1,4 +1,4 @@
-//! `kubus-controllers`: deployments, replica sets, nodes, namespaces and what is left over, over the bus.
+//! `kubus-controllers`: one replica of the controller manager.
 
 use crate::certificates::signer::Signer;
 use crate::node_ipam::PodCidrs;
@@ -12,72 +12,84 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Kubus' controllers. Several replicas may run; one is active.
+const EXAMPLES: &str = "Examples:
+  # Run with the defaults
+  kubus-controllers --credentials controllers-1.json
+
+  # Allocate a /24 pod CIDR to each node
+  kubus-controllers --credentials controllers-1.json --allocate-node-cidrs --cluster-cidr 10.244.0.0/16
+
+  # Sign approved CertificateSigningRequests with the cluster's CA
+  kubus-controllers --credentials controllers-1.json --cluster-signing-cert-file ca.crt --cluster-signing-key-file ca.key";
+
+/// Runs the built-in controllers. Several replicas may run; only the elected leader acts.
 #[derive(Debug, Parser)]
-#[command(name = "kubus-controllers", version)]
+#[command(name = "kubus-controllers", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// Credentials file of this replica's identity
+    /// Credentials file for connecting to NATS
     #[arg(long)]
     credentials: PathBuf,
-    /// How long a node may be silent before it is called NotReady, in milliseconds
+    /// Time without a heartbeat before a node is marked NotReady, in milliseconds
     #[arg(long, default_value_t = 10_000)]
     node_grace_ms: u64,
-    /// Judge nodes by their silence alone, not by connections that end: where one process stands for hundreds of them
+    /// Detect failed nodes only by missed heartbeats, not by NATS disconnects; for many simulated nodes in one process
     #[arg(long)]
     node_silence_only: bool,
-    /// How long a bad node is left alone before its pods may be evicted, in milliseconds
+    /// Time that a node must be unhealthy before its pods may be evicted, in milliseconds
     #[arg(long, default_value_t = 1_000)]
     node_settle_ms: u64,
-    /// Nodes of a zone whose pods are evicted, per second
+    /// Unhealthy nodes per second and zone whose pods are evicted
     #[arg(long, default_value_t = 0.1)]
     node_eviction_rate: f64,
-    /// The same while most nodes of a large zone are bad
+    /// Eviction rate in a large zone where most nodes are unhealthy
     #[arg(long, default_value_t = 0.01)]
     secondary_node_eviction_rate: f64,
-    /// How long a node must be gone before its pods are removed, in milliseconds
+    /// Time after a node's deletion before its pods are garbage collected, in milliseconds
     #[arg(long, default_value_t = 5_000)]
     pod_gc_quarantine_ms: u64,
-    /// Finished pods that are kept
+    /// Number of terminated pods to keep before deleting the oldest
     #[arg(long, default_value_t = 12_500)]
     terminated_pod_gc_threshold: usize,
-    /// Certificate of the authority that signs certificate requests, in PEM
+    /// CA certificate for signing CertificateSigningRequests, in PEM format
     #[arg(long, value_name = "FILE", requires = "cluster_signing_key_file")]
     cluster_signing_cert_file: Option<PathBuf>,
-    /// Its key, in PEM
+    /// Private key of that CA, in PEM format
     #[arg(long, value_name = "FILE", requires = "cluster_signing_cert_file")]
     cluster_signing_key_file: Option<PathBuf>,
-    /// Give each node a range of addresses for its pods
+    /// Allocate a pod CIDR to each node
     #[arg(long)]
     allocate_node_cidrs: bool,
-    /// Range that these come from
+    /// IPv4 CIDR from which pod CIDRs are allocated
     #[arg(long, value_name = "CIDR", default_value_t = kubus_proto::network::DEFAULT_POD_CIDR)]
     cluster_cidr: ipnet::Ipv4Net,
-    /// Length of the prefix of a node's range, in bits
+    /// Prefix length of each node's IPv4 pod CIDR
     #[arg(long, value_name = "BITS", default_value_t = 24, value_parser = clap::value_parser!(u8).range(8..=29))]
     node_cidr_mask_size: u8,
-    /// The same for IPv6, in a dual-stack cluster
+    /// IPv6 CIDR from which pod CIDRs are allocated in a dual-stack cluster
     #[arg(long, value_name = "CIDR", default_value = "fd00:10:244::/56")]
     cluster_cidr_ipv6: ipnet::Ipv6Net,
-    /// Length of the prefix of a node's range of IPv6, in bits
+    /// Prefix length of each node's IPv6 pod CIDR
     #[arg(long, value_name = "BITS", default_value_t = 64, value_parser = clap::value_parser!(u8).range(8..=124))]
     node_cidr_mask_size_ipv6: u8,
-    /// Addresses for services of type LoadBalancer, which the surrounding network leads to the nodes; without any they have
-    /// those of the nodes
+    /// Address pool for LoadBalancer Services, which your network must route to the nodes; without it, the nodes'
+    /// addresses are used
     #[arg(long, env = "KUBUS_LOAD_BALANCER_POOL", value_name = "CIDR,…", value_delimiter = ',')]
     load_balancer_pool: Vec<ipnet::Ipv4Net>,
-    /// Port of the control planes' gateways, which come behind the Service `kubernetes`; without it that is left to the nodes
+    /// Gateway port on the control plane hosts, published as the endpoints of the `kubernetes` Service; without it,
+    /// each node routes that Service itself
     #[arg(long, value_name = "PORT")]
     gateway_port: Option<u16>,
-    /// Ports where the control planes' own Ingress controllers take clients; without any, Ingresses are left to others
+    /// Ports of the built-in Ingress controllers on the control plane hosts; without them, Ingress status is left to
+    /// other controllers
     #[arg(long, value_name = "PORT,…", value_delimiter = ',')]
     ingress_ports: Vec<u16>,
     /// Address to publish in the status of Ingresses, instead of the addresses of the control planes
     #[arg(long, value_name = "IP")]
     ingress_address: Option<std::net::Ipv4Addr>,
-    /// How long leadership lasts unrenewed, in milliseconds
+    /// Duration of the leader election Lease, in milliseconds
     #[arg(long, default_value_t = LEASE_MS)]
     lease_ms: u64,
-    /// How often leadership is renewed, in milliseconds
+    /// Renewal interval of the leader election Lease, in milliseconds
     #[arg(long, default_value_t = RENEW_MS)]
     renew_ms: u64,
 }

@@ -1,5 +1,5 @@
-//! Puts the gateways of the control planes behind the Service `kubernetes`: those that came after a node did, and none whose
-//! host is lost. Others make slices of these Endpoints, which nodes follow.
+//! Maintains the Endpoints of the `kubernetes` Service: the gateways of all current control plane hosts, except failed
+//! ones. The mirroring controller turns them into the EndpointSlices that nodes watch.
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
@@ -58,7 +58,7 @@ fn keys_of_node(_: &Caches, change: &Change) -> Vec<Key> {
     if seen(&change.before) == seen(&change.after) { Vec::new() } else { vec![service()] }
 }
 
-/// Addresses of hosts with nodes of which none is well.
+/// The addresses of hosts that have nodes, none of which is ready.
 fn lost(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     let addresses = |are_well: bool| -> BTreeSet<IpAddr> {
         let chosen = nodes.iter().filter(|node| is_ready(node) == are_well);
@@ -67,7 +67,8 @@ fn lost(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     addresses(false).difference(&addresses(true)).copied().collect()
 }
 
-/// The control planes in the list, without those on lost hosts unless all are. The next id stands there too, and is no address.
+/// The listed control plane addresses without failed hosts, unless all have failed. The entry with the next id is
+/// skipped.
 fn reachable(list: &Value, lost: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     let data = list["data"].as_object().into_iter().flatten();
     let all: BTreeSet<IpAddr> = data.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect();

@@ -1,4 +1,4 @@
-//! What a controller is: a name, what it watches, how a change becomes work, and a function from what is seen to a plan.
+//! The definition of a controller: its watches, the keys that a change enqueues, and its planning function.
 
 use crate::autoscaler::behavior::Recommendations;
 use crate::back_offs::BackOffs;
@@ -15,21 +15,21 @@ use kubus_proto::KindRow;
 pub struct Observation<'a> {
     /// The clocks.
     pub now: Now,
-    /// What the informers have seen; may lag.
+    /// The informer caches, which may lag.
     pub caches: &'a Caches,
-    /// Own writes for this key that the caches do not show yet.
+    /// This key's own writes that the caches do not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers to lookups of this reconciliation.
+    /// The results of this reconciliation's lookups.
     pub live: &'a Live,
     /// How the last attempt at this key failed.
     pub failure: Option<&'a Failure>,
-    /// Signs of life of nodes.
+    /// Node heartbeats.
     pub heartbeats: &'a Heartbeats,
     /// Nodes that are missing, and since when.
     pub absences: &'a Absences,
-    /// Failures of pods that are bound to one node.
+    /// The backoff for failed DaemonSet pods.
     pub back_offs: &'a BackOffs,
-    /// What autoscalers have wanted lately.
+    /// The autoscalers' recent recommendations.
     pub looks: &'a Recommendations,
     /// Flags.
     pub settings: &'a Settings,
@@ -40,9 +40,9 @@ pub struct Observation<'a> {
 /// One kind a controller watches.
 #[derive(Clone, Copy)]
 pub struct Watch {
-    /// The kind; `None` for all that informers follow.
+    /// The kind; `None` for all watched kinds.
     pub row: Option<&'static KindRow>,
-    /// Keys that must be looked at because of a change.
+    /// The keys to reconcile after a change.
     pub keys: fn(&Caches, &Change) -> Vec<Key>,
 }
 
@@ -52,16 +52,16 @@ pub struct Controller {
     pub name: &'static str,
     /// What it watches.
     pub watches: &'static [Watch],
-    /// What it wants done for a key.
+    /// Computes the plan for a key.
     pub plan: fn(&Observation<'_>, &Key) -> Plan,
-    /// Keys looked at at once.
+    /// The number of keys reconciled concurrently.
     pub workers: usize,
-    /// Keys that are looked at whenever a replica begins to lead, besides those of all cached objects.
+    /// Extra keys to reconcile when a replica becomes the leader.
     pub first_keys: fn() -> Vec<Key>,
 }
 
 impl Controller {
-    /// Keys that `change` makes work for.
+    /// The keys to reconcile after `change`.
     pub fn keys(&self, caches: &Caches, change: &Change) -> Vec<Key> {
         let concerned = |w: &&Watch| w.row.is_none_or(|r| r.plural == change.row.plural && r.group == change.row.group);
         self.watches.iter().filter(concerned).flat_map(|w| (w.keys)(caches, change)).collect()
@@ -78,7 +78,7 @@ pub fn own_key(_: &Caches, change: &Change) -> Vec<Key> {
     change.newest().map(|o| Key::of(o.metadata())).into_iter().collect()
 }
 
-/// The key of the controller of the changed object, of kind `row`; of the former one too where it changed.
+/// The keys of the changed object's old and new controlling owner, if it is of kind `row`.
 pub fn controller_key(row: &'static KindRow, change: &Change) -> Vec<Key> {
     let mut keys: Vec<Key> = change
         .states()

@@ -21,7 +21,7 @@ use std::time::Duration;
 const COMPONENT: &str = "controllermanager";
 /// How long an evicted pod counts as gone although it is still there.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
-/// How soon it is asked again how many pods are wanted, where nobody could tell.
+/// The retry interval when the expected pod count cannot be computed.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 
 /// Row of the controllers table.
@@ -116,8 +116,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan(o.now, &budget, &pods, &wanted)
 }
 
-/// How many pods those who manage these pods want, or why that is not known. What the caches cannot tell is looked up
-/// first.
+/// The total desired replicas of the pods' controllers. Requests lookups for owners that are not cached.
 fn wanted(caches: &Caches, live: &Live, pods: &[Arc<Pod>], lookups: &mut Vec<Lookup>) -> Result<i32, String> {
     let mut owners: BTreeMap<&str, (&str, &OwnerReference)> = BTreeMap::new();
     for pod in pods {
@@ -125,7 +124,7 @@ fn wanted(caches: &Caches, live: &Live, pods: &[Arc<Pod>], lookups: &mut Vec<Loo
             owners.insert(&owner.uid, (object::namespace(&pod.metadata), owner));
         }
     }
-    // By who decides: an update has several ReplicaSets of one Deployment.
+    // Keyed by top-level workload, because a rollout has several ReplicaSets per Deployment.
     let mut sizes: BTreeMap<String, i32> = BTreeMap::new();
     for (namespace, owner) in owners.into_values() {
         let size = match workload(caches, namespace, owner) {
@@ -137,7 +136,7 @@ fn wanted(caches: &Caches, live: &Live, pods: &[Arc<Pod>], lookups: &mut Vec<Loo
     Ok(sizes.values().copied().fold(0, i32::saturating_add))
 }
 
-/// Who decides how many pods `owner` has, where a cache knows it: the Deployment of a ReplicaSet, else the owner itself.
+/// The cached workload that sets the replica count of `owner`: a ReplicaSet's Deployment, or the owner itself.
 fn workload(caches: &Caches, namespace: &str, owner: &OwnerReference) -> Option<Object> {
     let key = Key::new(namespace, owner.name.as_str());
     let found = match owner.kind.as_str() {
@@ -215,7 +214,7 @@ pub fn plan(now: Now, budget: &PodDisruptionBudget, pods: &[Arc<Pod>], wanted: &
             let message = format!("Failed to calculate the number of expected pods: {error}");
             plan.events.push(new_event(Severity::Warning, "CalculateExpectedPodCountFailed", message));
             plan.again_after(ASK_AGAIN);
-            // Nobody may be evicted as long as it is not known what that would do.
+            // Allow no eviction while its effect is unknown.
             status.disruptions_allowed = Some(0);
             set_condition(now, &mut status, false, "SyncFailed", &error);
         }
@@ -225,20 +224,20 @@ pub fn plan(now: Now, budget: &PodDisruptionBudget, pods: &[Arc<Pod>], wanted: &
             let target = Target::exact(&pod_disruption_budget::ROW, &budget.metadata);
             plan.act(Action::Patch { target, subresource: "status", patch: json!({"status": patch}) });
         }
-        // Said when something has changed, and not whenever somebody looks.
+        // Record events only when the status changes.
         None => plan.events.clear(),
     }
     plan
 }
 
-/// Whether the budget is a part of what those who manage the pods want, and not a number of its own.
+/// Whether the budget is relative to the controllers' desired replicas instead of absolute.
 fn needs_owners(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().is_some_and(|spec| {
         spec.max_unavailable.is_some() || matches!(spec.min_available, Some(IntOrString::String(_)))
     })
 }
 
-/// Nobody says how many of such pods there should be, so what is allowed may be wrong. The words are Kubernetes'.
+/// Kubernetes' warning for pods without a controller, whose desired count is unknown.
 fn unmanaged(budget: &PodDisruptionBudget) -> String {
     let selector = selector(budget).map(|selector| selector.to_string()).unwrap_or_default();
     format!(

@@ -1,4 +1,4 @@
-//! The one place where plans become requests: in order, with preconditions, and only while this replica leads.
+//! Executes plans as API requests: in order, with preconditions, and only while this replica leads.
 
 use crate::api::{ApiServer, CallError};
 use crate::expectations::{Expectations, Expected, InFlight, Owner, View};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Deletes and reports of one plan in flight at once.
+/// The maximum number of concurrent deletes or status updates of one plan.
 const PARALLEL: usize = 32;
 /// Largest batch of creates in flight at once.
 const LARGEST_BATCH: usize = 64;
@@ -21,20 +21,20 @@ const LARGEST_BATCH: usize = 64;
 /// How a plan ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Every step was carried out.
+    /// Every step succeeded.
     Done,
-    /// Something has changed since the plan was made; look again.
+    /// An object changed after the plan was computed; reconcile again.
     Conflict,
-    /// A step was refused or not answered.
+    /// A step was rejected or got no response.
     Failed(Failure),
-    /// This replica does not lead (any more); the rest was not sent.
+    /// This replica is not the leader; the remaining steps were not sent.
     NotLeading,
 }
 
-/// Tells the time since an arbitrary start; never goes back.
+/// A monotonic clock with an arbitrary origin.
 pub type Monotonic = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Carries plans out.
+/// Executes plans.
 pub struct Executor<A> {
     api: A,
     leading: watch::Receiver<bool>,
@@ -60,13 +60,13 @@ impl<A: ApiServer> Executor<A> {
         *self.leading.borrow()
     }
 
-    /// This replica begins to lead: nobody waits for the answers to its former writes any more.
+    /// Marks all unconfirmed writes as uncertain. A new leader calls it, because their responses are no longer awaited.
     pub fn mark_writes_uncertain(&self) {
         let now = (self.monotonic)();
         self.expectations().mark_all_uncertain(now);
     }
 
-    /// Answers lookups; those that fail stay unanswered and end the reconciliation.
+    /// Performs lookups and stores the results in `live`, stopping at the first error.
     pub async fn look_up(&self, lookups: &[Lookup], live: &mut Live) -> Result<(), CallError> {
         for lookup in lookups {
             let found = self.api.look_up(lookup).await?;
@@ -75,7 +75,7 @@ impl<A: ApiServer> Executor<A> {
         Ok(())
     }
 
-    /// Carries `plan` out for `owner`.
+    /// Executes `plan` for `owner`.
     pub async fn carry_out(&self, owner: &Owner, plan: Plan) -> Outcome {
         if !self.is_leading() {
             return Outcome::NotLeading;
@@ -109,7 +109,7 @@ impl<A: ApiServer> Executor<A> {
         outcome
     }
 
-    /// Gives the resourceVersion of the object afterwards.
+    /// Executes one step and returns the object's new resourceVersion.
     async fn carry_out_step<'s>(&self, owner: &Owner, step: &'s Step) -> (&'s Action, Result<Option<String>, Outcome>) {
         let (row, key, verb) = subject(&step.action);
         if let Some(expected) = expected(&step.action) {
@@ -117,7 +117,7 @@ impl<A: ApiServer> Executor<A> {
         }
         let mut leading = self.leading.clone();
         let lost = async move {
-            // An election that has ended for good counts as lost.
+            // The end of the election counts as lost leadership.
             let _ = leading.wait_for(|leads| !leads).await;
         };
         let result = tokio::select! {
@@ -146,7 +146,7 @@ impl<A: ApiServer> Executor<A> {
                     }
                     (_, reason) => {
                         tracing::warn!(controller = owner.0, key = %owner.1, ?verb, plural = row.plural, name = %key.name, %error,
-                            "step failed");
+                            "an API write failed");
                         if let Some(event) = &step.otherwise {
                             let mut event = event.clone();
                             event.message = format!("{}{error}", event.message);
@@ -170,7 +170,7 @@ impl<A: ApiServer> Executor<A> {
     }
 }
 
-/// Which object an action is about, and what it wants of it.
+/// The object and the verb of an action.
 fn subject(action: &Action) -> (&'static KindRow, Key, FailedVerb) {
     match action {
         Action::Create { row, namespace, name, .. } => (row, Key::new(namespace, name), FailedVerb::Create),
@@ -191,7 +191,7 @@ fn expected(action: &Action) -> Option<Expected> {
     }
 }
 
-/// Resource versions that moved under our own writes: a later step of the same plan expects what an earlier one left.
+/// The resourceVersions that this plan's writes produced, which its later steps use as preconditions.
 #[derive(Default)]
 struct Versions {
     moved: HashMap<String, (String, String)>,
@@ -210,7 +210,7 @@ impl Versions {
         }
     }
 
-    /// Takes in at which version an action has left its object.
+    /// Records the resourceVersion that an action produced.
     fn learn(&mut self, action: &Action, version: Option<String>) {
         let Action::Patch { target, .. } = action else {
             return;
@@ -218,14 +218,15 @@ impl Versions {
         let (Some(old), Some(new)) = (&target.resource_version, version) else {
             return;
         };
-        // What the plan was made from stays the key over several writes.
+        // Later steps still carry the version from which the plan was computed.
         let from = self.moved.get(&target.uid).map_or_else(|| old.clone(), |(from, _)| from.clone());
         self.moved.insert(target.uid.clone(), (from, new));
     }
 }
 
-/// Which steps go together: creates in batches of 1, 2, 4, … (a quota or a broken webhook refuses one request and not
-/// a thousand), deletes and reports in parallel, everything else alone.
+/// Groups steps that run concurrently. Creates use slow-start batches of 1, 2, 4, …, so that a quota or a broken
+/// webhook rejects one request instead of a thousand. Deletes and status updates run in parallel, and everything else
+/// alone.
 fn groups(steps: &[Step]) -> Vec<Range<usize>> {
     let kind = |step: &Step| match &step.action {
         Action::Create { .. } => 0,

@@ -1,28 +1,27 @@
-//! Expectations: what was written for a key and has not shown up in the caches yet. With it a controller whose cache
-//! lags neither creates nor deletes twice. <https://kubernetes.io/docs/concepts/architecture/controller/>
+//! Expectations: a key's writes that the caches do not show yet. They keep a controller with a lagging cache from
+//! creating or deleting twice. <https://kubernetes.io/docs/concepts/architecture/controller/>
 
 use crate::object::Key;
 use kubus_proto::KindRow;
 use kubus_proto::rng::{HashMap, HashSet};
 use std::time::Duration;
 
-/// How long a write is waited for before the caches are believed again.
+/// How long a write is expected before the caches are trusted again.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a write that was not answered is waited for: the request's own deadline is over by then, so it was either
-/// carried out and is about to show, or never will be.
+/// How long a write without a response is expected. The request's deadline has passed, so it appears soon or never.
 pub const UNCERTAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most writes remembered for one key; beyond it the oldest are given up.
+/// The maximum number of expectations per key. The oldest are dropped.
 const PER_OWNER_LIMIT: usize = 4_096;
 
-/// Whose write it was: a controller's name and a key of it.
+/// A controller's name and the key that it reconciled.
 pub type Owner = (&'static str, Key);
 
 /// A write that a cache should show sooner or later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// An object of that name was made.
+    /// The object was created.
     Created,
-    /// The object with this uid is gone or going.
+    /// The object with this uid is deleted or terminating.
     Deleted {
         /// Its uid.
         uid: String,
@@ -36,9 +35,9 @@ struct Entry {
     row: &'static KindRow,
     key: Key,
     expected: Expected,
-    /// Revision of the write, once its answer is there.
+    /// The write's revision, once the response has arrived.
     revision: Option<u64>,
-    /// When the answer came.
+    /// When the response arrived.
     confirmed_at: Option<Duration>,
     expires: Duration,
 }
@@ -54,26 +53,26 @@ pub struct Seen {
     pub deleting: bool,
 }
 
-/// How a ledger asks the caches.
+/// The cache queries that expectations need.
 pub trait View {
     /// The object as the cache of its kind has it.
     fn seen(&self, row: &KindRow, key: &Key) -> Option<Seen>;
     /// The highest revision the cache of a kind has seen.
     fn revision(&self, row: &KindRow) -> u64;
-    /// When the cache of a kind began its last complete listing, monotonic.
+    /// When the cache of a kind started its last complete list, monotonic.
     fn listed(&self, row: &KindRow) -> Option<Duration>;
 }
 
 /// Writes of one key that its caches do not show yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InFlight {
-    /// Keys of objects made.
+    /// Keys of created objects.
     pub created: HashSet<Key>,
     /// uids of objects deleted.
     pub deleted: HashSet<String>,
     /// Keys of objects changed.
     pub changed: HashSet<Key>,
-    /// When the first of them is given up, monotonic.
+    /// When the first of them expires, monotonic.
     pub expires: Option<Duration>,
 }
 
@@ -91,7 +90,7 @@ pub struct Expectations {
 }
 
 impl Expectations {
-    /// A write is about to be sent. It counts from now on, since its event may overtake its answer.
+    /// Records a write before it is sent, because its watch event may overtake its response.
     pub fn expect(&mut self, owner: &Owner, row: &'static KindRow, key: Key, expected: Expected, now: Duration) {
         let entries = self.entries.entry(owner.clone()).or_default();
         entries.retain(|e| !(std::ptr::eq(e.row, row) && e.key == key && e.expected == expected));
@@ -101,7 +100,7 @@ impl Expectations {
         entries.push(Entry { row, key, expected, revision: None, confirmed_at: None, expires: now + TIMEOUT });
     }
 
-    /// The write was carried out, at `revision` where the answer told it.
+    /// Records that the write succeeded at `revision`, which is 0 if the response had none.
     pub fn confirm(&mut self, owner: &Owner, row: &KindRow, key: &Key, revision: u64, now: Duration) {
         for entry in self.entries.get_mut(owner).into_iter().flatten() {
             if std::ptr::eq(entry.row, row) && entry.key == *key && entry.confirmed_at.is_none() {
@@ -112,7 +111,7 @@ impl Expectations {
         }
     }
 
-    /// The write was refused: it will not show up.
+    /// Drops the expectation of a rejected write.
     pub fn refuse(&mut self, owner: &Owner, row: &KindRow, key: &Key) {
         if let Some(entries) = self.entries.get_mut(owner) {
             entries.retain(|e| !(std::ptr::eq(e.row, row) && e.key == *key && e.confirmed_at.is_none()));
@@ -122,7 +121,7 @@ impl Expectations {
         }
     }
 
-    /// No answer came: the write may or may not show up.
+    /// Records that the write got no response and may or may not have been applied.
     pub fn mark_uncertain(&mut self, owner: &Owner, row: &KindRow, key: &Key, now: Duration) {
         for entry in self.entries.get_mut(owner).into_iter().flatten() {
             if std::ptr::eq(entry.row, row) && entry.key == *key && entry.confirmed_at.is_none() {
@@ -131,7 +130,7 @@ impl Expectations {
         }
     }
 
-    /// What is still not seen of `owner`'s writes; forgets what is.
+    /// Returns `owner`'s unsatisfied expectations and drops the satisfied ones.
     pub fn in_flight(&mut self, owner: &Owner, view: &impl View, now: Duration) -> InFlight {
         let mut flight = InFlight::default();
         let Some(entries) = self.entries.get_mut(owner) else {
@@ -152,8 +151,8 @@ impl Expectations {
         flight
     }
 
-    /// No answers will come any more: leadership was lost meanwhile. What was sent before may still show up, and without
-    /// it a replica that is back at once would make everything twice.
+    /// Marks all unconfirmed writes as uncertain after leadership was lost. They may still be applied, and a replica
+    /// that regains leadership at once must not repeat them.
     pub fn mark_all_uncertain(&mut self, now: Duration) {
         self.entries.retain(|_, entries| {
             entries.retain(|entry| entry.expires > now);
@@ -170,7 +169,7 @@ impl Entry {
         if self.revision.is_some_and(|r| view.revision(self.row) >= r) {
             return true;
         }
-        // A listing that began after the answer shows the write, or what has become of it since.
+        // A list that started after the response reflects the write.
         if let (Some(confirmed_at), Some(listed)) = (self.confirmed_at, view.listed(self.row))
             && listed > confirmed_at
         {

@@ -1,5 +1,4 @@
-//! Writes down at each Ingress where its clients come in: the addresses of the control planes, each of which has an Ingress
-//! controller.
+//! Publishes in each Ingress's status the addresses of the control plane hosts, which each run an Ingress controller.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -37,7 +36,7 @@ fn all(caches: &Caches) -> Vec<Key> {
     caches.ingresses.all().iter().map(|ingress| Key::of(&ingress.metadata)).collect()
 }
 
-/// All of them, where a way in has come or gone.
+/// All Ingresses, if a node's address or role changed.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let seen = |object: &Option<Object>| match object {
         Some(Object::Node(node)) => (way_in(node), is_control_plane(node)),
@@ -50,8 +49,8 @@ fn is_control_plane(node: &Node) -> bool {
     node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(CONTROL_PLANE))
 }
 
-/// Addresses of hosts with a control plane that are well. Several nodes may be on one host, and the one that is marked may be
-/// off.
+/// The addresses of control plane hosts with a ready node. A host may have several nodes, and the labelled one may be
+/// down.
 fn ways_in(caches: &Caches) -> BTreeSet<Ipv4Addr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
@@ -66,7 +65,7 @@ fn named(ingress: &Ingress) -> BTreeSet<Ipv4Addr> {
     ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
 }
 
-/// The first Ingress that takes clients at one of `ports`; nobody does where the controller has none.
+/// The first served Ingress, if the Ingress controller listens on one of `ports`.
 pub fn first_served(caches: &Caches, ingress_ports: &[u16], ports: &BTreeSet<i32>) -> Option<Key> {
     if !ingress_ports.iter().any(|port| ports.contains(&i32::from(*port))) {
         return None;

@@ -1,6 +1,5 @@
-//! Gives services of type LoadBalancer their addresses outside: those of the nodes, which all serve them, or one of a pool that
-//! the surrounding network leads to the nodes.
-//! <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
+//! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool that the network routes
+//! to the nodes. <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Index, Object};
@@ -18,14 +17,16 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 const COMPONENT: &str = "service-controller";
-/// Label of nodes that are no way into the cluster.
+/// The label that excludes a node from load balancing.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-/// Most nodes that one service names: clients need a few ways in, and every change of a node would be one of the service.
+/// The maximum number of node addresses per Service. Clients need only a few, and each listed node's changes update the
+/// Service.
 const NODES_LIMIT: usize = 16;
-/// Who answers at an address of the pool: whichever node meets a packet to it.
+/// The IP mode of a pool address: any node that sees a packet for it handles it.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-ip-mode>
 const OF_ALL: &str = "VIP";
-/// Who answers at an address of a node: that node alone. Its host has ports there too, which others could only get wrong.
+/// The IP mode of a node's address. Only that node may handle it, because its host uses other ports of the same
+/// address.
 const OF_ONE: &str = "Proxy";
 
 /// Row of the controllers table. Its keys are services; one at a time, since what one takes the next cannot have.
@@ -48,7 +49,7 @@ fn is_balanced(service: &Service) -> bool {
     spec.is_some_and(|spec| spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none())
 }
 
-/// Whether somebody else gives the service its addresses, as its class says.
+/// Whether the Service's `loadBalancerClass` selects another implementation.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-class>
 fn is_anothers(service: &Service) -> bool {
     let spec = service.spec.as_ref();
@@ -81,7 +82,7 @@ fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     if way_in(&change.before) == way_in(&change.after) { Vec::new() } else { all_balanced(caches) }
 }
 
-/// Services that lead only to the pods of the node that is asked have addresses where these are.
+/// With `externalTrafficPolicy: Local`, a Service's addresses follow its endpoints.
 fn keys_of_slice(caches: &Caches, change: &Change) -> Vec<Key> {
     let Some(newest) = change.newest() else { return Vec::new() };
     let labels = newest.metadata().labels.as_ref();
@@ -100,7 +101,7 @@ fn is_local(service: &Service) -> bool {
     service.spec.as_ref().and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local")
 }
 
-/// The address at which a node takes what comes from outside; none where it does not.
+/// The address at which a node accepts external traffic; `None` if it is not ready, excluded or being deleted.
 pub fn way_in(node: &Node) -> Option<Ipv4Addr> {
     let is_excluded = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED));
     if !is_ready(node) || is_excluded || object::is_deleting(&node.metadata) {
@@ -116,12 +117,12 @@ pub fn address(node: &Node) -> Option<Ipv4Addr> {
     of("ExternalIP").or_else(|| of("InternalIP"))
 }
 
-/// The addresses a service has been given.
+/// The addresses in a Service's load balancer status.
 pub fn given(service: &Service) -> Vec<Ipv4Addr> {
     ways_in(service).filter_map(|way| way.ip.as_ref()?.parse().ok()).collect()
 }
 
-/// The same as the service has them.
+/// The entries of a Service's load balancer status.
 fn ways_in(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
     let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten())
@@ -163,7 +164,7 @@ fn tcp_ports(service: &Service) -> BTreeSet<i32> {
     ports.filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP").map(|port| port.port).collect()
 }
 
-/// Names of the nodes with pods that answer for a service.
+/// The nodes with a ready endpoint of a Service.
 fn hosts(caches: &Caches, key: &Key) -> BTreeSet<String> {
     let slices = caches.endpoint_slices.select(&Index::Namespace(key.namespace.clone()));
     let own = slices
@@ -220,7 +221,7 @@ fn refuse(service: &Service, why: &str) -> Plan {
     plan
 }
 
-/// Makes these the addresses of a service, at which the nodes answer that `mode` says.
+/// Sets a Service's load balancer addresses, with the IP mode `mode`.
 fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
     let mut plan = Plan::nothing();
     let before = given(service);

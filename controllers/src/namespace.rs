@@ -1,4 +1,4 @@
-//! Namespace deletion: everything in a Terminating namespace goes, pods first, then the namespace itself.
+//! Namespace controller: deletes the content of a terminating namespace, pods first, and then finalizes it.
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -133,7 +133,7 @@ fn finalize(namespace: &Namespace, finalizers: &[String], plan: &mut Plan) {
     plan.act(Action::Finalize { target: Target::exact(&namespace::ROW, &namespace.metadata), object });
 }
 
-/// One condition in both its states. The words are Kubernetes'.
+/// Both states of one condition, as worded by Kubernetes.
 struct Wording {
     kind: &'static str,
     /// Reason and message while all is well.

@@ -1,5 +1,5 @@
-//! Writes down at each NetworkPolicy which addresses its rules mean, since nodes that enforce it see no pods but their own.
-//! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
+//! Resolves each NetworkPolicy's peers to addresses and stores them in an annotation, because nodes see only their own
+//! pods. <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
@@ -32,7 +32,7 @@ fn namespaces(caches: &Caches) -> Namespaces {
     labels.collect()
 }
 
-/// Policies that mean the pod, or did. Most changes of a pod are nothing to them.
+/// The policies that select the pod before or after the change. Most pod changes affect none.
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     let policies = caches.network_policies.all();
     if policies.is_empty() {
@@ -73,7 +73,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     if !is_known {
         // As text, since that is what an annotation is.
         let patch = json!({"metadata": {"annotations": {ANNOTATION: json!(rules).to_string()}}});
-        // From this very policy: its rules may have changed.
+        // The precondition guards against a concurrent change of the rules.
         plan.act(Action::Patch {
             target: Target::exact(&network_policy::ROW, &policy.metadata),
             subresource: "",

@@ -1,5 +1,5 @@
-//! Gives each node ranges of addresses for its pods: one of IPv4 and, in a dual-stack cluster, one of IPv6. What is taken is
-//! asked of the API and not of a cache, and the store refuses to give one range to two.
+//! Allocates pod CIDRs to nodes: one for IPv4 and, in a dual-stack cluster, one for IPv6. It reads existing allocations
+//! from the API instead of a cache, and the store rejects duplicates.
 //! <https://kubernetes.io/docs/concepts/architecture/nodes/#node-controller>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 const COMPONENT: &str = "cidrAllocator";
 
-/// Row of the controllers table. It has one key and looks at every node.
+/// The controller. Its single key covers all nodes.
 pub static CONTROLLER: Controller = Controller {
     name: "nodeipam",
     watches: &[Watch { row: Some(&node::ROW), keys: keys_of_node }],
@@ -24,16 +24,16 @@ pub static CONTROLLER: Controller = Controller {
     first_keys: no_first_keys,
 };
 
-/// Where the ranges come from.
+/// The cluster CIDRs and per-node prefix lengths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PodCidrs {
-    /// The range of the whole cluster.
+    /// The IPv4 cluster CIDR.
     pub cluster: Ipv4Net,
-    /// Length of the prefix of a node's range, in bits.
+    /// The prefix length of a node's IPv4 CIDR.
     pub node_length: u8,
-    /// The same for IPv6, where the cluster is dual-stack.
+    /// The IPv6 cluster CIDR, used in a dual-stack cluster.
     pub cluster_ipv6: Ipv6Net,
-    /// Length of the prefix of a node's range of IPv6, in bits.
+    /// The prefix length of a node's IPv6 CIDR.
     pub node_ipv6_length: u8,
 }
 
@@ -42,7 +42,7 @@ fn lacks_cidr(node: &Node) -> bool {
     range.unwrap_or_default().is_empty() && !object::is_deleting(&node.metadata)
 }
 
-/// A node that lacks a range makes work, and one that goes: another may wait for its range.
+/// Reconcile for a node without a CIDR, and for a deleted node, whose CIDR another may be waiting for.
 fn keys_of_node(_: &Caches, change: &Change) -> Vec<Key> {
     match &change.after {
         Some(Object::Node(node)) if !lacks_cidr(node) => Vec::new(),
@@ -57,7 +57,7 @@ fn reconcile(o: &Observation<'_>, _: &Key) -> Plan {
     }
 }
 
-/// Gives every node without ranges the first that nobody has.
+/// Assigns the first free CIDRs to each node that has none.
 pub fn plan(ranges: PodCidrs, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let services = Lookup::Object { row: &service_cidr::ROW, namespace: String::new(), name: SERVICE_CIDR.to_owned() };
@@ -71,7 +71,7 @@ pub fn plan(ranges: PodCidrs, live: &Live) -> Plan {
     nodes.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     let texts = specs.flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
-    // Somebody may have given a node a range of another size.
+    // A manually assigned CIDR may have another size.
     let taken: BTreeSet<IpNet> = texts.filter_map(|text| text.parse().ok()).collect();
     let is_free = |range: &IpNet| {
         !taken.contains(range) && !taken.iter().any(|other| other.contains(range) || range.contains(other))
@@ -97,7 +97,7 @@ pub fn plan(ranges: PodCidrs, live: &Live) -> Plan {
     plan
 }
 
-/// Whether services have addresses of IPv6; then pods have them too.
+/// Whether the default ServiceCIDR includes IPv6, in which case pods get IPv6 addresses too.
 fn is_dual_stack(services: &Found) -> bool {
     let Found::Object(services) = services else { return false };
     let ranges = services["spec"]["cidrs"].as_array().into_iter().flatten().filter_map(Value::as_str);

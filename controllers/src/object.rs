@@ -1,4 +1,4 @@
-//! What every controller reads from an object's metadata: its key, its controller, its revision.
+//! Accessors for object metadata, and merge patch computation.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
@@ -73,7 +73,7 @@ pub fn is_controlled_by(metadata: &ObjectMeta, owner_uid: &str) -> bool {
     controller(metadata).is_some_and(|o| o.uid == owner_uid)
 }
 
-/// An ownerReference that says "managed by" and keeps a foreground deletion of the owner waiting.
+/// A controller ownerReference with `blockOwnerDeletion`.
 pub fn controller_reference(row: &KindRow, owner: &ObjectMeta) -> Value {
     json!({
         "apiVersion": row.api_version(), "kind": row.kind, "name": name(owner), "uid": uid(owner),
@@ -81,14 +81,13 @@ pub fn controller_reference(row: &KindRow, owner: &ObjectMeta) -> Value {
     })
 }
 
-/// The merge patch that makes `new` of `old`, a status say: its fields that differ, null for what is no more. `None`
-/// where they are the same.
+/// The JSON merge patch from `old` to `new`; `None` if they are equal.
 pub fn difference<T: Serialize>(old: &T, new: &T) -> Option<Value> {
     let patch = merge_patch(&json!(old), &json!(new));
     patch.as_object().is_some_and(|patch| !patch.is_empty()).then_some(patch)
 }
 
-/// Fields of objects in objects are merged one by one, so they have to be compared one by one.
+/// A merge patch merges nested objects, so they are compared recursively.
 fn merge_patch(old: &Value, new: &Value) -> Value {
     let (Value::Object(old), Value::Object(new)) = (old, new) else {
         return new.clone();
@@ -99,7 +98,7 @@ fn merge_patch(old: &Value, new: &Value) -> Value {
     Value::Object(changed.chain(gone).collect())
 }
 
-/// Moment of creation; what has none counts as oldest.
+/// The creation time, or the Unix epoch if it is missing.
 pub fn created(metadata: &ObjectMeta) -> Timestamp {
     metadata.creation_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0)
 }

@@ -1,4 +1,4 @@
-//! Who manages what: a set takes over matching objects that nobody manages, and lets go of its own that match no more.
+//! Adoption and release: a workload adopts matching orphans and releases objects that no longer match.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/#non-template-pod-acquisitions>
 
 use crate::object;
@@ -10,8 +10,8 @@ use kubus_proto::KindRow;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// Sorts out what belongs to `owner`: gives those of `owned` that match. `None` where the plan must be carried out first,
-/// and where `owner` turns out to be gone, so that nothing may be done for it.
+/// Plans adoptions and releases for `owner` and returns the matching objects of `owned`. Returns `None` if the plan
+/// must be executed first, or if `owner` has been deleted.
 pub fn claim<K: Resource>(
     owner: (&'static KindRow, &ObjectMeta),
     row: &'static KindRow,
@@ -21,7 +21,7 @@ pub fn claim<K: Resource>(
     plan: &mut Plan,
 ) -> Option<Vec<Arc<K>>> {
     let adoptable: Vec<_> = orphans.iter().filter(|o| !object::is_deleting(o.meta()) && matches(o)).collect();
-    // A cache that lags would give them to the dead.
+    // With a stale cache, a deleted owner would adopt them.
     if !adoptable.is_empty() && !is_alive(owner.0, owner.1, live, plan) {
         return None;
     }
@@ -43,7 +43,7 @@ pub fn adopt(owner: (&'static KindRow, &ObjectMeta), row: &'static KindRow, meta
     write_owners(row, metadata, &owners)
 }
 
-/// Takes the owner with that uid from an object.
+/// Removes the ownerReference with this uid from an object.
 pub fn release(uid: &str, row: &'static KindRow, metadata: &ObjectMeta) -> Action {
     let others = metadata.owner_references.iter().flatten().filter(|o| o.uid != uid);
     write_owners(row, metadata, &others.map(|o| json!(o)).collect::<Vec<_>>())

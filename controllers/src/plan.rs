@@ -1,4 +1,4 @@
-//! A plan: what a controller wants done, as data. Whoever makes it does no I/O; the executor carries it out.
+//! Plans: the writes that a controller wants, as data. Planning does no I/O; the executor sends the requests.
 
 use crate::object;
 use jiff::Timestamp;
@@ -10,16 +10,16 @@ use kubus_proto::rng::HashMap;
 use serde_json::Value;
 use std::time::Duration;
 
-/// The two clocks a plan may look at, read once before it is made.
+/// The clocks, read once before planning.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Time of day: for timestamps and for comparing with timestamps.
+    /// Wall-clock time, for object timestamps.
     pub wall: Timestamp,
-    /// Since an arbitrary start, never set back: for silence and time-outs.
+    /// Monotonic time, for heartbeats and timeouts.
     pub monotonic: Duration,
 }
 
-/// The object an action is about, and what must still be true of it.
+/// The object of an action, with its preconditions.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// Its kind.
@@ -28,9 +28,9 @@ pub struct Target {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Its uid; a namesake is not touched.
+    /// Its uid, which protects a recreated object of the same name.
     pub uid: String,
-    /// The resourceVersion the plan was made from; `None` where any newer state is as good.
+    /// The resourceVersion from which the plan was computed; `None` for no precondition.
     pub resource_version: Option<String>,
 }
 
@@ -52,21 +52,21 @@ impl Target {
     }
 }
 
-/// What becomes of the dependents of a deleted object.
+/// The deletion propagation policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Propagation {
-    /// They go first.
+    /// Dependents are deleted first.
     Foreground,
-    /// They go afterwards.
+    /// Dependents are deleted afterwards.
     Background,
-    /// They stay.
+    /// Dependents are kept.
     Orphan,
 }
 
 /// One request that changes the cluster.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Make an object. `object` has its name in its metadata.
+    /// Create an object. `object` has its name in its metadata.
     Create {
         /// Kind.
         row: &'static KindRow,
@@ -90,7 +90,7 @@ pub enum Action {
     Delete {
         /// Which one.
         target: Target,
-        /// How long its containers may take, in seconds; `None` leaves it to the object.
+        /// The grace period in seconds; `None` uses the object's own.
         grace_seconds: Option<u32>,
         /// What becomes of its dependents.
         propagation: Option<Propagation>,
@@ -112,29 +112,29 @@ pub enum Action {
 }
 
 impl Action {
-    /// Whether the action only reports. It is carried out even when what it reports about has failed.
+    /// Whether the action is a status update, which is sent even if an earlier step failed.
     pub fn is_status(&self) -> bool {
         matches!(self, Action::Patch { subresource: "status", .. })
     }
 }
 
-/// Normal or Warning, as Events have it.
+/// The type of an Event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Severity {
     /// Expected.
     Normal,
-    /// Someone should look.
+    /// A problem that may need attention.
     Warning,
 }
 
 /// An Event before it has a name, a time and a count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventDraft {
-    /// Who reports (`deployment-controller`).
+    /// The reporting component, such as `deployment-controller`.
     pub component: &'static str,
-    /// Kind of the object it is about.
+    /// The API version of the involved object.
     pub api_version: String,
-    /// Kind of the object it is about.
+    /// The kind of the involved object.
     pub kind: &'static str,
     /// Namespace of the object.
     pub namespace: String,
@@ -142,11 +142,11 @@ pub struct EventDraft {
     pub name: String,
     /// uid of the object.
     pub uid: String,
-    /// resourceVersion the report was made from.
+    /// The observed resourceVersion of the object.
     pub resource_version: String,
-    /// How serious.
+    /// The event's type.
     pub severity: Severity,
-    /// CamelCase word.
+    /// The reason, in CamelCase.
     pub reason: &'static str,
     /// For humans.
     pub message: String,
@@ -176,18 +176,18 @@ impl EventDraft {
     }
 }
 
-/// An action and what is said about it.
+/// An action and its events.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// What to do.
     pub action: Action,
-    /// Said when it is done.
+    /// Recorded on success.
     pub then: Option<EventDraft>,
-    /// Said when it is refused; the refusal is put after the message.
+    /// Recorded on failure, with the error appended to its message.
     pub otherwise: Option<EventDraft>,
 }
 
-/// Something a plan must know for certain, from the API and not from a cache.
+/// A live read from the API, for when a cache is not reliable enough.
 #[derive(Clone, Debug)]
 pub enum Lookup {
     /// One object.
@@ -206,29 +206,29 @@ pub enum Lookup {
         /// Namespace.
         namespace: String,
     },
-    /// Every custom kind that is served.
+    /// All served custom resources.
     CustomKinds,
-    /// Whatever is served under a path, such as metrics or the size of an object. That it is not served is an answer too.
+    /// Any path, such as a metrics API or a `scale` subresource. An error response is a result too.
     Served {
         /// The path.
         path: String,
-        /// Parameters, as they are meant.
+        /// Query parameters, not yet encoded.
         query: Vec<(&'static str, String)>,
     },
 }
 
 impl Lookup {
-    /// Every object of a kind, whole and at once: found as one object, the list. For kinds of which there are few.
+    /// All objects of a kind in one unpaginated list, returned as [`Found::Object`]. For kinds with few objects.
     pub fn list(row: &'static KindRow) -> Self {
         Lookup::Object { row, namespace: String::new(), name: String::new() }
     }
 
-    /// The size of an object, where its kind has one.
+    /// The `scale` subresource of an object.
     pub fn scale(row: &'static KindRow, namespace: &str, name: &str) -> Self {
         Lookup::Served { path: ResourcePath::of(row, namespace, name, "scale"), query: Vec::new() }
     }
 
-    /// The path it reads; two lookups with one path are one.
+    /// The path to read, which also identifies the lookup.
     pub fn path(&self) -> String {
         match self {
             Lookup::Object { row, namespace, name } => ResourcePath::of(row, namespace, name, ""),
@@ -257,62 +257,62 @@ pub enum Found {
         /// How many are not on it.
         more: usize,
     },
-    /// Rows of custom kinds.
+    /// The rows of custom resources.
     Kinds(Vec<&'static KindRow>),
-    /// The API's words where it could not tell what a namespace holds or which kinds there are.
+    /// The API server's error message.
     Refused(String),
 }
 
-/// Answers of the API to the lookups of one reconciliation, by path.
+/// The results of one reconciliation's lookups, by path.
 #[derive(Clone, Debug, Default)]
 pub struct Live(HashMap<String, Found>);
 
 impl Live {
-    /// Keeps an answer.
+    /// Stores a result.
     pub fn insert(&mut self, lookup: &Lookup, found: Found) {
         self.0.insert(lookup.path(), found);
     }
 
-    /// The answer, `None` where it was not asked yet.
+    /// The result; `None` if the lookup has not been performed.
     pub fn get(&self, lookup: &Lookup) -> Option<&Found> {
         self.0.get(&lookup.path())
     }
 }
 
-/// How the last attempt at the same key failed; lets a plan report or route around it.
+/// How the last attempt at the same key failed, so that a plan can report or avoid the failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// What was tried.
     pub verb: FailedVerb,
     /// Name of the object it was tried on.
     pub name: String,
-    /// The API's reason, `None` where no answer came.
+    /// The API server's reason; `None` if there was no response.
     pub reason: Option<kubus_proto::Reason>,
     /// For humans.
     pub message: String,
 }
 
-/// What an action that failed wanted.
+/// The verb of a failed action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailedVerb {
-    /// To make an object.
+    /// A create.
     Create,
-    /// To delete one.
+    /// A delete.
     Delete,
-    /// To change one.
+    /// A patch or update.
     Change,
 }
 
 /// Everything a controller wants done for one key.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// Carried out in order; creates that follow each other go in growing batches, deletes together.
+    /// Executed in order. Consecutive creates run in slow-start batches, and consecutive deletes in parallel.
     pub steps: Vec<Step>,
-    /// Said whatever becomes of the steps.
+    /// Recorded regardless of the steps' outcome.
     pub events: Vec<EventDraft>,
-    /// Must be answered first; the plan is then made again.
+    /// Performed first, after which the plan is computed again.
     pub lookups: Vec<Lookup>,
-    /// When to look at the key again even if nothing changes.
+    /// When to reconcile the key again without a change.
     pub requeue_after: Option<Duration>,
 }
 
@@ -322,17 +322,17 @@ impl Plan {
         Self::default()
     }
 
-    /// Adds an action without words.
+    /// Adds an action without events.
     pub fn act(&mut self, action: Action) {
         self.steps.push(Step { action, then: None, otherwise: None });
     }
 
-    /// Adds an action and what is said when it is done.
+    /// Adds an action and the event to record on success.
     pub fn act_with_event(&mut self, action: Action, then: EventDraft) {
         self.steps.push(Step { action, then: Some(then), otherwise: None });
     }
 
-    /// Looks at the key again after `delay`, or earlier if that was asked already.
+    /// Requeues the key after `delay`, unless an earlier requeue is set.
     pub fn again_after(&mut self, delay: Duration) {
         self.requeue_after = Some(self.requeue_after.map_or(delay, |d| d.min(delay)));
     }

@@ -1,4 +1,4 @@
-//! Pod garbage collection: pods that nobody else will ever remove.
+//! Pod garbage collection: removes pods that no node or controller will.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>
 
 use crate::controller::{Controller, Observation, Watch};
@@ -33,7 +33,7 @@ fn keys_of_node(_: &Caches, change: &Change) -> Vec<Key> {
 pub struct Absences(Mutex<BTreeMap<String, Duration>>);
 
 impl Absences {
-    /// Notes which nodes are missing at `now`; gives since when each is.
+    /// Records the nodes that are missing at `now`, and returns since when each has been.
     pub fn note(&self, missing: BTreeSet<String>, now: Duration) -> BTreeMap<String, Duration> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let next: BTreeMap<String, Duration> = missing
@@ -127,7 +127,7 @@ fn is_out_of_service(node: &Node) -> bool {
     tainted && ready.is_none_or(|c| c.status != "True")
 }
 
-/// Says why in the status of a pod that has not come to its end, and removes it.
+/// Marks an unfinished pod as Failed with a reason, then force-deletes it.
 fn remove(now: Now, pod: &Pod, message: &str, plan: &mut Plan) {
     if !pods::is_finished(pod) {
         let mut conditions = json!(pod.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default());

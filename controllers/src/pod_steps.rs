@@ -1,4 +1,4 @@
-//! Steps that make and delete the pods of a set, with the events that users look for.
+//! Steps that create and delete a workload's pods, with Kubernetes' events.
 
 use crate::object;
 use crate::plan::{Action, EventDraft, Severity, Step, Target};
@@ -8,14 +8,14 @@ use kubus_proto::kinds::pod;
 use kubus_proto::{KindRow, names};
 use serde_json::{Value, json};
 
-/// Whose pods they are, and who reports what becomes of them.
+/// The owner of the pods and the component that reports on them.
 #[derive(Clone, Copy)]
 pub struct PodOwner<'a> {
     /// Its kind.
     pub row: &'static KindRow,
     /// Its metadata.
     pub metadata: &'a ObjectMeta,
-    /// Who reports (`replicaset-controller`).
+    /// The reporting component, such as `replicaset-controller`.
     pub component: &'static str,
 }
 
@@ -50,7 +50,7 @@ impl PodOwner<'_> {
         object
     }
 
-    /// Makes a pod whose name is the owner's with a random end. `number` tells the pods of one plan apart.
+    /// Creates a pod named after the owner with a random suffix. `number` distinguishes the pods of one plan.
     pub fn create(&self, template: &PodTemplateSpec, seed: u64, number: usize) -> Step {
         let prefix = format!("{}-", object::name(self.metadata));
         let name = generate_name(&prefix, seed, number);
@@ -59,7 +59,7 @@ impl PodOwner<'_> {
         self.create_object(name, object)
     }
 
-    /// Makes this pod, which [`PodOwner::pod`] began and the owner finished.
+    /// Creates a pod that was built from [`PodOwner::pod`].
     pub fn create_object(&self, name: String, object: Value) -> Step {
         Step {
             then: Some(self.new_event(Severity::Normal, "SuccessfulCreate", format!("Created pod: {name}"))),
@@ -88,8 +88,7 @@ impl PodOwner<'_> {
     }
 }
 
-/// A name with a random end. Consecutive numbers are spread, so that the names of one plan do not differ in one
-/// letter only.
+/// A name with a random suffix. `number` is scrambled so that the names in one plan differ in more than one letter.
 pub fn generate_name(prefix: &str, seed: u64, number: usize) -> String {
     names::generate(prefix, seed.wrapping_add((number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }

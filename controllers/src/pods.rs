@@ -1,4 +1,4 @@
-//! What controllers read from a pod: its phase, its readiness, its restarts, and whether a change of it means anything.
+//! Accessors for a pod's phase, readiness and restarts, and a filter for irrelevant pod changes.
 
 use crate::informer::{Change, Object};
 use crate::object;
@@ -83,8 +83,8 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Whether a change leaves a pod what it was to the set that it is one of. `is_same` compares what else the set looks at,
-/// the state before with the one after.
+/// Whether a pod change is irrelevant to its owner. `is_same` compares any further fields of the old and new pod that
+/// the owner reads.
 pub fn stands_as_before(change: &Change, is_same: impl FnOnce(&Pod, &Pod) -> bool) -> bool {
     match (&change.before, &change.after) {
         (Some(Object::Pod(before)), Some(Object::Pod(after))) => {

@@ -1,5 +1,5 @@
-//! Work queue of one controller: each key once, never two workers on one key, failed keys come back later and later.
-//! It holds at most one entry for each object there is, which is its bound.
+//! A controller's work queue. It deduplicates keys, hands each to one worker at a time, and retries failures with
+//! exponential backoff. Deduplication bounds its size by the number of objects.
 
 use crate::object::Key;
 use kubus_proto::rng::{HashMap, HashSet};
@@ -15,9 +15,9 @@ pub const LAST_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub struct WorkQueue {
     ready: VecDeque<Key>,
-    /// In `ready`, or to be put there when its worker is done.
+    /// Keys that are in `ready`, or go there when their worker is done.
     wanted: HashSet<Key>,
-    /// With a worker.
+    /// Keys that a worker holds.
     active: HashSet<Key>,
     later: BTreeSet<(Duration, Key)>,
     deadline: HashMap<Key, Duration>,
@@ -25,14 +25,14 @@ pub struct WorkQueue {
 }
 
 impl WorkQueue {
-    /// Wants `key` looked at as soon as possible.
+    /// Enqueues `key`.
     pub fn add(&mut self, key: Key) {
         if self.wanted.insert(key.clone()) && !self.active.contains(&key) {
             self.ready.push_back(key);
         }
     }
 
-    /// Wants `key` looked at from `at` on; an earlier wish stands.
+    /// Enqueues `key` at `at`, unless it is already scheduled earlier.
     pub fn add_at(&mut self, key: Key, at: Duration) {
         match self.deadline.get(&key).copied() {
             Some(earlier) if earlier <= at => return,
@@ -45,7 +45,7 @@ impl WorkQueue {
         self.later.insert((at, key));
     }
 
-    /// Wants `key` looked at again after a failure; the delay doubles with each.
+    /// Enqueues `key` after a delay that doubles with each failure.
     pub fn retry(&mut self, key: Key, now: Duration) {
         let failures = self.failures.entry(key.clone()).or_default();
         let delay = FIRST_DELAY.saturating_mul(1u32 << (*failures).min(20)).min(LAST_DELAY);
@@ -53,12 +53,12 @@ impl WorkQueue {
         self.add_at(key, now + delay);
     }
 
-    /// The key went well: its next failure starts with the shortest delay.
+    /// Resets the backoff of `key`.
     pub fn forget(&mut self, key: &Key) {
         self.failures.remove(key);
     }
 
-    /// The next key for a worker, who calls [`Self::done`] afterwards.
+    /// Takes the next key. The worker must call [`Self::done`] afterwards.
     pub fn take(&mut self, now: Duration) -> Option<Key> {
         while let Some((at, key)) = self.later.first().cloned() {
             if at > now {
@@ -74,7 +74,7 @@ impl WorkQueue {
         Some(key)
     }
 
-    /// A worker is done with `key`; if it was wanted meanwhile it is ready again.
+    /// Releases `key`, requeueing it if it was added in the meantime.
     pub fn done(&mut self, key: &Key) {
         self.active.remove(key);
         if self.wanted.contains(key) {

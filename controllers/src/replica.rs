@@ -1,4 +1,4 @@
-//! One replica of the controller manager: what it hears, the election it takes part in, and the controllers at work.
+//! Runs one controller manager replica: its watches, leader election and controllers.
 
 use crate::api::BusApi;
 use crate::executor::Executor;
@@ -16,19 +16,19 @@ use tokio::time::Instant;
 /// Name of the Lease that the replicas compete for.
 pub const LEASE: &str = "kube-controller-manager";
 
-/// A replica cannot go on.
+/// A replica failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// The bus refuses what it must hear.
-    #[error("cannot listen to the nodes: {0}")]
+    /// Subscribing to node heartbeats or disconnects failed.
+    #[error("cannot subscribe to node heartbeats: {0}")]
     Nodes(#[from] BusError),
-    /// Whoever told who leads is gone.
-    #[error("the election has ended")]
+    /// The leader election task exited.
+    #[error("leader election has ended")]
     ElectionEnded,
 }
 
-/// Runs a replica on `bus` until `stop`. `uses_disconnects`: whether it judges nodes by connections that end too, and not only by
-/// their silence.
+/// Runs a replica on `bus` until `stop`. With `uses_disconnects`, it detects failed nodes by NATS disconnects as well
+/// as by missed heartbeats.
 pub async fn run(
     bus: &Bus,
     election: ElectionConfig,
@@ -37,7 +37,7 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
     let started = Instant::now();
-    // Heard from the beginning, so that a standby already knows the nodes when it takes over.
+    // Subscribe before the election, so that a standby knows the nodes when it takes over.
     let heartbeats = heartbeat::subscribe(bus).await?;
     let disconnects = if uses_disconnects { Some(heartbeat::disconnects(bus).await?) } else { None };
     let caches = Arc::new(Caches::default());
@@ -56,13 +56,13 @@ pub async fn run(
     if let Some(disconnects) = disconnects {
         tasks.spawn(runtime.clone().receive_disconnects(disconnects));
     }
-    tracing::info!(identity = bus.identity(), "controllers are up");
+    tracing::info!(identity = bus.identity(), "started the controller manager");
     let ended = tokio::select! {
         biased;
         () = runtime.run() => Err(ReplicaError::ElectionEnded),
         () = stop => Ok(()),
     };
-    // Nothing acts any more; then the lease is given up, so that a standby need not wait for it to run out.
+    // Stop all work, then release the Lease so that a standby need not wait for it to expire.
     tasks.shutdown().await;
     election.resign().await;
     ended

@@ -1,4 +1,4 @@
-//! ControllerRevisions: the templates that a DaemonSet or a StatefulSet has had, numbered, so that it can go back.
+//! ControllerRevisions: the numbered template history of a DaemonSet or StatefulSet, for rollbacks.
 //! <https://kubernetes.io/docs/tasks/manage-daemon/rollback-daemon-set/#understanding-daemonset-revisions>
 
 use crate::deployment::history::template_hash;
@@ -18,7 +18,7 @@ pub const HASH_LABEL: &str = "controller-revision-hash";
 /// How soon a revision whose name is taken by itself is looked for in the cache again.
 const CATCH_UP: Duration = Duration::from_millis(200);
 
-/// The set whose revisions they are.
+/// The workload that owns the revisions.
 pub struct Keeper<'a> {
     /// Its kind.
     pub row: &'static KindRow,
@@ -55,8 +55,7 @@ pub fn sorted(mut revisions: Vec<Arc<ControllerRevision>>) -> Vec<Arc<Controller
     revisions
 }
 
-/// The revision of the present template, with the highest number of all. `None` where it must be made, or made the
-/// newest, first: then that is in the plan.
+/// The newest revision, if it has the current template. Otherwise plans to create or renumber one and returns `None`.
 pub fn present(
     keeper: &Keeper<'_>,
     sorted: &[Arc<ControllerRevision>],

@@ -1,4 +1,4 @@
-//! Publishes the certificate authority of the API to every namespace, where pods find it beside their token.
+//! Publishes the cluster's CA certificate as a ConfigMap in every namespace, which pods mount next to their token.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -40,7 +40,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     }
 }
 
-/// Makes the ConfigMap, or mends it.
+/// Creates or corrects the ConfigMap.
 pub fn plan(namespace: &Namespace, authority: &str, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     if authority.is_empty() || object::is_deleting(&namespace.metadata) {

@@ -1,4 +1,4 @@
-//! The controllers at work: informers and heartbeats make keys, workers turn keys into plans, the executor acts.
+//! The reconcile loop: informers and heartbeats enqueue keys, workers compute plans, and the executor sends them.
 
 use crate::api::ApiServer;
 use crate::autoscaler::behavior::Recommendations;
@@ -25,11 +25,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How often a plan may ask the API before it acts; more means that it asks for ever.
+/// The maximum planning rounds per reconciliation, which stops a plan that keeps requesting lookups.
 const LOOKUP_ROUNDS: usize = 4;
-/// How often readiness of the caches is looked at while the first listings run.
+/// The polling interval while the caches sync.
 pub(crate) const READY_CHECK: Duration = Duration::from_millis(20);
-/// When it is said in the log what is still missing.
+/// The interval between warnings about unsynced caches.
 const READY_WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Lane {
@@ -50,7 +50,7 @@ pub struct Runtime<A> {
     settings: Settings,
     lanes: Vec<Lane>,
     leading: watch::Receiver<bool>,
-    /// Whether this replica has begun to lead, which it does only with complete caches.
+    /// Whether this replica has started leading, which requires synced caches.
     has_begun: AtomicBool,
 }
 
@@ -59,7 +59,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<A: ApiServer> Runtime<A> {
-    /// Controllers that see through `caches` and act through `executor` while `leading` holds true.
+    /// Creates controllers that read `caches` and write through `executor` while `leading` is true.
     pub fn new(
         caches: Arc<Caches>,
         executor: Executor<A>,
@@ -102,12 +102,13 @@ impl<A: ApiServer> Runtime<A> {
                 return;
             }
             self.begin();
-            // Any change, not the loss alone: leadership may be back before this task runs, and workers have dropped keys.
+            // React to any change: leadership may have been lost and regained before this runs, with workers dropping
+            // keys in between.
             if leading.changed().await.is_err() {
                 return;
             }
             self.has_begun.store(false, Ordering::SeqCst);
-            tracing::info!("no longer leading");
+            tracing::info!("stopped leading");
             for lane in &self.lanes {
                 lock(&lane.queue).clear();
             }
@@ -121,15 +122,15 @@ impl<A: ApiServer> Runtime<A> {
             tokio::time::sleep(READY_CHECK).await;
             if started.elapsed() > READY_WARNING_INTERVAL * (warnings + 1) {
                 warnings += 1;
-                tracing::warn!(missing = ?self.caches.missing(), "waiting for first listings");
+                tracing::warn!(missing = ?self.caches.missing(), "waiting for caches to sync");
             }
         }
-        tracing::info!(elapsed_ms = started.elapsed().as_millis(), "caches are complete");
+        tracing::info!(elapsed_ms = started.elapsed().as_millis(), "caches are synced");
     }
 
-    /// A new leader knows nothing of what the last one had in mind: it looks at everything once.
+    /// Reconciles everything once, because a new leader does not have its predecessor's queues.
     fn begin(&self) {
-        tracing::info!("leading");
+        tracing::info!("started leading");
         self.executor.mark_writes_uncertain();
         self.looks.clear();
         self.heartbeats.begin(self.executor.monotonic());
@@ -137,7 +138,7 @@ impl<A: ApiServer> Runtime<A> {
             lock(&lane.queue).clear();
             lock(&lane.failures).clear();
         }
-        // What changes from now on makes work by itself; what changed before is in the caches.
+        // Later changes enqueue their own keys, and earlier ones are in the caches.
         self.has_begun.store(true, Ordering::SeqCst);
         for change in self.caches.everything() {
             self.enqueue(&change);
@@ -150,8 +151,8 @@ impl<A: ApiServer> Runtime<A> {
         }
     }
 
-    /// Whether this replica leads and has seen everything. An election can be won before the first listings are there, and
-    /// a set whose pods are not listed yet would get them all a second time.
+    /// Whether this replica leads and its caches are synced. With an unsynced pod cache, a workload would create all
+    /// its pods again.
     fn is_acting(&self) -> bool {
         self.has_begun.load(Ordering::SeqCst) && self.executor.is_leading()
     }
@@ -170,7 +171,7 @@ impl<A: ApiServer> Runtime<A> {
         }
     }
 
-    /// Takes in heartbeats until the stream ends.
+    /// Records heartbeats until the stream ends.
     pub async fn receive_heartbeats(self: Arc<Self>, mut heartbeats: impl Stream<Item = Heartbeat> + Unpin) {
         while let Some(heartbeat) = heartbeats.next().await {
             let node = heartbeat.node.clone();
@@ -180,7 +181,7 @@ impl<A: ApiServer> Runtime<A> {
         }
     }
 
-    /// Takes in names of nodes whose agents have hung up until the stream ends.
+    /// Records the disconnects of node agents until the stream ends.
     pub async fn receive_disconnects(self: Arc<Self>, mut disconnects: impl Stream<Item = String> + Unpin) {
         while let Some(node) = disconnects.next().await {
             self.heartbeats.end(&node);
@@ -220,7 +221,7 @@ impl<A: ApiServer> Runtime<A> {
             match (key, deadline) {
                 (Some(key), _) => return key,
                 (None, Some(delay)) => {
-                    // Whichever comes first; the queue is asked again either way.
+                    // A timeout and a wakeup both lead to another pass.
                     let _ = tokio::time::timeout(delay, woken).await;
                 }
                 (None, None) => woken.await,
@@ -259,7 +260,7 @@ impl<A: ApiServer> Runtime<A> {
                 continue;
             }
             if !plan.steps.is_empty() {
-                tracing::debug!(controller = lane.controller.name, %key, steps = plan.steps.len(), "acting");
+                tracing::debug!(controller = lane.controller.name, %key, steps = plan.steps.len(), "executing a plan");
             }
             let requeue_after = plan.requeue_after;
             let outcome = self.executor.carry_out(&owner, plan).await;
@@ -270,13 +271,13 @@ impl<A: ApiServer> Runtime<A> {
             if let Some(delay) = requeue_after {
                 queue.add_at(key.clone(), now + delay);
             }
-            // A write that never shows up must not be waited for for ever.
+            // Reconcile again when an unsatisfied expectation expires.
             if let Some(at) = expires {
                 queue.add_at(key.clone(), at);
             }
             return;
         }
-        tracing::warn!(controller = lane.controller.name, %key, "a plan that only asks");
+        tracing::warn!(controller = lane.controller.name, %key, "reconciliation exceeded its lookup limit; retrying");
         lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
     }
 
@@ -286,7 +287,7 @@ impl<A: ApiServer> Runtime<A> {
             Outcome::Done => {
                 lock(&lane.queue).forget(key);
                 if lock(&lane.failures).remove(key).is_some() {
-                    // What the status says about the failure must go.
+                    // Clear the failure from the status.
                     lock(&lane.queue).add(key.clone());
                 }
             }

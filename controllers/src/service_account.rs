@@ -1,4 +1,4 @@
-//! Gives each namespace its `default` ServiceAccount.
+//! Creates the `default` ServiceAccount in each namespace.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#serviceaccount-controller>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -38,7 +38,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan(&namespace, exists || o.in_flight.created.contains(&account))
 }
 
-/// Makes the account where it is missing and the namespace is not on its way out.
+/// Creates the account if it is missing and the namespace is not terminating.
 pub fn plan(namespace: &Namespace, exists: bool) -> Plan {
     let mut plan = Plan::nothing();
     if !exists && !object::is_deleting(&namespace.metadata) {

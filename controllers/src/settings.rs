@@ -1,4 +1,4 @@
-//! What can be set by flags, with Kubernetes' defaults where nothing speaks against them.
+//! The controllers' settings. Flags set most of them.
 
 use crate::certificates::signer::Signer;
 use crate::node_ipam::PodCidrs;
@@ -9,35 +9,35 @@ use std::time::Duration;
 /// Settings of all controllers.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// How long a node may be silent before it is called Unknown.
+    /// The time without a heartbeat before a node's conditions become Unknown.
     pub node_grace: Duration,
-    /// How long a bad node is left alone before its pods are evicted, so that a wave of failures is seen as one.
+    /// How long a node must be unhealthy before eviction, so that a wave of failures is recognized as one.
     pub node_settle: Duration,
     /// Nodes tainted NoExecute in a zone, per second.
     pub eviction_rate: f64,
-    /// The same in a large zone of which most nodes are bad.
+    /// The rate in a large zone where most nodes are unhealthy.
     pub secondary_eviction_rate: f64,
-    /// Part of a zone's nodes that must be bad for the secondary rate.
+    /// The fraction of unhealthy nodes at which a zone uses the secondary rate.
     pub unhealthy_zone_threshold: f64,
-    /// Zones with at most so many nodes are not evicted at all while most of their nodes are bad.
+    /// In zones with at most this many nodes, eviction stops while most nodes are unhealthy.
     pub large_zone_threshold: usize,
     /// How long a node must be gone before its pods are removed.
     pub pod_gc_quarantine: Duration,
-    /// How often pod garbage collection looks around.
+    /// The interval of pod garbage collection.
     pub pod_gc_period: Duration,
     /// Finished pods that are kept.
     pub terminated_pod_threshold: usize,
-    /// Certificate of the authority that the API's servers are checked against, in PEM; empty to publish none.
+    /// The CA certificate that verifies the API server, as PEM; empty to publish none.
     pub authority: String,
-    /// Signs certificates; none where this replica has no key of the authority.
+    /// Signs certificates; `None` if this replica has no CA key.
     pub signer: Option<Arc<Signer>>,
-    /// Where the addresses of nodes' pods come from; none where pods have those of the engine's network.
+    /// The source of nodes' pod CIDRs; `None` if pods use Docker's network.
     pub pod_ranges: Option<PodCidrs>,
-    /// Addresses for services of type LoadBalancer; empty to give them those of the nodes.
+    /// The address pool for LoadBalancer Services; empty to use the nodes' addresses.
     pub load_balancer_pool: Vec<Ipv4Net>,
-    /// Port of the control planes' gateways; none where each node knows by itself what the Service `kubernetes` leads to.
+    /// The gateway port on the control plane hosts; `None` if each node routes the `kubernetes` Service itself.
     pub gateway_port: Option<u16>,
-    /// Ports at the control planes' addresses where clients of Ingresses come in; none where nobody carries them out.
+    /// The ports of the built-in Ingress controllers on the control plane hosts; empty if there are none.
     pub ingress_ports: Vec<u16>,
     /// The one address that the Ingress controller listens on; `None` for all.
     pub ingress_address: Option<std::net::Ipv4Addr>,

@@ -1,4 +1,4 @@
-//! Every controller there is. A new one is a file with a [`Controller`] row and a line here.
+//! The list of all controllers. To add one, define a [`Controller`] and list it here.
 
 use crate::controller::Controller;
 use crate::{

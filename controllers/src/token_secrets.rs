@@ -1,4 +1,4 @@
-//! Removes Secrets that hold the token of a service account that is gone. The apiserver fills those whose account is there.
+//! Deletes the token Secrets of deleted service accounts. The API server populates those of existing accounts.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#token-controller>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -28,7 +28,7 @@ fn account(secret: &ObjectMeta) -> Option<&str> {
     secret.annotations.as_ref()?.get(ACCOUNT_NAME).map(String::as_str)
 }
 
-/// Secrets of an account that is gone, or is somebody else now.
+/// The Secrets of an account that may have been deleted or recreated.
 fn keys_of_account(caches: &Caches, change: &Change) -> Vec<Key> {
     let Some(newest) = change.newest().map(|o| o.metadata()) else { return Vec::new() };
     let Some(secrets) = caches.others.get(secret::ROW.plural) else { return Vec::new() };

@@ -1,4 +1,4 @@
-//! Deletes jobs some time after they have ended.
+//! Deletes finished Jobs after `ttlSecondsAfterFinished`.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/ttlafterfinished/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
@@ -30,7 +30,7 @@ fn left(now: Now, job: &Job) -> Option<Duration> {
     Some(Duration::from_secs(life).saturating_sub(passed))
 }
 
-/// Deletes the job when its time is over. The API is asked first, since its life may have been made longer meanwhile.
+/// Deletes the Job once its TTL has expired, after a live read in case the TTL was extended.
 pub fn plan(now: Now, job: &Job, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     match left(now, job) {

@@ -1,4 +1,4 @@
-//! What the scheduler keeps of a PodDisruptionBudget: <https://kubernetes.io/docs/concepts/workloads/pods/disruptions/>.
+//! The scheduler's view of a PodDisruptionBudget: <https://kubernetes.io/docs/concepts/workloads/pods/disruptions/>.
 
 use crate::pod::PodInfo;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Budget {
     namespace: Box<str>,
-    /// `None` chooses no pod.
+    /// `None` selects no pod.
     selector: Option<Selector>,
     allowed: i32,
     /// Pods whose eviction is counted in `allowed` already.
@@ -17,7 +17,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// From one of the API, with its key; `None` for one without a name, which the API never gives.
+    /// Converts an API object and returns it with its key; `None` if it has no name.
     pub fn read(budget: &PodDisruptionBudget) -> Option<(Arc<str>, Self)> {
         let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
         let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -38,7 +38,7 @@ impl Budget {
     }
 }
 
-/// Which of `pods`, taken away in this order, would break a budget.
+/// Which of `pods`, evicted in this order, would violate a budget.
 pub fn breaking<'a>(budgets: impl Iterator<Item = &'a Arc<Budget>>, pods: &[Arc<PodInfo>]) -> Vec<bool> {
     let mut breaks = vec![false; pods.len()];
     for budget in budgets {

@@ -1,4 +1,4 @@
-//! Changes of one kind of object, as its watch tells them, and what a fresh listing no longer shows.
+//! Watch events for one kind, and detection of objects that a relist no longer contains.
 
 use kubus_proto::rng::HashSet;
 use std::sync::Arc;
@@ -6,17 +6,17 @@ use std::sync::Arc;
 /// A change. `K` identifies an object, `T` is one.
 #[derive(Clone, Debug)]
 pub enum Change<K, T> {
-    /// Everything there is follows as [`Change::Seen`], then [`Change::Listed`].
+    /// A list starts. All objects follow as [`Change::Seen`], then [`Change::Listed`].
     Relist,
-    /// It is there, new or changed.
+    /// An object was added or updated.
     Seen(T),
-    /// It is gone.
+    /// An object was deleted.
     Gone(K),
-    /// What was not seen since [`Change::Relist`] is gone.
+    /// The list is complete. Objects not seen since [`Change::Relist`] were deleted.
     Listed,
 }
 
-/// How far the listing of one kind is.
+/// The progress of listing one kind.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     seen: Option<HashSet<Arc<str>>>,
@@ -24,25 +24,25 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// A listing begins.
+    /// Starts a list.
     pub fn restart(&mut self) {
         self.seen = Some(HashSet::default());
     }
 
-    /// An object is there.
+    /// Records that an object exists.
     pub fn see(&mut self, key: &Arc<str>) {
         if let Some(seen) = &mut self.seen {
             seen.insert(key.clone());
         }
     }
 
-    /// The listing ends. Gives what it showed.
+    /// Ends the list and returns the keys that it contained.
     pub fn end(&mut self) -> HashSet<Arc<str>> {
         self.complete = true;
         self.seen.take().unwrap_or_default()
     }
 
-    /// Whether everything was seen once.
+    /// Whether the first list has completed.
     pub fn is_complete(&self) -> bool {
         self.complete
     }

@@ -1,21 +1,21 @@
-//! Which claims the pods that have a node use: some are for one pod at a time.
+//! Counts the assigned pods that use each claim, for `ReadWriteOncePod`.
 
 use crate::pod::PodInfo;
 use kubus_proto::rng::HashMap;
 
-/// How many pods use a claim, by `namespace/name`. Pods without claims take no room here.
+/// The number of pods per claim, keyed by `namespace/name`.
 #[derive(Clone, Debug, Default)]
 pub struct ClaimUsers(HashMap<String, u32>);
 
 impl ClaimUsers {
-    /// A pod has a node.
+    /// Counts the claims of an assigned pod.
     pub fn add(&mut self, pod: &PodInfo) {
         for key in pod.claim_keys() {
             *self.0.entry(key).or_default() += 1;
         }
     }
 
-    /// A pod that was counted has none any more.
+    /// Reverses [`Self::add`].
     pub fn remove(&mut self, pod: &PodInfo) {
         for key in pod.claim_keys() {
             let Some(users) = self.0.get_mut(&key) else { continue };
@@ -26,7 +26,7 @@ impl ClaimUsers {
         }
     }
 
-    /// How many use the claim of that key.
+    /// The number of pods that use the claim with this key.
     pub fn count(&self, key: &str) -> u32 {
         self.0.get(key).copied().unwrap_or(0)
     }

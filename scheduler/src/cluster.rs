@@ -1,4 +1,4 @@
-//! What the scheduler writes, and the API it writes to.
+//! The scheduler's writes to the API.
 
 use crate::condition::ConditionWrite;
 use crate::plugins::VolumeStep;
@@ -19,20 +19,20 @@ use serde_json::json;
 #[doc(hidden)]
 pub use crate::compat::cluster::*;
 
-/// How often a condition is written against a pod that changes meanwhile.
+/// Attempts to write a condition when the pod changes concurrently.
 const CONDITION_ATTEMPTS: usize = 3;
-/// Name the scheduler's writes are recorded under.
+/// The field manager of the scheduler's writes.
 const FIELD_MANAGER: &str = "kube-scheduler";
 
-/// The API, as far as the scheduler writes to it. Tests put another one in its place.
+/// The writes that the scheduler makes. Tests substitute a fake.
 pub trait Cluster: Clone + Send + Sync + 'static {
     /// Binds pods.
     fn bind(&self, batch: BindingBatch) -> impl Future<Output = Result<BindingResults, BusError>> + Send;
-    /// Says in a pod's status that it cannot run.
+    /// Sets a pod's PodScheduled condition to False.
     fn write_condition(&self, write: ConditionWrite) -> impl Future<Output = Result<(), kube::Error>> + Send;
-    /// Tells a pod to go, for one that `scheduler` is to place.
+    /// Preempts `victim` on behalf of the profile `scheduler`.
     fn evict(&self, victim: &PodInfo, scheduler: &str) -> impl Future<Output = Result<(), kube::Error>> + Send;
-    /// Sees to one claim of a pod that goes to `node`.
+    /// Reserves or requests a volume for one claim of a pod that is assigned to `node`.
     fn prepare_volume(&self, step: &VolumeStep, node: &str) -> impl Future<Output = Result<(), kube::Error>> + Send;
     /// Writes an event.
     fn write_event(&self, write: EventWrite) -> impl Future<Output = Result<(), kube::Error>> + Send;
@@ -43,12 +43,12 @@ pub trait Cluster: Clone + Send + Sync + 'static {
 pub struct BusCluster {
     bus: Bus,
     client: kube::Client,
-    /// Writes whoever leads.
+    /// A client without the fencing token.
     events: kube::Client,
 }
 
 impl BusCluster {
-    /// Over a connection. Only events are written without `holding`.
+    /// Fences all writes except events with the token `holding`.
     pub fn new(bus: &Bus, holding: FencingToken) -> Self {
         let (events, bus) = (bus.kube(), bus.with_fencing_token(holding));
         Self { client: bus.kube(), bus, events }
@@ -117,7 +117,7 @@ impl Cluster for BusCluster {
         };
         match told.await {
             Err(error) if has_lost_lease(&error) => Err(error),
-            // It is gone, or another has its name: what it took is free.
+            // The victim is already gone, or another pod has its name.
             Err(error) if has_code(&error, 404) || has_code(&error, 409) => Ok(()),
             result => result.map(|_| ()),
         }
@@ -138,7 +138,7 @@ impl Cluster for BusCluster {
                     "namespace": &*claim.namespace, "name": &*claim.name, "resourceVersion": &*claim.resource_version});
                 let mut patch = json!({"metadata": {"resourceVersion": &*volume.resource_version},
                     "spec": {"claimRef": reference}});
-                // What a user has reserved stays so, whatever becomes of the claim.
+                // Without this annotation, a user's own reservation outlives the claim.
                 if !volume.is_reserved() {
                     patch["metadata"]["annotations"] = json!({"pv.kubernetes.io/bound-by-controller": "yes"});
                 }
@@ -166,12 +166,12 @@ impl Cluster for BusCluster {
     }
 }
 
-/// What is said about decisions, beside the bindings themselves.
+/// A best-effort report of a scheduling result.
 #[derive(Clone, Debug)]
 pub enum Report {
-    /// In the pod's status.
+    /// A pod condition.
     Condition(ConditionWrite),
-    /// As an event.
+    /// An event.
     Event(Box<EventWrite>),
 }
 
@@ -181,7 +181,7 @@ impl Report {
         match self {
             Report::Condition(write) => {
                 let Refusal { reason, message } = &write.refusal;
-                tracing::debug!(pod = write.name, reason, message, "pod cannot run");
+                tracing::debug!(pod = write.name, reason, message, "pod is unschedulable");
                 cluster.write_condition(write).await
             }
             Report::Event(write) => cluster.write_event(*write).await,

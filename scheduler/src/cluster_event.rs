@@ -1,37 +1,37 @@
-//! What happened in the cluster that may let a pod fit which did not fit before.
+//! Cluster changes that may make an unschedulable pod schedulable.
 
 use crate::node::{NodeInfo, NodeSpec};
 use crate::pod::PodInfo;
 
-/// One change, with what a plugin needs to tell whether it helps.
+/// One change, with the data that plugins need for their queueing hints.
 #[derive(Clone, Copy, Debug)]
 pub enum ClusterEvent<'a> {
-    /// A node is new.
+    /// A node was added.
     NodeAdded(&'a NodeInfo),
     /// A node changed.
     NodeUpdated {
-        /// What it was.
+        /// The old node.
         before: &'a NodeSpec,
-        /// What it is.
+        /// The new node.
         after: &'a NodeInfo,
     },
-    /// A node is gone.
+    /// A node was deleted.
     NodeRemoved,
-    /// A pod no longer takes room on a node, or takes less of it.
+    /// A pod left a node or uses fewer of its resources.
     PodRemoved {
         /// The pod as it was.
         pod: &'a PodInfo,
-        /// The node without it; `None` where that is not known.
+        /// The node without the pod; `None` if the node is unknown.
         node: Option<&'a NodeInfo>,
     },
-    /// A pod is on a node, or has other labels there.
+    /// A pod was bound to a node, or a bound pod's labels changed.
     PodPlaced(&'a PodInfo),
     /// A claim, a volume, a storage class or a namespace changed.
     SurroundingsChanged,
 }
 
 impl ClusterEvent<'_> {
-    /// Whether a node that `fits` has appeared: it is new, or did not fit before it changed.
+    /// Whether a node that `fits` was added, or changed so that it fits.
     pub fn node_came_to_fit(&self, fits: impl Fn(&NodeSpec) -> bool) -> bool {
         match self {
             ClusterEvent::NodeAdded(node) => fits(&node.spec),
@@ -40,7 +40,7 @@ impl ClusterEvent<'_> {
         }
     }
 
-    /// Whether nodes are in other places than before.
+    /// Whether topology domains may have changed.
     pub fn changes_topology(&self) -> bool {
         match self {
             ClusterEvent::NodeAdded(_) | ClusterEvent::NodeRemoved => true,

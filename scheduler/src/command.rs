@@ -10,14 +10,21 @@ use std::path::PathBuf;
 use std::pin::pin;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Finds a node for each pod that has none.
+const EXAMPLES: &str = "Examples:
+  # Run with the default profile
+  kubus-scheduler --credentials scheduler-1.json
+
+  # Run with custom profiles and log each binding
+  KUBUS_LOG=info,kubus_scheduler=debug kubus-scheduler --credentials scheduler-1.json --config profiles.yaml";
+
+/// Assigns pending pods to nodes. Several replicas may run; only the elected leader schedules.
 #[derive(Parser)]
-#[command(name = "kubus-scheduler", version = kubus_proto::VERSION)]
+#[command(name = "kubus-scheduler", version = kubus_proto::VERSION, after_help = EXAMPLES)]
 struct Arguments {
-    /// File that lets this process onto the bus.
+    /// Credentials file for connecting to NATS
     #[arg(long, value_name = "FILE")]
     credentials: PathBuf,
-    /// A KubeSchedulerConfiguration whose profiles say how pods are placed; without it there is `default-scheduler`
+    /// KubeSchedulerConfiguration file with scheduling profiles; without it, only `default-scheduler` is served
     #[arg(long, value_name = "FILE", env = "KUBUS_SCHEDULER_CONFIG")]
     config: Option<PathBuf>,
 }
@@ -43,8 +50,8 @@ async fn run() -> anyhow::Result<()> {
         bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
         () = &mut shutdown => return Ok(()),
     };
-    tracing::info!(identity = bus.identity(), version = kubus_proto::VERSION, "on the bus");
+    tracing::info!(identity = bus.identity(), version = kubus_proto::VERSION, "connected to NATS");
     kubus_client::metrics::spawn_server(&bus);
     let election = ElectionConfig::new(LEASE, bus.identity());
-    replica::run(&bus, election, profiles, shutdown).await.context("the scheduler cannot go on")
+    replica::run(&bus, election, profiles, shutdown).await.context("the scheduler failed")
 }

@@ -1,4 +1,4 @@
-//! The PodScheduled condition of pods that cannot run:
+//! The PodScheduled condition of unschedulable pods:
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-conditions>.
 
 use crate::pod::{POD_SCHEDULED, PodInfo, Refusal};
@@ -14,18 +14,18 @@ pub struct ConditionWrite {
     pub name: String,
     /// Pod's uid.
     pub uid: String,
-    /// Version the pod was seen at. A late write must not tell a pod that was bound since that it is not.
+    /// The observed resourceVersion. It keeps a late write from marking a bound pod unschedulable.
     pub resource_version: String,
     /// When the condition turned False.
     pub since: Timestamp,
-    /// What it says.
+    /// The reason and message.
     pub refusal: Refusal,
-    /// The node that is kept for the pod, if any.
+    /// The pod's nominated node, if any.
     pub nominated: Option<String>,
 }
 
 impl ConditionWrite {
-    /// What to write where `pod` is refused at `now` and `nominated` is kept for it; `None` where the pod says so already.
+    /// The write for a failed attempt at `now`; `None` if the pod already has this condition and nominated node.
     pub fn of(pod: &PodInfo, reason: &str, message: &str, nominated: Option<&str>, now: Timestamp) -> Option<Self> {
         let refusal = Refusal { reason: reason.to_owned(), message: message.to_owned() };
         if pod.refusal.as_ref() == Some(&refusal) && pod.nominated.as_deref() == nominated {

@@ -1,4 +1,4 @@
-//! The file that says which profiles there are, in Kubernetes' own format:
+//! Reads scheduling profiles from a KubeSchedulerConfiguration:
 //! <https://kubernetes.io/docs/reference/scheduling/config/>.
 
 use crate::plugins::PLUGINS;
@@ -9,12 +9,12 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// The only version there is.
+/// The only supported version.
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
-/// Stands for every plugin.
+/// The wildcard for all plugins.
 const EVERY: &str = "*";
 
-/// The file is no good.
+/// The configuration cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigurationError {
     /// It cannot be read.
@@ -22,18 +22,18 @@ pub enum ConfigurationError {
     Unreadable {
         /// The file.
         path: String,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// It is not what it should be.
+    /// It cannot be parsed.
     #[error("scheduler configuration: {0}")]
     Malformed(String),
-    /// A field has a value that cannot be.
+    /// A field has an invalid value.
     #[error("scheduler configuration: {field}: {why}")]
     Wrong {
         /// Its path.
         field: String,
-        /// What is wrong, and what would be right.
+        /// What is wrong, and which values are allowed.
         why: String,
     },
 }
@@ -82,7 +82,7 @@ struct PluginArguments {
     args: Value,
 }
 
-/// The profiles of a file; without one, the usual.
+/// Loads the profiles from a file, or returns the default profile without one.
 pub fn load(path: Option<&Path>) -> Result<Vec<Profile>, ConfigurationError> {
     let Some(path) = path else { return Ok(vec![Profile::default()]) };
     let text = std::fs::read_to_string(path)
@@ -94,7 +94,7 @@ fn wrong(field: String, why: impl Into<String>) -> ConfigurationError {
     ConfigurationError::Wrong { field, why: why.into() }
 }
 
-/// The profiles that a text describes.
+/// Parses the profiles from YAML.
 pub fn parse(text: &str) -> Result<Vec<Profile>, ConfigurationError> {
     let file: File = serde_saphyr::from_str(text).map_err(|error| ConfigurationError::Malformed(error.to_string()))?;
     for (field, value, expected) in
@@ -106,14 +106,14 @@ pub fn parse(text: &str) -> Result<Vec<Profile>, ConfigurationError> {
     }
     if !file.rest.is_empty() {
         let fields: Vec<&str> = file.rest.keys().map(String::as_str).collect();
-        tracing::warn!(fields = fields.join(", "), "parts of the scheduler's configuration have no meaning here");
+        tracing::warn!(fields = fields.join(", "), "ignoring unsupported fields of the scheduler configuration");
     }
     let mut profiles: Vec<Profile> = Vec::new();
     for (i, entry) in file.profiles.into_iter().enumerate() {
         let field = format!("profiles[{i}]");
         let profile = read(entry, &field)?;
         if profiles.iter().any(|other| other.name == profile.name) {
-            return Err(wrong(format!("{field}.schedulerName"), format!("{:?} is there twice", profile.name)));
+            return Err(wrong(format!("{field}.schedulerName"), format!("duplicate profile {:?}", profile.name)));
         }
         profiles.push(profile);
     }
@@ -122,7 +122,7 @@ pub fn parse(text: &str) -> Result<Vec<Profile>, ConfigurationError> {
 
 fn read(entry: ProfileEntry, field: &str) -> Result<Profile, ConfigurationError> {
     let mut profile = Profile::named(entry.scheduler_name.as_deref().unwrap_or(SCHEDULER_NAME));
-    // What is said of one extension point counts more than what is said of all.
+    // A specific extension point overrides `multiPoint`.
     let (all, one): (Vec<_>, Vec<_>) = entry.plugins.iter().partition(|(point, _)| *point == "multiPoint");
     for (point, lists) in all.into_iter().chain(one) {
         let (filters, scores) = match point.as_str() {
@@ -167,7 +167,7 @@ fn positions(name: &str, field: &str) -> Result<Vec<usize>, ConfigurationError> 
         Some(position) => Ok(vec![position]),
         None => {
             let names: Vec<&str> = PLUGINS.iter().map(|plugin| plugin.name).collect();
-            Err(wrong(field.to_owned(), format!("there is no plugin {name:?}, but {}", names.join(", "))))
+            Err(wrong(field.to_owned(), format!("unknown plugin {name:?}; supported plugins: {}", names.join(", "))))
         }
     }
 }
@@ -218,9 +218,15 @@ profiles:
     #[test]
     fn mistakes_are_named() {
         for (text, expected) in [
-            ("profiles: [{schedulerName: a}, {schedulerName: a}]", "profiles[1].schedulerName: \"a\" is there twice"),
+            (
+                "profiles: [{schedulerName: a}, {schedulerName: a}]",
+                "profiles[1].schedulerName: duplicate profile \"a\"",
+            ),
             ("profiles: [{plugins: {bind: {}}}]", "profiles[0].plugins.bind: must be multiPoint, filter or score"),
-            ("profiles: [{plugins: {score: {enabled: [{name: Nope}]}}}]", "there is no plugin \"Nope\", but "),
+            (
+                "profiles: [{plugins: {score: {enabled: [{name: Nope}]}}}]",
+                "unknown plugin \"Nope\"; supported plugins: ",
+            ),
             ("profiles: [{pluginConfig: [{name: X, args: {}}]}]", "only NodeResourcesFit can be configured"),
             ("profiles: [{name: a}]", "unknown field"),
         ] {

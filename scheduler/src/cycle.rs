@@ -1,4 +1,4 @@
-//! One scheduling cycle: which node a pod goes to, or why to none. Pure.
+//! One scheduling cycle: filters and scores nodes for a pod. No I/O.
 
 use crate::fit_error::FitError;
 use crate::node::NodeInfo;
@@ -6,29 +6,29 @@ use crate::plugins::{CycleContext, CycleState, NODE_AFFINITY, PLUGINS, Rejection
 use crate::preemption::DryRun;
 use std::sync::Arc;
 
-/// With fewer nodes than this every node is looked at.
+/// In smaller clusters every node is examined.
 const SAMPLING_FROM_NODES: usize = 100;
-/// Share of the nodes that must be found fitting before the search ends, in small clusters, in percent.
+/// The percentage of feasible nodes at which the search stops in small clusters.
 const LARGEST_SHARE_PERCENT: usize = 50;
-/// The same in the largest clusters.
+/// That percentage in the largest clusters.
 const SMALLEST_SHARE_PERCENT: usize = 5;
-/// By how many nodes a cluster must grow for the share to shrink by one percent.
+/// The percentage drops by one for each this many nodes.
 const NODES_PER_PERCENT: usize = 125;
 
-/// Where a pod goes.
+/// The node chosen for a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement {
     /// Name of the node.
     pub node: Arc<str>,
-    /// How many nodes were looked at.
+    /// How many nodes were examined.
     pub examined: usize,
-    /// How many of them fitted.
+    /// How many of them were feasible.
     pub feasible: usize,
-    /// What is to be done about the pod's volumes before it is bound.
+    /// The volume steps to run before binding.
     pub volumes: Vec<VolumeStep>,
 }
 
-/// How many fitting nodes are enough (`percentageOfNodesToScore`, left to adapt to the cluster).
+/// How many feasible nodes are enough, as with the adaptive default of `percentageOfNodesToScore`.
 /// <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduler-perf-tuning/>
 pub fn enough_feasible(nodes: usize) -> usize {
     if nodes < SAMPLING_FROM_NODES {
@@ -38,8 +38,8 @@ pub fn enough_feasible(nodes: usize) -> usize {
     (nodes * percent / 100).max(SAMPLING_FROM_NODES)
 }
 
-/// Chooses a node for a pod. The search begins at node number `start` (any number) so that in large clusters, where it
-/// ends early, the nodes take turns. Equally good nodes are drawn from by `seed`.
+/// Chooses a node for a pod. The search starts at position `start`, modulo the node count, so that all nodes get a turn
+/// in large clusters where it stops early. `seed` breaks ties.
 pub fn schedule(context: &CycleContext<'_>, start: usize, seed: u64) -> Result<Placement, FitError> {
     let CycleContext { pod, snapshot, .. } = *context;
     let nodes = snapshot.nodes();
@@ -55,7 +55,7 @@ pub fn schedule(context: &CycleContext<'_>, start: usize, seed: u64) -> Result<P
     };
     let mut feasible: Vec<usize> = Vec::new();
     let mut examined = 0;
-    // The node that others have left for the pod, if there is room by now.
+    // Try the nominated node first.
     let kept = snapshot.nominations().node_of(&pod.uid).and_then(|name| snapshot.node(name));
     if let Some(node) = kept.filter(|node| fits(context, &mut state, node).is_ok()) {
         feasible.push(node.position);
@@ -95,8 +95,8 @@ pub fn schedule(context: &CycleContext<'_>, start: usize, seed: u64) -> Result<P
     Ok(Placement { node: node.spec.name.clone(), examined, feasible: feasible.len(), volumes })
 }
 
-/// Whether the pod may go to a node as it is, and as it will be with the pods that it is kept for. They may not want it
-/// beside them: let in, it would have to be evicted like those that left for them, and so would the next one.
+/// Filters a node both as it is and with its nominated pods added. A pod that conflicts with those would be preempted
+/// in turn, as would its replacement.
 fn fits(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
     state.filter(context, node)?;
     let nominees: Vec<_> = context.snapshot.nominations().against(&node.spec.name, context.pod).collect();
@@ -106,12 +106,12 @@ fn fits(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) -> 
     let mut dry_run = DryRun { context, state, node: node.clone() };
     nominees.iter().for_each(|nominee| dry_run.add(nominee));
     let outcome = dry_run.state.filter(context, &dry_run.node);
-    // What was prepared is used for the next node.
+    // Restore the state for the next node.
     nominees.iter().for_each(|nominee| dry_run.remove(nominee));
     outcome
 }
 
-/// The highest total of weighted scores; among equals one drawn by `seed`.
+/// The node with the highest weighted score. `seed` breaks ties.
 fn best(context: &CycleContext<'_>, feasible: &[usize], seed: u64) -> Option<usize> {
     if feasible.len() < 2 {
         return feasible.first().copied();
@@ -132,7 +132,7 @@ fn best(context: &CycleContext<'_>, feasible: &[usize], seed: u64) -> Option<usi
     totals.iter().zip(feasible).filter(|(total, _)| **total == highest).nth(drawn).map(|(_, position)| *position)
 }
 
-/// Spreads the bits of a seed, so that seeds that follow each other draw differently (the finalizer of SplitMix64).
+/// The SplitMix64 finalizer, so that consecutive seeds give unrelated results.
 fn mix(seed: u64) -> u64 {
     let a = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let b = (a ^ (a >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,26 +1,27 @@
-//! What the scheduler has decided about a pod, and what became of it.
+//! Scheduling decisions and their outcomes.
 
 use crate::plugins::VolumeStep;
 use crate::pod::PodInfo;
 use kubus_proto::ApiError;
 use std::sync::Arc;
 
-/// Reason of a pod that fits nowhere.
+/// The condition reason of a pod that fits no node.
 pub const UNSCHEDULABLE: &str = "Unschedulable";
-/// Reason of a pod that fits, and could not be bound.
+/// The condition reason of a pod that fits but could not be bound.
 pub const SCHEDULER_ERROR: &str = "SchedulerError";
 
-/// What is to be done about one pod.
+/// What to do about one pod.
 #[derive(Clone, Debug)]
 pub enum Decision {
-    /// Bind it; it is counted on the node already. The fate is told by [`crate::scheduler::Scheduler::settle`].
+    /// Bind it. It is already assumed on the node. Pass the outcome to [`crate::scheduler::Scheduler::settle`].
     Bind {
         /// The pod.
         pod: Arc<PodInfo>,
         /// The node's name.
         node: Arc<str>,
     },
-    /// See to its volumes first. Failure is told by [`crate::scheduler::Scheduler::settle`]; it is bound when its claims are.
+    /// Prepare its volumes. Pass a failure to [`crate::scheduler::Scheduler::settle`]. The pod is bound once its claims
+    /// are.
     PrepareVolumes {
         /// The pod.
         pod: Arc<PodInfo>,
@@ -29,37 +30,37 @@ pub enum Decision {
         /// What to do.
         steps: Vec<VolumeStep>,
     },
-    /// Say that it cannot run.
+    /// Report that scheduling failed.
     Refuse {
         /// The pod.
         pod: Arc<PodInfo>,
         /// `Unschedulable` or `SchedulerError`.
         reason: &'static str,
-        /// Why.
+        /// The message for the condition and the event.
         message: String,
-        /// The node that is kept for it from now on, if any.
+        /// Its nominated node, if any.
         nominated: Option<Arc<str>>,
     },
-    /// Evict others for it. The fate is told by [`crate::scheduler::Scheduler::settle_eviction`].
+    /// Preempt pods for it. Pass the outcome to [`crate::scheduler::Scheduler::settle_eviction`].
     Evict {
         /// The pod.
         pod: Arc<PodInfo>,
         /// The node's name.
         node: Arc<str>,
-        /// Who has to go.
+        /// The pods to preempt.
         victims: Vec<Arc<PodInfo>>,
     },
 }
 
-/// What became of a binding.
+/// The outcome of a binding.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// The pod is bound.
     Bound,
-    /// It was not carried out.
+    /// The API server rejected it.
     Refused(ApiError),
     /// It was never sent.
     NotSent,
-    /// Nobody knows; it may have been carried out, or be yet.
+    /// There was no response; it may have been applied or may still be.
     Unknown,
 }

@@ -1,5 +1,5 @@
-//! Pods that look alike to the rules of others, counted together by node: a rule is compared with a few crowds instead of
-//! with every pod.
+//! Pod equivalence classes: pods that affinity and spread rules cannot tell apart, counted per node. A rule is matched
+//! against a few classes instead of every pod.
 
 use crate::object_cache::Namespaces;
 use crate::pod_affinity::PodTerm;
@@ -8,29 +8,29 @@ use kubus_proto::rng::HashMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Pods of equal traits.
+/// Pods with equal attributes.
 #[derive(Clone, Debug)]
 pub struct EquivalenceClass {
     /// What they have in common.
     pub traits: Arc<PodAttributes>,
-    /// How many are on which node, sorted by the node's position.
+    /// Pairs of node position and pod count, sorted by position.
     pub on: Vec<(u32, u32)>,
 }
 
-/// All pods that are on known nodes.
+/// The classes of all pods on known nodes.
 #[derive(Clone, Debug, Default)]
 pub struct EquivalenceClasses {
     all: Vec<EquivalenceClass>,
     numbers: HashMap<Arc<PodAttributes>, u32>,
-    /// Numbers without a pod, to be given again.
+    /// Indexes of empty classes, for reuse.
     free: Vec<u32>,
     by_namespace: HashMap<Box<str>, BTreeSet<u32>>,
-    /// Those that have rules about others.
+    /// The classes that have pod affinity or anti-affinity terms.
     with_affinity: BTreeSet<u32>,
 }
 
 impl EquivalenceClasses {
-    /// A pod is on the node at `position`.
+    /// Counts a pod on the node at `position`.
     pub fn add(&mut self, traits: &Arc<PodAttributes>, position: usize) {
         let number = match self.numbers.get(traits) {
             Some(number) => *number,
@@ -43,7 +43,7 @@ impl EquivalenceClasses {
         }
     }
 
-    /// A pod is no longer on the node at `position`.
+    /// Removes a pod from the node at `position`.
     pub fn remove(&mut self, traits: &Arc<PodAttributes>, position: usize) {
         let Some(number) = self.numbers.get(traits).copied() else { return };
         let (on, position) = (&mut self.all[number as usize].on, position as u32);
@@ -57,17 +57,17 @@ impl EquivalenceClasses {
         }
     }
 
-    /// Every crowd in `namespace`.
+    /// The classes in `namespace`.
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &EquivalenceClass> {
         self.by_namespace.get(namespace).into_iter().flatten().map(|number| &self.all[*number as usize])
     }
 
-    /// Every crowd whose pods have rules about others.
+    /// The classes that have pod affinity or anti-affinity terms.
     pub fn with_affinity(&self) -> impl Iterator<Item = &EquivalenceClass> {
         self.with_affinity.iter().map(|number| &self.all[*number as usize])
     }
 
-    /// Every crowd that `term` could choose, by its namespace.
+    /// The classes in the namespaces that `term` may select.
     pub fn in_reach<'a>(&'a self, term: &'a PodTerm) -> Box<dyn Iterator<Item = &'a EquivalenceClass> + 'a> {
         match term.named_namespaces() {
             Some(names) => Box::new(names.iter().flat_map(|name| self.in_namespace(name))),
@@ -75,7 +75,7 @@ impl EquivalenceClasses {
         }
     }
 
-    /// Every crowd that `term` chooses.
+    /// The classes that `term` selects.
     pub fn matching<'a>(
         &'a self,
         term: &'a PodTerm,

@@ -1,4 +1,5 @@
-//! Carries out what the scheduler decides: takes in changes, sends bindings while this replica leads, writes notes.
+//! The scheduler's event loop: applies watch events and, while this replica leads, sends bindings, preemptions and
+//! reports.
 
 use crate::cluster::{Cluster, Report};
 use crate::condition::ConditionWrite;
@@ -18,19 +19,19 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// How many changes may wait to be taken in; a watch that is faster waits.
+/// The capacity of the input queue. Watches block when it is full.
 pub const INPUT_LIMIT: usize = 1_024;
-/// How many pods are decided about before changes are looked at again; also the size of a batch of bindings.
+/// Pods scheduled before inputs are read again; also the size of a batch of bindings.
 const DECISIONS_PER_TURN: usize = 256;
-/// How many changes are taken in before decisions are due again.
+/// Inputs applied before scheduling resumes.
 const INPUTS_PER_TURN: usize = 1_024;
-/// How many batches of bindings may be on the way.
+/// The maximum number of concurrent batches of bindings.
 const BATCHES_IN_FLIGHT: usize = 4;
-/// How many notes may wait to be written; what comes then is dropped, since scheduling must not wait for it.
+/// The capacity of the report queue. Further reports are dropped, because scheduling must not block on them.
 const REPORT_LIMIT: usize = 8_192;
-/// How many evictions and volumes are seen to at once.
+/// The maximum number of concurrent preemptions and volume preparations.
 const PREPARATIONS_IN_FLIGHT: usize = 64;
-/// How many notes are written at once.
+/// The maximum number of concurrent report writes.
 const REPORTS_IN_FLIGHT: usize = 16;
 
 const _: () = assert!(DECISIONS_PER_TURN <= BATCH_LIMIT);
@@ -42,28 +43,28 @@ pub enum Input {
     Pod(PodChange),
     /// Of a node.
     Node(NodeChange),
-    /// Of what is beside them.
+    /// Of another object that scheduling depends on.
     Surroundings(CacheChange),
 }
 
-/// The executor cannot go on.
+/// The executor failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
-    /// Whoever told who leads is gone.
+    /// The leader election task exited.
     #[error("leader election has ended")]
     ElectionEnded,
-    /// Whoever told what changes is gone.
+    /// All watch tasks exited.
     #[error("the watches have ended")]
     WatchesEnded,
 }
 
 type Binding = (Arc<PodInfo>, Arc<str>);
 
-/// Something done for a pod before it can be bound, with its end.
+/// The result of work that must precede a binding.
 enum Preparation {
-    /// Others were told to go; which of them were is said.
+    /// Preemption, with whether each victim was deleted.
     Evicted { pod: Arc<PodInfo>, node: Arc<str>, victims: Vec<(Arc<PodInfo>, bool)> },
-    /// Its volumes were seen to, or could not be.
+    /// Volume preparation, with its error if it failed.
     Volumes { pod: Arc<PodInfo>, failure: Option<kube::Error> },
 }
 
@@ -84,8 +85,8 @@ pub struct Executor<C> {
 }
 
 impl<C: Cluster> Executor<C> {
-    /// A replica named `instance` that decides while `leader` holds `true`, for pods that ask for one of `profiles`. Must
-    /// be made inside a tokio runtime.
+    /// Creates the replica `instance`, which schedules pods of `profiles` while `leader` is `true`. Must be called
+    /// inside a Tokio runtime.
     pub fn new(
         cluster: C,
         instance: &str,
@@ -127,7 +128,7 @@ impl<C: Cluster> Executor<C> {
                 Some(joined) = self.batches.join_next() => self.settle(joined),
                 Some(joined) = self.preparations.join_next() => match joined {
                     Ok(preparation) => self.end(preparation),
-                    Err(error) => tracing::error!(%error, "an errand was lost"),
+                    Err(error) => tracing::error!(%error, "a preemption or volume task failed"),
                 },
                 input = self.inputs.recv() => {
                     self.apply(input.ok_or(ExecutorError::WatchesEnded)?);
@@ -148,20 +149,20 @@ impl<C: Cluster> Executor<C> {
     fn check_leadership(&mut self) {
         let leading = *self.leader.borrow_and_update();
         if leading && !self.leading {
-            // What was seen of the last leader's work is in there.
+            // The queued inputs include the previous leader's bindings.
             self.apply_pending();
             let now_ms = self.now_ms();
             self.scheduler.take_over(now_ms);
             let waiting = self.scheduler.queue().length();
             let nodes = self.scheduler.snapshot().nodes().len();
-            tracing::info!(nodes, pods_waiting = waiting.active, "this replica schedules");
+            tracing::info!(nodes, pods_waiting = waiting.active, "started leading");
         } else if !leading && self.leading {
-            tracing::info!("this replica no longer schedules");
+            tracing::info!("stopped leading");
         }
         self.leading = leading;
     }
 
-    /// Decides about some pods; `false` where none waits.
+    /// Schedules a batch of pods. Returns `false` if there was nothing to do.
     fn decide(&mut self) -> bool {
         let now_ms = self.now_ms();
         let decisions = self.scheduler.decide(now_ms, rng::random(), DECISIONS_PER_TURN);
@@ -190,7 +191,7 @@ impl<C: Cluster> Executor<C> {
     fn spawn_preparation(&mut self, preparation: impl Future<Output = Preparation> + Send + 'static) {
         let permits = self.preparation_permits.clone();
         self.preparations.spawn(async move {
-            // Nobody closes the semaphore.
+            // The semaphore is never closed.
             let _permit = permits.acquire_owned().await;
             preparation.await
         });
@@ -242,8 +243,8 @@ impl<C: Cluster> Executor<C> {
         let now_ms = self.now_ms();
         let (bindings, outcomes) = match joined {
             Ok(done) => done,
-            // What it assumed ends by itself in time.
-            Err(error) => return tracing::error!(%error, "a batch of bindings was lost"),
+            // The batch's assumed pods expire on their own.
+            Err(error) => return tracing::error!(%error, "a binding task failed"),
         };
         for ((pod, node), outcome) in bindings.into_iter().zip(outcomes) {
             match &outcome {
@@ -254,11 +255,11 @@ impl<C: Cluster> Executor<C> {
                     self.report_event(event);
                 }
                 Outcome::Refused(error) => {
-                    tracing::warn!(pod = pod.full_name(), node = &*node, %error, "binding refused");
+                    tracing::warn!(pod = pod.full_name(), node = &*node, %error, "the API server rejected a binding");
                 }
                 Outcome::NotSent => {}
                 Outcome::Unknown => {
-                    tracing::warn!(pod = pod.full_name(), node = &*node, "nobody knows whether the pod was bound");
+                    tracing::warn!(pod = pod.full_name(), node = &*node, "the outcome of a binding is unknown");
                 }
             }
             let failure = self.scheduler.settle(&pod, outcome, now_ms);
@@ -295,7 +296,7 @@ impl<C: Cluster> Executor<C> {
             if self.reports_dropped.is_power_of_two() {
                 tracing::warn!(
                     dropped = self.reports_dropped,
-                    "events and conditions come faster than they are written"
+                    "the report queue is full; dropping events and pod conditions"
                 );
             }
         }
@@ -309,7 +310,7 @@ async fn sleep_until(due: Option<Instant>) {
     }
 }
 
-/// Sends one batch, unless leadership is lost before; once it is lost the answer is not waited for.
+/// Sends one batch if this replica still leads. Stops waiting for the response if leadership is lost.
 async fn bind<C: Cluster>(
     cluster: C,
     mut leader: watch::Receiver<bool>,
@@ -348,13 +349,13 @@ fn outcomes(response: Result<BindingResults, BusError>, count: usize) -> Vec<Out
         }
         Err(BusError::Api(error)) => vec![failed(error); count],
         Err(error) => {
-            tracing::warn!(%error, pods = count, "no answer to a batch of bindings");
+            tracing::warn!(%error, pods = count, "no response to a batch of bindings");
             vec![Outcome::Unknown; count]
         }
     }
 }
 
-/// An apiserver that lost its leader or itself while it worked cannot say what became of the request.
+/// After a timeout or an internal error, the binding may still have been applied.
 fn failed(error: ApiError) -> Outcome {
     match error.reason {
         Reason::Timeout | Reason::InternalError => Outcome::Unknown,
@@ -371,14 +372,14 @@ async fn evict<C: Cluster>(
 ) -> Preparation {
     let mut results = Vec::new();
     for victim in victims {
-        // Whoever leads by now may have found another node for the pod.
+        // A new leader may have found another node for the pod.
         if !*leader.borrow() {
             results.push((victim, false));
             continue;
         }
         let result = cluster.evict(&victim, &pod.scheduler).await;
         if let Err(error) = &result {
-            tracing::warn!(victim = victim.full_name(), pod = pod.full_name(), %error, "cannot evict a pod for another");
+            tracing::warn!(victim = victim.full_name(), pod = pod.full_name(), %error, "failed to preempt a pod");
         }
         results.push((victim, result.is_ok()));
     }
@@ -403,7 +404,7 @@ async fn write_reports<C: Cluster>(cluster: C, reports: mpsc::Receiver<Report>) 
     tokio_stream::wrappers::ReceiverStream::new(reports)
         .for_each_concurrent(REPORTS_IN_FLIGHT, |report| async {
             if let Err(error) = report.write(&cluster).await {
-                tracing::warn!(%error, "cannot write what became of a pod");
+                tracing::warn!(%error, "failed to write a pod's event or condition");
             }
         })
         .await;

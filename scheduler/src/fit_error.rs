@@ -1,4 +1,4 @@
-//! Why a pod fits nowhere, in kube-scheduler's words.
+//! Why a pod fits no node, formatted as by kube-scheduler.
 
 use crate::plugins::{PluginSet, Rejection};
 use std::borrow::Cow;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 #[doc(hidden)]
 pub use crate::compat::fit_error::*;
 
-/// How many nodes gave each reason; a node may give several.
+/// The number of nodes per reason. A node may have several reasons.
 pub type Reasons = BTreeMap<Cow<'static, str>, usize>;
 
 /// A pod fits on no node.
@@ -15,29 +15,29 @@ pub type Reasons = BTreeMap<Cow<'static, str>, usize>;
 pub struct FitError {
     /// How many nodes there are.
     pub nodes: usize,
-    /// Why each was refused.
+    /// Why nodes were rejected.
     pub reasons: Reasons,
-    /// The pod was refused before any node was looked at: its one reason is about all of them.
+    /// The pod was rejected before filtering, so its single reason applies to all nodes.
     pub at_once: bool,
-    /// Who refused.
+    /// The plugins that rejected a node.
     pub plugins: PluginSet,
-    /// Positions of the nodes where fewer pods might help.
+    /// The positions of the nodes where preemption might help.
     pub curable: Vec<usize>,
-    /// Why nobody was evicted for it.
+    /// Why preemption failed.
     pub preemption: Option<PreemptionFailure>,
 }
 
-/// Why no pod is evicted for one that fits nowhere.
+/// Why no pod is preempted for an unschedulable pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PreemptionFailure {
-    /// It must not have others evicted, for this reason. The node that is kept for it stays so.
+    /// The pod may not preempt, for this reason. It keeps its nominated node.
     NotEligible(&'static str),
-    /// It would not help, for these reasons.
+    /// Preemption would not help, for these reasons.
     NoCandidate(Reasons),
 }
 
 impl FitError {
-    /// Takes in that a node was refused.
+    /// Records that a plugin rejected a node.
     pub fn refuse(&mut self, position: usize, plugin: usize, rejection: Rejection) {
         self.plugins.insert(plugin);
         if rejection.curable_by_preemption {
@@ -49,7 +49,7 @@ impl FitError {
     }
 }
 
-/// `0/3 nodes are available: 1 this, 2 that.`, sorted as text, counts and all.
+/// Writes `0/3 nodes are available: 1 this, 2 that.`, sorting the entries as text, counts included.
 fn available(f: &mut std::fmt::Formatter<'_>, nodes: usize, reasons: &Reasons) -> std::fmt::Result {
     let mut texts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     texts.sort();

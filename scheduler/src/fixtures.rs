@@ -1,4 +1,4 @@
-//! Nodes and pods for this crate's tests, made from the same JSON the API gives.
+//! Test nodes and pods, built from API JSON.
 
 use crate::budget::Budget;
 use crate::change::Change;
@@ -128,7 +128,7 @@ impl PodFixture {
         self.json["metadata"]["labels"] = labels;
         self
     }
-    /// Made by controller number `group`.
+    /// Owned by ReplicaSet number `group`.
     pub(crate) fn group(mut self, group: u64) -> Self {
         let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": format!("set-{group}"),
             "controller": true});

@@ -1,7 +1,7 @@
-//! The scheduler: finds a node for each pod that has none, and binds it there.
+//! The scheduler: chooses a node for each pending pod and binds it.
 //!
-//! `watch` tells what changes, `executor` hands it to the pure `scheduler`, which keeps `snapshot` and `queue` and asks
-//! `cycle` (which asks `plugins`) for each pod; `executor` then carries the decisions out over `cluster`.
+//! `watch` sends changes to `executor`, which feeds them to the I/O-free `scheduler`. That maintains `snapshot` and
+//! `queue` and runs a `cycle` of `plugins` for each pod. `executor` then writes the decisions through `cluster`.
 
 pub mod budget;
 pub mod change;

@@ -1,4 +1,4 @@
-//! What the scheduler keeps of a Node, and the sum of what its pods take.
+//! The scheduler's view of a Node and of the resources that its pods use.
 
 use crate::host_port::HostPort;
 use crate::pod::PodInfo;
@@ -9,7 +9,7 @@ use kubus_proto::toleration::Taint;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A Node as it was seen.
+/// The scheduling-related fields of a Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSpec {
     /// Name.
@@ -20,16 +20,16 @@ pub struct NodeSpec {
     pub taints: Vec<Taint>,
     /// `spec.unschedulable` (cordoned).
     pub unschedulable: bool,
-    /// What its pods may take together.
+    /// Its allocatable resources.
     pub allocatable: Resources,
     /// How many pods it may have.
     pub allocatable_pods: i64,
-    /// Images it has, by every name of each, with their sizes in bytes.
+    /// The size in bytes of each image that it has, under each of the image's names.
     pub images: BTreeMap<Box<str>, i64>,
 }
 
 impl NodeSpec {
-    /// From a Node of the API; `None` for one without a name, which the API never gives.
+    /// Converts an API object; `None` if it has no name.
     pub fn read(node: &Node) -> Option<Self> {
         let spec = node.spec.as_ref();
         let allocatable = node.status.as_ref().and_then(|s| s.allocatable.as_ref());
@@ -51,25 +51,25 @@ fn names(image: &ContainerImage) -> impl Iterator<Item = (Box<str>, i64)> {
     image.names.iter().flatten().map(move |name| (name.as_str().into(), bytes))
 }
 
-/// What the pods of one node take together.
+/// The totals of the pods on one node.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     /// Requests.
     pub requested: Resources,
-    /// CPU as scores count it, in thousandths.
+    /// CPU for scoring, in millicores.
     pub scored_cpu_milli: i64,
-    /// Memory as scores count it, in bytes.
+    /// Memory for scoring, in bytes.
     pub scored_memory_bytes: i64,
     /// Ports.
     pub ports: Vec<HostPort>,
-    /// The pods, in no order that means anything.
+    /// The pods, in arbitrary order.
     pub pods: Vec<Arc<PodInfo>>,
     /// How many pods of each priority, the lowest first.
     priorities: Vec<(i32, u32)>,
 }
 
 impl Usage {
-    /// Counts a pod in.
+    /// Adds a pod.
     pub fn add(&mut self, pod: Arc<PodInfo>) {
         self.requested.add(&pod.demand.requests);
         self.scored_cpu_milli += pod.demand.scored_cpu_milli;
@@ -82,9 +82,9 @@ impl Usage {
         self.pods.push(pod);
     }
 
-    /// Counts a pod out that was counted in before; gives it as it was then.
+    /// Removes a pod and returns it as it was added.
     pub fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        // Those that leave soon came late, mostly.
+        // Recently added pods are the likeliest to be removed.
         let at = self.pods.iter().rposition(|pod| *pod.uid == *uid)?;
         let pod = self.pods.swap_remove(at);
         self.requested.subtract(&pod.demand.requests);
@@ -110,13 +110,13 @@ impl Usage {
     }
 }
 
-/// A node and what its pods take.
+/// A node and its usage.
 #[derive(Clone, Debug)]
 pub struct NodeInfo {
-    /// Where it stands among all nodes.
+    /// Its index in the snapshot.
     pub position: usize,
     /// The node.
     pub spec: Arc<NodeSpec>,
-    /// What its pods take, pods whose binding is in flight among them.
+    /// The totals of its pods, including assumed ones.
     pub usage: Usage,
 }

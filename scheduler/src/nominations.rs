@@ -1,11 +1,11 @@
-//! Nodes that are kept for pods which had others evicted from them, until they are bound.
+//! Nominated nodes: the capacity reserved for a preemptor until it is bound.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#user-exposed-information>
 
 use crate::pod::PodInfo;
 use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
-/// All of them.
+/// All nominations, by pod and by node.
 #[derive(Clone, Debug, Default)]
 pub struct Nominations {
     nodes: HashMap<Arc<str>, Arc<str>>,
@@ -13,14 +13,14 @@ pub struct Nominations {
 }
 
 impl Nominations {
-    /// Keeps `node` for `pod`, and no other.
+    /// Nominates `node` for `pod`, replacing any earlier nomination.
     pub fn set(&mut self, pod: Arc<PodInfo>, node: Arc<str>) {
         self.remove(&pod.uid);
         self.nodes.insert(pod.uid.clone(), node.clone());
         self.pods.entry(node).or_default().push(pod);
     }
 
-    /// Keeps nothing for a pod any more; gives it with the node that was kept, where one was.
+    /// Removes a pod's nomination and returns the pod and the node.
     pub fn remove(&mut self, uid: &str) -> Option<(Arc<PodInfo>, Arc<str>)> {
         let node = self.nodes.remove(uid)?;
         let pods = self.pods.get_mut(&node)?;
@@ -32,24 +32,24 @@ impl Nominations {
         Some((pod, node))
     }
 
-    /// The node that is kept for a pod.
+    /// A pod's nominated node.
     pub fn node_of(&self, uid: &str) -> Option<&Arc<str>> {
         self.nodes.get(uid)
     }
 
-    /// The pods that `node` is kept for, against `pod`: those that are no less important.
+    /// The other pods nominated to `node` with at least the priority of `pod`.
     pub fn against<'a>(&'a self, node: &str, pod: &'a PodInfo) -> impl Iterator<Item = &'a Arc<PodInfo>> {
         self.on(node).filter(move |other| other.priority >= pod.priority && other.uid != pod.uid)
     }
 
-    /// The pods that `node` is kept for though they are less important than `pod`.
+    /// The pods nominated to `node` with a lower priority than `pod`.
     pub fn below<'a>(&'a self, node: &str, pod: &'a PodInfo) -> impl Iterator<Item = &'a Arc<PodInfo>> {
         self.on(node).filter(move |other| other.priority < pod.priority)
     }
 
-    /// The pods that `node` is kept for.
+    /// The pods nominated to `node`.
     pub fn on(&self, node: &str) -> impl Iterator<Item = &Arc<PodInfo>> {
-        // Mostly there are none at all, and this is asked for every node.
+        // This runs for every node, and there usually are no nominations.
         let pods = if self.pods.is_empty() { None } else { self.pods.get(node) };
         pods.into_iter().flatten()
     }

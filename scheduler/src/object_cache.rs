@@ -1,4 +1,5 @@
-//! What decisions depend on beside pods and nodes: claims, volumes, their classes, namespaces and disruption budgets.
+//! Caches the objects besides pods and nodes that scheduling depends on: claims, volumes, storage classes, namespaces
+//! and disruption budgets.
 
 use crate::budget::Budget;
 use crate::change::{Change, Listing};
@@ -7,7 +8,7 @@ use crate::volume::{Claim, Class, Volume};
 use kubus_proto::rng::HashMap;
 use std::sync::Arc;
 
-/// A change of an object that is known by `namespace/name`, or by its name where it is in none.
+/// A change of an object keyed by `namespace/name`, or by name if it is cluster-scoped.
 pub type ObjectChange<T> = Change<Arc<str>, (Arc<str>, T)>;
 
 /// A change of one of the kinds.
@@ -49,7 +50,7 @@ impl<T: PartialEq> Store<T> {
         self.objects.iter()
     }
 
-    /// Takes in a change; `false` where it changes nothing.
+    /// Applies a change and returns whether it changed anything.
     fn observe(&mut self, change: ObjectChange<T>) -> bool {
         match change {
             Change::Relist => self.listing.restart(),
@@ -75,7 +76,7 @@ impl<T: PartialEq> Store<T> {
 /// Labels of every namespace.
 pub type Namespaces = Store<Labels>;
 
-/// All of them.
+/// One store per kind.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectCache {
     /// Claims, by `namespace/name`.
@@ -91,7 +92,7 @@ pub struct ObjectCache {
 }
 
 impl ObjectCache {
-    /// Takes in a change; `false` where it changes nothing.
+    /// Applies a change and returns whether it changed anything.
     pub fn observe(&mut self, change: CacheChange) -> bool {
         match change {
             CacheChange::Claim(change) => self.claims.observe(change),
@@ -102,7 +103,7 @@ impl ObjectCache {
         }
     }
 
-    /// Whether everything was seen once.
+    /// Whether all initial lists have completed.
     pub fn is_complete(&self) -> bool {
         self.claims.listing.is_complete()
             && self.volumes.listing.is_complete()
@@ -111,7 +112,7 @@ impl ObjectCache {
             && self.budgets.listing.is_complete()
     }
 
-    /// A listing of each kind that shows nothing.
+    /// The changes that complete an empty list of each kind.
     pub fn nothing() -> [CacheChange; 5] {
         [
             CacheChange::Claim(Change::Listed),

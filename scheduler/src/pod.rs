@@ -1,4 +1,4 @@
-//! What the scheduler keeps of a Pod: enough to place it, or to count it where it stands.
+//! The scheduler's view of a Pod: enough to schedule it, or to account for it on its node.
 
 use crate::host_port::HostPort;
 use crate::pod_attributes::PodAttributes;
@@ -17,7 +17,7 @@ pub use crate::compat::pod::*;
 pub const SCHEDULER_NAME: &str = "default-scheduler";
 /// The condition that says whether a pod has a node.
 pub const POD_SCHEDULED: &str = "PodScheduled";
-/// Reason of the DisruptionTarget condition of pods that make room for others.
+/// The reason of the DisruptionTarget condition of preempted pods.
 pub const PREEMPTED_REASON: &str = "PreemptionByScheduler";
 
 /// A claim that a pod uses, in its namespace.
@@ -25,7 +25,7 @@ pub const PREEMPTED_REASON: &str = "PreemptionByScheduler";
 pub struct PodClaim {
     /// Name.
     pub name: Box<str>,
-    /// It is made for this pod alone, from a template in its spec.
+    /// It belongs to a generic ephemeral volume.
     pub ephemeral: bool,
 }
 
@@ -40,16 +40,16 @@ impl PodClaim {
     }
 }
 
-/// What decides where a pod may go; of pods that have a node only their claims are kept.
+/// A pod's scheduling constraints. For an assigned pod only the claims are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// The only node it may go to.
     pub node_name: Option<Arc<str>>,
-    /// Taints it can stand.
+    /// Its tolerations.
     pub tolerations: Vec<Toleration>,
     /// Nodes it may go to, and those it prefers.
     pub affinity: NodeAffinity,
-    /// How evenly its like are to be spread.
+    /// Its topology spread constraints.
     pub spread: Vec<SpreadRule>,
     /// Its claims.
     pub claims: Vec<PodClaim>,
@@ -71,7 +71,7 @@ impl Rules {
     }
 }
 
-/// An image's name as nodes list it, where it says neither tag nor digest.
+/// Adds `:latest` to an image without tag or digest, as nodes list it.
 fn with_tag(image: &str) -> Box<str> {
     let last = image.rsplit('/').next().unwrap_or(image);
     if last.contains([':', '@']) { image.into() } else { format!("{image}:latest").into() }
@@ -89,7 +89,7 @@ pub struct Refusal {
 /// One pod.
 #[derive(Clone, Debug)]
 pub struct PodInfo {
-    /// What the rules of others see of it, its namespace and labels among it.
+    /// The attributes that other pods' rules match, including its namespace and labels.
     pub traits: Arc<PodAttributes>,
     /// The profile it asks for.
     pub scheduler: Arc<str>,
@@ -97,27 +97,27 @@ pub struct PodInfo {
     pub name: Box<str>,
     /// Uid; the pod's identity everywhere in this crate.
     pub uid: Arc<str>,
-    /// Version it was seen at; kept only while it waits for a node.
+    /// The observed resourceVersion; kept only while the pod is pending.
     pub resource_version: Box<str>,
     /// Larger goes first.
     pub priority: i32,
     /// `preemptionPolicy: Never`.
     pub never_preempts: bool,
-    /// When it was made, in seconds since 1970.
+    /// The creation time, as Unix time.
     pub created_s: i64,
-    /// When a node began with it, in seconds since 1970.
+    /// The start time, as Unix time.
     pub started_s: Option<i64>,
-    /// The node that others were evicted from for it.
+    /// `status.nominatedNodeName`.
     pub nominated: Option<Arc<str>>,
-    /// It is being deleted to make room for another.
+    /// It is terminating because it was preempted.
     pub preempted: bool,
-    /// When the PodScheduled condition last turned, as it is written in the pod.
+    /// The `lastTransitionTime` of its False PodScheduled condition.
     pub condition_since: Option<jiff::Timestamp>,
-    /// What the pod's PodScheduled condition says, where that is False.
+    /// Its PodScheduled condition, if that is False.
     pub refusal: Option<Refusal>,
-    /// What it takes from a node.
+    /// Its resource requests.
     pub demand: Demand,
-    /// Ports of the node it takes.
+    /// Its host ports.
     pub ports: Vec<HostPort>,
     /// Where it may go.
     pub rules: Rules,
@@ -134,12 +134,12 @@ impl PodInfo {
         self.rules.claims.iter().map(|claim| format!("{}/{}", self.traits.namespace, claim.name))
     }
 
-    /// Whether a decision about one is a decision about the other.
+    /// Whether the two pods are equivalent for scheduling.
     pub fn same_demands(&self, other: &PodInfo) -> bool {
         self.asks_the_same_of_nodes(other) && self.traits == other.traits
     }
 
-    /// Whether a node by itself is as good for one as for the other, whatever pods are elsewhere.
+    /// Whether the two pods are equivalent for the plugins that look at a single node.
     pub fn asks_the_same_of_nodes(&self, other: &PodInfo) -> bool {
         self.priority == other.priority
             && self.never_preempts == other.never_preempts
@@ -149,35 +149,35 @@ impl PodInfo {
             && self.scheduler == other.scheduler
     }
 
-    /// Labels that its rules take for places.
+    /// The topology keys of its spread constraints and affinity terms.
     pub fn topology_keys(&self) -> impl Iterator<Item = &str> {
         let others = self.traits.affinity.terms().map(|term| &*term.topology_key);
         self.rules.spread.iter().map(|rule| &*rule.topology_key).chain(others)
     }
 }
 
-/// What a pod means to the scheduler.
+/// A pod's state for scheduling.
 #[derive(Clone, Debug)]
 pub enum PodState {
-    /// It takes room on this node.
+    /// It uses resources on this node.
     Assigned(Arc<str>),
     /// It waits for a node.
     Pending,
-    /// It takes no room and is not to be placed: finished, gated, or being deleted.
+    /// It is ignored: finished, gated, or terminating without a node.
     Elsewhere,
 }
 
-/// A pod as it was seen.
+/// A pod from a watch event.
 #[derive(Clone, Debug)]
 pub struct ObservedPod {
     /// The pod.
     pub info: Arc<PodInfo>,
-    /// What it means.
+    /// Its state.
     pub standing: PodState,
 }
 
 impl ObservedPod {
-    /// From a Pod of the API. `None` for one without a spec, a name or a uid, which the API never gives.
+    /// Converts an API object; `None` if it lacks a spec, a name or a uid.
     pub fn read(pod: &Pod) -> Option<Self> {
         let spec = pod.spec.as_ref()?;
         let metadata = &pod.metadata;
@@ -195,7 +195,7 @@ impl ObservedPod {
         let name = metadata.name.as_deref()?;
         let rules = match standing {
             PodState::Pending => Rules::read(spec, name, &traits),
-            // Some claims are for one pod at a time.
+            // `ReadWriteOncePod` needs the claims of assigned pods.
             PodState::Assigned(_) => Rules { claims: PodClaim::all(spec, name), ..Rules::default() },
             PodState::Elsewhere => Rules::default(),
         };

@@ -1,4 +1,4 @@
-//! Rules about which pods a pod wants beside it, and which it does not:
+//! Inter-pod affinity and anti-affinity terms:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#inter-pod-affinity-and-anti-affinity>.
 
 use crate::object_cache::Namespaces;
@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 /// Labels of one object.
 pub type Labels = BTreeMap<String, String>;
 
-/// Chooses pods, and says which places count as beside them.
+/// A pod selector and the topology key that defines co-location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodTerm {
-    /// Nodes with one value of this label are one place.
+    /// Nodes with the same value of this label form one domain.
     pub topology_key: Box<str>,
-    /// `None` chooses no pod.
+    /// `None` selects no pod.
     selector: Option<Selector>,
     /// Namespaces by name.
     namespaces: Vec<Box<str>>,
-    /// Namespaces by label, beside those named.
+    /// Selects further namespaces by label.
     namespace_selector: Option<Selector>,
 }
 
@@ -39,7 +39,7 @@ impl PodTerm {
         }
     }
 
-    /// Whether it chooses a pod of these traits.
+    /// Whether it selects a pod with these attributes.
     pub fn matches(&self, traits: &PodAttributes, namespaces: &Namespaces) -> bool {
         let in_reach = self.namespaces.contains(&traits.namespace)
             || self.namespace_selector.as_ref().is_some_and(|selector| {
@@ -49,14 +49,14 @@ impl PodTerm {
         in_reach && self.selector.as_ref().is_some_and(|selector| selector.matches(&traits.labels))
     }
 
-    /// The only namespaces it looks at, where that is not for labels to say.
+    /// The namespaces that it selects, unless it has a namespace selector.
     pub fn named_namespaces(&self) -> Option<&[Box<str>]> {
         self.namespace_selector.is_none().then_some(&self.namespaces)
     }
 }
 
-/// A selector narrowed to pods whose labels of the keys `same` are as in `labels`, and of `other` are not. Keys that are
-/// not there say nothing. `None` chooses no pod.
+/// Narrows a selector by `matchLabelKeys` (`same`) and `mismatchLabelKeys` (`other`), with values from `labels`. Keys
+/// missing there are ignored. `None` selects no pod.
 pub fn selector(
     selector: Option<&LabelSelector>,
     labels: &Labels,
@@ -77,14 +77,14 @@ pub fn selector(
     Selector::from_label_selector(&narrowed).ok()
 }
 
-/// All such rules of one pod.
+/// All affinity and anti-affinity terms of one pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodAffinity {
-    /// It runs only beside pods that all of these choose.
+    /// Required affinity: it must be co-located with pods that match all of these.
     pub required: Vec<PodTerm>,
-    /// It does not run beside pods that one of these chooses.
+    /// Required anti-affinity: it must not be co-located with a pod that matches any of these.
     pub forbidden: Vec<PodTerm>,
-    /// It would rather (or, with a weight below zero, rather not) run beside these.
+    /// Preferred terms with their weights, which are negative for anti-affinity.
     pub preferred: Vec<(i64, PodTerm)>,
 }
 

@@ -1,4 +1,4 @@
-//! What the rules of other pods see of a pod. Pods of equal traits are counted together.
+//! The attributes of a pod that other pods' affinity and spread rules match. They define its equivalence class.
 
 use crate::pod_affinity::PodAffinity;
 use k8s_openapi::api::core::v1::Pod;
@@ -6,18 +6,18 @@ use kubus_proto::names::fnv32a;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Of one pod.
+/// The attributes of one pod.
 #[derive(Clone, Debug)]
 pub struct PodAttributes {
     /// Namespace.
     pub namespace: Box<str>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Its controller, as a number: pods of one controller are spread over nodes.
+    /// A hash of its controller's uid, for the default spread constraints.
     pub controller: Option<u64>,
     /// It is being deleted: it still holds its resources, but is not counted in the spread.
     pub terminating: bool,
-    /// Where it wants to be beside others, which holds for those that come later too.
+    /// Its affinity terms, which also apply to pods scheduled later.
     pub affinity: PodAffinity,
     hash: u64,
 }
@@ -57,7 +57,7 @@ impl Hash for PodAttributes {
     }
 }
 
-/// A number for a uid. Uids are random, so two that share a number are not met; if they were, only a score would change.
+/// Hashes a uid to 64 bits. A collision would only affect a score.
 fn number(uid: &str) -> u64 {
     let reversed: Vec<u8> = uid.bytes().rev().collect();
     (u64::from(fnv32a(uid.as_bytes())) << 32) | u64::from(fnv32a(&reversed))

@@ -1,4 +1,4 @@
-//! Which pods are evicted from which node for a more important one that fits nowhere. Pure.
+//! Chooses the node and the victims to preempt for an unschedulable pod. No I/O.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#preemption>
 
 use crate::budget;
@@ -9,7 +9,7 @@ use crate::pod::PodInfo;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// Of how many nodes the best is chosen, where there are as many. Thousands of them are seldom worth their time.
+/// The search stops after this many candidate nodes; examining thousands rarely pays off.
 const CANDIDATES: usize = 100;
 
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
@@ -17,19 +17,18 @@ const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 const NEVER: &str = "preemptionPolicy=Never";
 const UNDER_WAY: &str = "a terminating pod on the nominated node";
 
-/// Who makes room where.
+/// A preemption candidate.
 #[derive(Clone, Debug)]
 pub struct Eviction {
     /// Name of the node.
     pub node: Arc<str>,
-    /// The pods to evict, the most important first; none where those that leave already are enough.
+    /// The victims, highest priority first; empty if already terminating victims free enough.
     pub victims: Vec<Arc<PodInfo>>,
-    /// How many of them a disruption budget would rather keep.
+    /// How many victims violate a disruption budget.
     breaks: usize,
 }
 
-/// Finds the node where the least is lost when `case.pod` gets room there; `error` says why it fits nowhere now. The
-/// search begins at a node drawn by `seed`.
+/// Finds the cheapest preemption for `context.pod`, which failed with `error`. `seed` picks the first node to examine.
 pub fn find(context: &CycleContext<'_>, error: &FitError, seed: u64) -> Result<Eviction, PreemptionFailure> {
     let CycleContext { pod, snapshot, .. } = *context;
     if pod.never_preempts {
@@ -46,7 +45,7 @@ pub fn find(context: &CycleContext<'_>, error: &FitError, seed: u64) -> Result<E
     if hopeless > 0 {
         reasons.insert(NOT_HELPFUL.into(), hopeless);
     }
-    // Those that are refused before any node is looked at have nothing to hope for.
+    // Preemption cannot resolve a PreFilter rejection.
     let Ok(mut state) = CycleState::new(context) else { return Err(PreemptionFailure::NoCandidate(reasons)) };
     let start = usize::try_from(seed % error.curable.len().max(1) as u64).unwrap_or(0);
     let (after, before) = error.curable.split_at(start);
@@ -74,8 +73,8 @@ pub fn find(context: &CycleContext<'_>, error: &FitError, seed: u64) -> Result<E
     best.ok_or(PreemptionFailure::NoCandidate(reasons))
 }
 
-/// What an eviction costs; the least is the best. In this order: broken budgets, the most important victim, the sum of
-/// priorities, the number of victims; then, the most important victims should be young.
+/// The cost of a candidate, compared in this order: budget violations, highest victim priority, sum of priorities,
+/// number of victims, and age of the highest-priority victims.
 fn loss(eviction: &Eviction) -> (usize, Option<i32>, i64, usize, Reverse<i64>) {
     let victims = &eviction.victims;
     let highest = victims.iter().map(|victim| victim.priority).max();
@@ -86,7 +85,7 @@ fn loss(eviction: &Eviction) -> (usize, Option<i32>, i64, usize, Reverse<i64>) {
     (eviction.breaks, highest, sum, victims.len(), Reverse(oldest))
 }
 
-/// A node as it would be with other pods. What was prepared for the case goes along, and is to be as before at the end.
+/// A copy of a node for adding and removing pods. It also updates the cycle state, which the caller must restore.
 pub(crate) struct DryRun<'a, 'c> {
     pub(crate) context: &'a CycleContext<'c>,
     pub(crate) state: &'a mut CycleState,
@@ -105,8 +104,8 @@ impl DryRun<'_, '_> {
     }
 }
 
-/// The fewest victims on one node: all less important pods leave, and come back one by one, the most important first, for
-/// as long as there is room. An error says why not even that is enough.
+/// Selects the fewest victims on one node: removes all lower-priority pods, then reprieves each one that still fits,
+/// highest priority first. Fails if removing them all is not enough.
 fn on_node(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) -> Result<Eviction, Rejection> {
     let CycleContext { pod, snapshot, .. } = *context;
     let nominees: Vec<_> = snapshot.nominations().against(&node.spec.name, pod).cloned().collect();
@@ -122,7 +121,7 @@ fn on_node(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) 
     if outcome.is_ok() {
         let budgets = snapshot.object_cache().budgets.iter().map(|(_, budget)| budget);
         let breaking = budget::breaking(budgets, &lesser);
-        // Those that a budget protects come back first.
+        // Reprieve the pods that a budget protects first.
         for protected in [true, false] {
             for (other, _) in lesser.iter().zip(&breaking).filter(|(_, breaks)| **breaks == protected) {
                 dry_run.add(other);
@@ -135,7 +134,7 @@ fn on_node(context: &CycleContext<'_>, state: &mut CycleState, node: &NodeInfo) 
         }
         victims.sort_by_key(|victim| (Reverse(victim.priority), victim.started_s.unwrap_or(i64::MAX)));
     }
-    // What was prepared is used for the next node.
+    // Restore the state for the next node.
     if dry_run.state.minds_others() {
         let gone = if outcome.is_ok() { &victims } else { &lesser };
         leaving.iter().chain(gone).for_each(|other| dry_run.add(other));

@@ -1,11 +1,11 @@
-//! Profiles: how pods are placed that name one in `spec.schedulerName`.
+//! Scheduling profiles, which pods select with `spec.schedulerName`.
 //! <https://kubernetes.io/docs/reference/scheduling/config/#multiple-profiles>
 
 use crate::plugins::{PLUGINS, PluginSet};
 use crate::pod::SCHEDULER_NAME;
 use std::sync::Arc;
 
-/// Which plugins take part, and how much each counts.
+/// The enabled plugins and their weights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
     /// The name that pods ask for.
@@ -13,7 +13,7 @@ pub struct Profile {
     filters: PluginSet,
     /// By the plugins' positions; 0 for those that do not score.
     weights: [i64; PLUGINS.len()],
-    /// Fuller nodes are better, so that others stay empty (`MostAllocated`).
+    /// Whether to prefer fuller nodes (`MostAllocated`).
     pub packs: bool,
 }
 
@@ -24,28 +24,28 @@ impl Default for Profile {
 }
 
 impl Profile {
-    /// With every plugin, as Kubernetes has it by default.
+    /// A profile with all plugins and Kubernetes' default weights.
     pub fn named(name: &str) -> Self {
         let weights = std::array::from_fn(|at| PLUGINS[at].score.map_or(0, |score| score.weight));
         Self { name: name.into(), filters: PluginSet::ALL, weights, packs: false }
     }
 
-    /// Whether the plugin at `position` may refuse nodes.
+    /// Whether the filter of the plugin at `position` is enabled.
     pub fn filters(&self, position: usize) -> bool {
         self.filters.contains(position)
     }
 
-    /// What the scores of the plugin at `position` are multiplied by; 0 where it does not score.
+    /// The score weight of the plugin at `position`; 0 if it does not score.
     pub fn weight(&self, position: usize) -> i64 {
         self.weights[position]
     }
 
-    /// Lets the plugin at `position` refuse nodes, or not.
+    /// Enables or disables the filter of the plugin at `position`.
     pub fn set_filter(&mut self, position: usize, takes_part: bool) {
         if takes_part { self.filters.insert(position) } else { self.filters.remove(position) }
     }
 
-    /// Sets what the scores of the plugin at `position` are multiplied by; `None` is its usual weight.
+    /// Sets the score weight of the plugin at `position`; `None` restores its default.
     pub fn set_weight(&mut self, position: usize, weight: Option<i64>) {
         let usual = PLUGINS[position].score.map_or(0, |score| score.weight);
         self.weights[position] = if usual == 0 { 0 } else { weight.unwrap_or(usual) };

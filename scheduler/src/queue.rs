@@ -1,4 +1,4 @@
-//! Pods that wait for a node: those to try now, those backing off, and those that nothing could help so far.
+//! The scheduling queue: active, backing-off and unschedulable pods.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/scheduling-framework/#queuesort>
 
 use crate::cluster_event::ClusterEvent;
@@ -9,25 +9,25 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Wait after the first attempt, in milliseconds; it doubles with every further one.
+/// The backoff after the first attempt, in milliseconds. It doubles with each further one.
 pub const FIRST_BACKOFF_MS: u64 = 1_000;
-/// The longest wait, in milliseconds.
+/// The maximum backoff in milliseconds.
 pub const LONGEST_BACKOFF_MS: u64 = 10_000;
-/// How long a pod may be left alone because nothing seemed to help, in milliseconds.
+/// An unschedulable pod is retried after this many milliseconds even without a helpful event.
 pub const LONGEST_UNSCHEDULABLE_MS: u64 = 300_000;
 
-/// Order among pods to try: priority, then time of joining, then age, then arrival.
+/// The order of active pods: priority, activation time, creation time, then arrival.
 type ActiveKey = (Reverse<i32>, u64, i64, u64, Arc<str>);
 
 #[derive(Debug)]
 enum Place {
-    /// To be tried.
+    /// Ready to be tried.
     Active,
-    /// To be tried when its wait is over, in milliseconds.
+    /// Waiting for its backoff to end.
     BackingOff { until_ms: u64 },
-    /// Nothing could help so far.
+    /// Waiting for a cluster event that may help.
     Unschedulable { since_ms: u64 },
-    /// Taken out to be tried; its fate is not known yet.
+    /// Popped, with the outcome still unknown.
     InFlight,
 }
 
@@ -36,7 +36,7 @@ struct Entry {
     pod: Arc<PodInfo>,
     place: Place,
     attempts: u32,
-    /// When it was last put among those to try, in milliseconds.
+    /// When it last became active, in milliseconds.
     joined_ms: u64,
     /// When it was last tried, in milliseconds.
     tried_ms: u64,
@@ -66,12 +66,12 @@ pub struct Queue {
     active: BTreeSet<ActiveKey>,
     backing_off: BTreeSet<(u64, Arc<str>)>,
     unschedulable: BTreeSet<(u64, Arc<str>)>,
-    /// How many of those a new pod somewhere may help.
+    /// How many unschedulable pods the binding of another pod may help.
     affected_by_bindings: usize,
     arrivals: u64,
 }
 
-/// How many pods wait where.
+/// The number of pods in each part of the queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueLength {
     /// To be tried now.
@@ -83,8 +83,8 @@ pub struct QueueLength {
 }
 
 impl Queue {
-    /// Adds a pod, or replaces what is known of it. A pod that nothing could help is tried again when its demands
-    /// changed; a mere change of status moves nothing.
+    /// Adds or updates a pod. An unschedulable pod is requeued if its requirements changed, but not for a status
+    /// change.
     pub fn set(&mut self, pod: Arc<PodInfo>, now_ms: u64) {
         let uid = pod.uid.clone();
         let Some(entry) = self.entries.get_mut(&uid) else {
@@ -117,7 +117,7 @@ impl Queue {
         }
     }
 
-    /// Forgets a pod, wherever it waits.
+    /// Removes a pod from the queue.
     pub fn remove(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
         let entry = self.entries.remove(uid)?;
         match entry.place {
@@ -136,8 +136,8 @@ impl Queue {
         Some(entry.pod)
     }
 
-    /// Takes out the next pod to try. Its fate must be told by [`Self::refuse`], [`Self::retry`], [`Self::put_back`]
-    /// or [`Self::remove`].
+    /// Pops the next pod. The caller must follow with [`Self::refuse`], [`Self::retry`], [`Self::put_back`] or
+    /// [`Self::remove`].
     pub fn pop(&mut self, now_ms: u64) -> Option<Arc<PodInfo>> {
         self.advance(now_ms);
         let (.., uid) = self.active.pop_first()?;
@@ -148,7 +148,7 @@ impl Queue {
         Some(entry.pod.clone())
     }
 
-    /// The pod in flight fits nowhere, by these plugins' word: it waits for an event that could help.
+    /// Marks the in-flight pod unschedulable until an event may help with the `failing` plugins.
     pub fn refuse(&mut self, uid: &str, failing: PluginSet, now_ms: u64) {
         if let Some(entry) = self.in_flight(uid) {
             entry.failing = failing;
@@ -159,7 +159,7 @@ impl Queue {
         }
     }
 
-    /// The pod in flight could not be bound: it is tried again after its wait.
+    /// Retries the in-flight pod after its backoff.
     pub fn retry(&mut self, uid: &str, now_ms: u64) {
         if let Some(entry) = self.in_flight(uid) {
             let until_ms = entry.backoff_end_ms().max(now_ms);
@@ -169,7 +169,7 @@ impl Queue {
         }
     }
 
-    /// The pod in flight was not tried after all.
+    /// Reactivates the in-flight pod without counting the attempt.
     pub fn put_back(&mut self, uid: &str, now_ms: u64) {
         if let Some(entry) = self.in_flight(uid) {
             entry.attempts = entry.attempts.saturating_sub(1);
@@ -180,10 +180,9 @@ impl Queue {
         }
     }
 
-    /// Something happened: pods that it could help are tried again, after what is left of their wait.
-    /// Gives how many were moved.
+    /// Requeues the unschedulable pods that `event` may help, and returns their number.
     pub fn notice(&mut self, event: &ClusterEvent<'_>, now_ms: u64) -> usize {
-        // Every binding comes by here.
+        // The fast path: every binding causes this event.
         if self.affected_by_bindings == 0 && matches!(event, ClusterEvent::PodPlaced(_)) {
             return 0;
         }
@@ -199,7 +198,7 @@ impl Queue {
         helped.len()
     }
 
-    /// Tries everything at once, waits or not: a replica that has just become the active one owes nobody a wait.
+    /// Activates all pods regardless of backoff, for a new leader.
     pub fn activate_all(&mut self, now_ms: u64) {
         let waiting: Vec<Arc<str>> =
             self.unschedulable.iter().chain(self.backing_off.iter()).map(|(_, uid)| uid.clone()).collect();
@@ -211,7 +210,7 @@ impl Queue {
         }
     }
 
-    /// Moves on what is due at `now_ms`: waits that are over, and pods that were left alone for too long.
+    /// Activates the pods whose backoff or unschedulable timeout has ended at `now_ms`.
     pub fn advance(&mut self, now_ms: u64) {
         while let Some((until_ms, uid)) = self.backing_off.first().cloned()
             && until_ms <= now_ms
@@ -234,12 +233,12 @@ impl Queue {
         backoff.into_iter().chain(flush).min()
     }
 
-    /// What is known of a waiting pod.
+    /// A queued pod.
     pub fn get(&self, uid: &str) -> Option<&Arc<PodInfo>> {
         self.entries.get(uid).map(|entry| &entry.pod)
     }
 
-    /// Whether the pod was taken out to be tried.
+    /// Whether the pod was popped and has no outcome yet.
     pub fn is_in_flight(&self, uid: &str) -> bool {
         self.entries.get(uid).is_some_and(|entry| matches!(entry.place, Place::InFlight))
     }
@@ -249,7 +248,7 @@ impl Queue {
         self.entries.keys()
     }
 
-    /// How many pods wait where.
+    /// The number of pods in each part of the queue.
     pub fn length(&self) -> QueueLength {
         QueueLength {
             active: self.active.len(),
@@ -269,7 +268,7 @@ impl Queue {
         }
     }
 
-    /// Tries a pod that nothing could help again, after what is left of its wait.
+    /// Retries an unschedulable pod after the rest of its backoff.
     pub fn requeue(&mut self, uid: &str, now_ms: u64) {
         let Some(entry) = self.entries.get(uid) else { return };
         let Place::Unschedulable { since_ms } = entry.place else { return };

@@ -1,4 +1,4 @@
-//! One replica of the scheduler: what it hears, the election it takes part in, and the executor.
+//! Runs one scheduler replica: its watches, leader election and executor.
 
 use crate::cluster::BusCluster;
 use crate::executor::{Executor, ExecutorError, INPUT_LIMIT};
@@ -32,7 +32,7 @@ pub async fn run(
         ended = Executor::new(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
         () = stop => Ok(()),
     };
-    // The executor is gone by now, so that nothing is bound any more when another takes over.
+    // The executor has stopped, so nothing is bound after the Lease is released.
     tasks.shutdown().await;
     election.resign().await;
     ended

@@ -9,9 +9,9 @@ use kubus_proto::quantity::Quantity;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// CPU that a container without a request counts as in scores, so that such pods do not all pile up on one node.
+/// The CPU that scoring assumes for a container without a request, so that such pods do not pile up on one node.
 pub const SCORED_CPU_MILLI: i64 = 100;
-/// Memory that a container without a request counts as in scores, in bytes.
+/// The memory that scoring assumes for a container without a request, in bytes.
 pub const SCORED_MEMORY_BYTES: i64 = 200 * 1024 * 1024;
 
 /// Amounts of every resource but pods, which are counted by themselves.
@@ -31,7 +31,7 @@ pub struct Resources {
 pub type ResourceList = BTreeMap<String, ApiQuantity>;
 
 impl Resources {
-    /// Reads a resource list. An amount that is none counts as zero: the apiserver lets none in.
+    /// Parses a resource list. An invalid quantity, which the API server would reject, counts as zero.
     pub fn from_list(list: Option<&ResourceList>) -> Self {
         let mut all = Self::default();
         for (name, amount) in list.into_iter().flatten() {
@@ -72,7 +72,7 @@ impl Resources {
         self.merge(other, i64::saturating_add);
     }
 
-    /// Takes `other` away.
+    /// Subtracts `other`.
     pub fn subtract(&mut self, other: &Resources) {
         self.merge(other, i64::saturating_sub);
     }
@@ -101,14 +101,14 @@ impl Resources {
     }
 }
 
-/// What a pod takes from a node.
+/// A pod's resource requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     /// Its requests, as the filter counts them.
     pub requests: Resources,
-    /// CPU as scores count it, in thousandths: [`SCORED_CPU_MILLI`] where a container says nothing.
+    /// CPU for scoring, in millicores, with [`SCORED_CPU_MILLI`] for containers without a request.
     pub scored_cpu_milli: i64,
-    /// Memory as scores count it, in bytes: [`SCORED_MEMORY_BYTES`] where a container says nothing.
+    /// Memory for scoring, in bytes, with [`SCORED_MEMORY_BYTES`] for containers without a request.
     pub scored_memory_bytes: i64,
 }
 

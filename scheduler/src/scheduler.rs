@@ -1,4 +1,5 @@
-//! What the scheduler does about what it sees: pure, with time and seeds as arguments. The executor acts on it.
+//! The scheduler's state machine. It does no I/O, takes time and seeds as arguments, and returns decisions for the
+//! executor.
 
 use crate::change::Listing;
 use crate::cluster_event::ClusterEvent;
@@ -23,13 +24,13 @@ pub use crate::decision::{Decision, Outcome};
 #[doc(hidden)]
 pub use crate::compat::scheduler::*;
 
-/// How long a binding that was sent may stay unanswered, in milliseconds; longer than any request lives.
+/// How long a pod stays assumed while its binding has no response, in milliseconds. It exceeds the request timeout.
 pub const BIND_TIMEOUT_MS: u64 = 60_000;
-/// How long after the answer a bound pod may take to be seen on its node, in milliseconds.
+/// How long a bound pod stays assumed until the watch confirms it, in milliseconds.
 pub const CONFIRMATION_LIMIT_MS: u64 = 60_000;
-/// How long a pod whose binding has an unknown fate may take to be seen on its node, in milliseconds.
+/// How long a pod stays assumed if the outcome of its binding is unknown, in milliseconds.
 pub const UNKNOWN_BIND_TIMEOUT_MS: u64 = 10_000;
-/// How long a pod's volumes may take to be made, in milliseconds.
+/// The timeout for binding a pod's volumes, in milliseconds.
 pub const VOLUME_LIMIT_MS: u64 = 600_000;
 
 /// A change of a pod; pods are known by uid.
@@ -37,7 +38,7 @@ pub type PodChange = Change<Arc<str>, ObservedPod>;
 /// A change of a node; nodes are known by name.
 pub type NodeChange = Change<Arc<str>, NodeSpec>;
 
-/// What fitted nowhere last, and when: to the next pod that asks the same of them, nodes say the same.
+/// The last failed attempt. An equivalent pod reuses its result while the snapshot's generation is unchanged.
 #[derive(Debug)]
 struct LastRefusal {
     pod: Arc<PodInfo>,
@@ -45,7 +46,7 @@ struct LastRefusal {
     generation: u64,
 }
 
-/// Snapshot and queue, and what moves pods between them.
+/// The snapshot, the queue and the transitions between them.
 #[derive(Debug)]
 pub struct Scheduler {
     profiles: Vec<Profile>,
@@ -55,7 +56,7 @@ pub struct Scheduler {
     nodes: Listing,
     waits: VolumeWaits,
     last_refusal: Option<LastRefusal>,
-    /// Decided while something else was seen to.
+    /// Decisions made outside [`Self::decide`], which returns them.
     pending: Vec<Decision>,
     /// Where the next search begins.
     start: usize,
@@ -93,12 +94,12 @@ impl Scheduler {
         &self.queue
     }
 
-    /// Whether everything was seen once, without which no decision may be taken.
+    /// Whether all initial lists have completed. No decision is made before.
     pub fn ready(&self) -> bool {
         self.pods.is_complete() && self.nodes.is_complete() && self.snapshot.object_cache().is_complete()
     }
 
-    /// Takes in a change of a pod.
+    /// Applies a pod change.
     pub fn observe_pod(&mut self, change: PodChange, now_ms: u64) {
         match change {
             Change::Relist => self.pods.restart(),
@@ -118,7 +119,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes in a change of a node.
+    /// Applies a node change.
     pub fn observe_node(&mut self, change: NodeChange, now_ms: u64) {
         match change {
             Change::Relist => self.nodes.restart(),
@@ -138,7 +139,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes in a change of what is beside pods and nodes.
+    /// Applies a change of a claim, volume, storage class, namespace or disruption budget.
     pub fn observe_object(&mut self, change: CacheChange, now_ms: u64) {
         if self.snapshot.observe(change) {
             self.queue.notice(&ClusterEvent::SurroundingsChanged, now_ms);
@@ -168,11 +169,11 @@ impl Scheduler {
             PodState::Pending if !self.profiles.iter().any(|profile| profile.name == info.scheduler) => {
                 self.lose_pod(&info.uid, now_ms);
             }
-            // While its binding is on the way a pod is still seen without a node; what is assumed of it stays.
+            // The watch still shows an assumed pod as pending until its binding is applied.
             PodState::Pending if self.snapshot.is_assumed(&info.uid) => self.queue.set(info, now_ms),
             PodState::Pending => {
                 self.snapshot.remove_pod(&info.uid);
-                // Another replica may have made room for it.
+                // Another replica may have preempted pods for it.
                 if let Some(node) = &info.nominated
                     && self.snapshot.nominations().node_of(&info.uid).is_none()
                     && self.queue.get(&info.uid).is_none()
@@ -181,7 +182,7 @@ impl Scheduler {
                 }
                 self.queue.set(info, now_ms);
             }
-            // Deleted while its binding is on the way: it may take its room yet, but is not tried again.
+            // The in-flight binding may still succeed, so the pod stays assumed but is not retried.
             PodState::Elsewhere
                 if info.traits.terminating
                     && self.snapshot.is_assumed(&info.uid)
@@ -202,7 +203,8 @@ impl Scheduler {
         self.notice_room(freed, now_ms);
     }
 
-    /// Room that others left for a pod counts too: whoever was refused because of it would else wait for minutes.
+    /// Requeues the pods that freed capacity may help. Dropped nominations count too, or the pods they blocked would
+    /// wait for minutes.
     fn notice_room(&mut self, freed: Option<Freed>, now_ms: u64) {
         if let Some(Freed { pod, node }) = freed {
             let event = ClusterEvent::PodRemoved { pod: &pod, node: self.snapshot.node(&node) };
@@ -234,14 +236,14 @@ impl Scheduler {
         }
     }
 
-    /// Tries the pods again that a node is kept for: on one that went bad others may never end, and another may do.
+    /// Requeues a node's nominated pods. On a failed node their victims may never terminate, and another node may fit.
     fn requeue_nominees(&mut self, node: &str, now_ms: u64) {
         for nominee in self.snapshot.nominations().on(node) {
             self.queue.requeue(&nominee.uid, now_ms);
         }
     }
 
-    /// Decides about at most `limit` pods. Those to bind count on their nodes from now on.
+    /// Schedules at most `limit` pods. Pods to bind are assumed on their nodes.
     pub fn decide(&mut self, now_ms: u64, seed: u64, limit: usize) -> Vec<Decision> {
         self.advance(now_ms);
         let kept = self.pending.len().saturating_sub(limit);
@@ -273,7 +275,7 @@ impl Scheduler {
         if let Err(failure) = &found {
             error.preemption = Some(failure.clone());
         }
-        // What nodes say by themselves holds for every pod that asks the same of them.
+        // The results of single-node plugins hold for every equivalent pod.
         if !error.plugins.meets(CLUSTER_WIDE) && self.snapshot.nominations().node_of(&pod.uid).is_none() {
             last = Some(LastRefusal { pod: pod.clone(), error: error.clone(), generation: self.snapshot.generation() });
         }
@@ -307,7 +309,7 @@ impl Scheduler {
     }
 
     fn refuse(&mut self, pod: &Arc<PodInfo>, error: FitError, now_ms: u64) -> Decision {
-        // Where nobody can make room there is no use in keeping a node.
+        // A nomination is useless if preemption cannot help.
         if matches!(error.preemption, Some(PreemptionFailure::NoCandidate(_))) {
             let kept = self.snapshot.remove_nomination(&pod.uid);
             self.notice_room(kept, now_ms);
@@ -326,12 +328,12 @@ impl Scheduler {
         decisions: &mut Vec<Decision>,
     ) {
         let Eviction { node, victims, .. } = eviction;
-        // Less important pods that the node was kept for find another.
+        // Lower-priority pods lose their nomination to this node.
         let passed_over: Vec<_> = self.snapshot.nominations().below(&node, pod).cloned().collect();
         for other in passed_over {
             let kept = self.snapshot.remove_nomination(&other.uid);
             self.queue.requeue(&other.uid, now_ms);
-            // The pod may need less than was kept for them.
+            // The preemptor may need less than was reserved for them.
             self.notice_room(kept, now_ms);
         }
         victims.iter().for_each(|victim| self.snapshot.mark_victim(victim.uid.clone()));
@@ -351,7 +353,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes in what became of a binding. Gives what is to be said about it, where it failed.
+    /// Applies the outcome of a binding. Returns the failure to report, if any.
     pub fn settle(&mut self, pod: &Arc<PodInfo>, outcome: Outcome, now_ms: u64) -> Option<Decision> {
         match outcome {
             Outcome::Bound => {
@@ -382,7 +384,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes in whether the victims of [`Decision::Evict`] were told to go. Those that were not may be chosen again.
+    /// Applies the outcome of [`Decision::Evict`]. Victims that were not deleted may be chosen again.
     pub fn settle_eviction(&mut self, pod: &PodInfo, victims: &[Arc<PodInfo>], carried_out: bool, now_ms: u64) {
         if !carried_out {
             victims.iter().for_each(|victim| self.snapshot.unmark_victim(&victim.uid));
@@ -392,14 +394,14 @@ impl Scheduler {
         }
     }
 
-    /// Lets a pod in flight wait for its next attempt.
+    /// Puts an in-flight pod into backoff and returns the failure to report.
     fn fail(&mut self, uid: &str, message: String, now_ms: u64) -> Option<Decision> {
         let pod = self.queue.get(uid)?.clone();
         self.queue.retry(uid, now_ms);
         Some(Decision::Refuse { pod, reason: SCHEDULER_ERROR, message, nominated: None })
     }
 
-    /// Moves on what is due: waits that are over, and assumptions that nothing confirmed.
+    /// Expires backoffs and unconfirmed assumed pods.
     pub fn advance(&mut self, now_ms: u64) {
         for freed in self.snapshot.expire(now_ms) {
             let uid = freed.pod.uid.clone();
@@ -420,9 +422,9 @@ impl Scheduler {
         self.queue.next_due_ms().into_iter().chain(self.snapshot.next_expiry_ms()).min()
     }
 
-    /// This replica has become the active one: what it gave up on earlier is tried again at once.
+    /// Retries all pending pods at once, after this replica became the leader.
     pub fn take_over(&mut self, now_ms: u64) {
-        // Bindings that were decided and never sent are as old: their nodes may be full by now.
+        // Unsent bindings are stale: their nodes may have filled up.
         let unsent = std::mem::take(&mut self.pending).into_iter().filter_map(|decision| match decision {
             Decision::Bind { pod, .. } => Some(pod),
             Decision::PrepareVolumes { .. } | Decision::Refuse { .. } | Decision::Evict { .. } => None,

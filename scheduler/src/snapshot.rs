@@ -1,4 +1,4 @@
-//! The cluster as the scheduler knows it: nodes, what their pods take, and bindings in flight.
+//! The scheduler's cache of the cluster: nodes, their pods, and assumed pods whose binding is in flight.
 
 use crate::claim_users::ClaimUsers;
 use crate::equivalence::EquivalenceClasses;
@@ -12,16 +12,16 @@ use kubus_proto::toleration::Effect;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A pod that takes room on a node.
+/// A pod that is counted on a node.
 #[derive(Clone, Debug)]
 struct Placed {
     pod: Arc<PodInfo>,
     node: Arc<str>,
-    /// Until when it is believed without having been seen there, in milliseconds; `None` once it was seen.
+    /// When the assumption expires, in milliseconds; `None` once the watch has confirmed it.
     assumed_until_ms: Option<u64>,
 }
 
-/// A pod that took room which may be free now, or for which it was kept.
+/// A pod whose used or reserved capacity may have been freed.
 #[derive(Clone, Debug)]
 pub struct Freed {
     /// The pod as it was.
@@ -30,12 +30,12 @@ pub struct Freed {
     pub node: Arc<str>,
 }
 
-/// Nodes and pods, updated change by change.
+/// Nodes and pods, updated incrementally.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     nodes: Vec<NodeInfo>,
     index: HashMap<Arc<str>, usize>,
-    /// Pods on nodes that are not known: seen before their node, or left behind by it.
+    /// Pods on unknown nodes: seen before their node, or after its deletion.
     orphans: HashMap<Arc<str>, Vec<Arc<PodInfo>>>,
     placed: HashMap<Arc<str>, Placed>,
     assumed: BTreeSet<(u64, Arc<str>)>,
@@ -46,14 +46,14 @@ pub struct Snapshot {
     images: HashMap<Box<str>, usize>,
     soft_taints: usize,
     nominations: Nominations,
-    /// Pods that are being evicted for others and may not yet be seen to end.
+    /// Preemption victims whose deletion may not be visible yet.
     victims: HashSet<Arc<str>>,
     object_cache: ObjectCache,
     generation: u64,
 }
 
 impl Snapshot {
-    /// All nodes, in no order that means anything.
+    /// All nodes, in arbitrary order.
     pub fn nodes(&self) -> &[NodeInfo] {
         &self.nodes
     }
@@ -63,22 +63,22 @@ impl Snapshot {
         self.index.get(name).map(|at| &self.nodes[*at])
     }
 
-    /// Where a node stands in [`Self::nodes`].
+    /// A node's index in [`Self::nodes`].
     pub fn position(&self, name: &str) -> Option<usize> {
         self.index.get(name).copied()
     }
 
-    /// The places that nodes are in by a label.
+    /// The topology domains of the label `key`.
     pub fn domains(&self, key: &str) -> Arc<Domains> {
         self.topologies.domains(key, &self.nodes)
     }
 
-    /// Keeps at hand what the rules of `pod` are about. Without it everything is as right, but slower.
+    /// Starts indexing the topology keys of `pod`. This only affects speed.
     pub fn learn(&mut self, pod: &PodInfo) {
         pod.topology_keys().for_each(|key| self.topologies.learn(key, &self.nodes));
     }
 
-    /// Pods by what the rules of others see of them.
+    /// The equivalence classes of the counted pods.
     pub fn pod_classes(&self) -> &EquivalenceClasses {
         &self.pod_classes
     }
@@ -98,57 +98,56 @@ impl Snapshot {
         self.soft_taints > 0
     }
 
-    /// What there is beside pods and nodes.
+    /// The cached objects other than pods and nodes.
     pub fn object_cache(&self) -> &ObjectCache {
         &self.object_cache
     }
 
-    /// Takes in a change of the surroundings; `false` where it changes nothing.
+    /// Applies a change to the object cache and returns whether it changed anything.
     pub fn observe(&mut self, change: CacheChange) -> bool {
         let changed = self.object_cache.observe(change);
         self.generation += u64::from(changed);
         changed
     }
 
-    /// Nodes that are kept for pods.
+    /// The nominated nodes of preemptors.
     pub fn nominations(&self) -> &Nominations {
         &self.nominations
     }
 
-    /// Keeps `node` for `pod`, from which others are evicted for it.
+    /// Nominates `node` for the preemptor `pod`.
     pub fn nominate(&mut self, pod: Arc<PodInfo>, node: Arc<str>) {
         self.nominations.set(pod, node);
     }
 
-    /// Keeps no node for a pod any more. Gives it, where one was.
+    /// Removes a pod's nomination and returns it.
     pub fn remove_nomination(&mut self, uid: &str) -> Option<Freed> {
         let (pod, node) = self.nominations.remove(uid)?;
         self.generation += 1;
         Some(Freed { pod, node })
     }
 
-    /// A pod is about to be evicted.
+    /// Marks a pod as a preemption victim.
     pub fn mark_victim(&mut self, uid: Arc<str>) {
         self.victims.insert(uid);
     }
 
-    /// A pod was not evicted after all.
+    /// Unmarks a victim that was not deleted.
     pub fn unmark_victim(&mut self, uid: &str) {
         self.victims.remove(uid);
     }
 
-    /// Whether a pod is on its way out to make room.
+    /// Whether a pod is being preempted.
     pub fn is_making_room(&self, pod: &PodInfo) -> bool {
         pod.preempted || (!self.victims.is_empty() && self.victims.contains(&pod.uid))
     }
 
-    /// A number that changes with everything that could let a pod fit which did not fit before, and whenever nodes change
-    /// their positions.
+    /// Increases with every change that could make a pod schedulable, and whenever node positions change.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Adds or replaces a node; gives what it was before.
+    /// Adds or replaces a node and returns the previous one.
     pub fn set_node(&mut self, spec: NodeSpec) -> Option<Arc<NodeSpec>> {
         let at = self.position(&spec.name);
         if let Some(at) = at
@@ -178,7 +177,7 @@ impl Snapshot {
         None
     }
 
-    /// Forgets a node. Its pods are remembered for the case that it comes back.
+    /// Removes a node. Its pods are kept in case it returns.
     pub fn remove_node(&mut self, name: &str) -> bool {
         let Some(at) = self.index.remove(name) else { return false };
         self.generation += 1;
@@ -211,21 +210,21 @@ impl Snapshot {
         }
     }
 
-    /// Counts a pod that was seen on a node; ends an assumption about it, wherever that put it.
-    /// Gives the pod as it was counted before, where the change may have made room.
+    /// Counts a pod that the watch shows on a node, replacing any assumption. Returns the previous state if capacity
+    /// may have been freed.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>, node: Arc<str>) -> Option<Freed> {
         let before = self.take(&pod.uid);
         let made_room = before.as_ref().is_some_and(|before| {
             let was = &before.pod;
             before.node != node || was.demand != pod.demand || was.ports != pod.ports || was.traits != pod.traits
         });
-        // A pod that another has placed may be a victim for those that found none.
+        // A newly seen pod may be a preemption victim for unschedulable pods.
         self.generation += u64::from(made_room || before.is_none());
         self.place(Placed { pod, node, assumed_until_ms: None });
         before.filter(|_| made_room).map(|before| Freed { pod: before.pod, node: before.node })
     }
 
-    /// No longer counts a pod, seen or assumed. Gives it, where it was counted.
+    /// Removes a confirmed or assumed pod and returns it.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Freed> {
         self.unmark_victim(uid);
         let placed = self.take(uid)?;
@@ -233,14 +232,14 @@ impl Snapshot {
         Some(Freed { pod: placed.pod, node: placed.node })
     }
 
-    /// Counts a pod on a node before it was seen there, until `until_ms`.
+    /// Assumes a pod on a node until `until_ms`.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: Arc<str>, until_ms: u64) {
         self.take(&pod.uid);
         self.assumed.insert((until_ms, pod.uid.clone()));
         self.place(Placed { pod, node, assumed_until_ms: Some(until_ms) });
     }
 
-    /// Believes an assumption until `until_ms`. `false` where there is none (the pod was seen meanwhile, or is gone).
+    /// Moves an assumption's expiry to `until_ms`. Returns `false` if the pod is already confirmed or gone.
     pub fn extend_assumption(&mut self, uid: &str, until_ms: u64) -> bool {
         let Some(placed) = self.placed.get_mut(uid) else { return false };
         let Some(old) = placed.assumed_until_ms.replace(until_ms) else {
@@ -253,17 +252,17 @@ impl Snapshot {
         true
     }
 
-    /// Drops an assumption. Gives the pod, where there was one.
+    /// Removes an assumed pod and returns it.
     pub fn forget(&mut self, uid: &str) -> Option<Freed> {
         if self.is_assumed(uid) { self.remove_pod(uid) } else { None }
     }
 
-    /// Whether the pod is counted somewhere without having been seen there.
+    /// Whether the pod is assumed but not confirmed.
     pub fn is_assumed(&self, uid: &str) -> bool {
         self.placed.get(uid).is_some_and(|placed| placed.assumed_until_ms.is_some())
     }
 
-    /// Drops the assumptions that nothing confirmed in time; gives their pods.
+    /// Removes and returns the assumed pods that were not confirmed in time.
     pub fn expire(&mut self, now_ms: u64) -> Vec<Freed> {
         let mut expired = Vec::new();
         while let Some((until_ms, uid)) = self.assumed.first().cloned()

@@ -1,5 +1,4 @@
-//! Rules about how evenly pods are spread over places:
-//! <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
+//! Topology spread constraints: <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>.
 
 use crate::pod_affinity::{Labels, selector};
 use crate::pod_attributes::PodAttributes;
@@ -9,19 +8,19 @@ use kubus_proto::selector::Selector;
 /// One topology spread constraint of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpreadRule {
-    /// By how many pods a place may be ahead of the emptiest.
+    /// By how many pods a domain may exceed the emptiest one.
     pub max_skew: i64,
-    /// Nodes with one value of this label are one place.
+    /// Nodes with the same value of this label form one domain.
     pub topology_key: Box<str>,
-    /// With fewer places than this the emptiest counts as having none.
+    /// `minDomains`: with fewer domains, the global minimum counts as zero.
     pub min_places: usize,
-    /// `DoNotSchedule`: no node is better than an uneven one.
+    /// Whether `whenUnsatisfiable` is `DoNotSchedule`.
     pub strict: bool,
     /// Only nodes that the pod's node affinity allows count.
     pub honours_affinity: bool,
     /// Only nodes whose taints the pod tolerates count.
     pub honours_taints: bool,
-    /// `None` chooses no pod.
+    /// `None` selects no pod.
     selector: Option<Selector>,
 }
 
@@ -39,12 +38,12 @@ impl SpreadRule {
         }
     }
 
-    /// Whether the pod that has the rule is itself among those it spreads.
+    /// Whether the constraint's own pod matches its selector.
     pub fn includes_itself(&self, labels: &Labels) -> bool {
         self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
     }
 
-    /// Whether a pod of these traits counts for a pod in `namespace`.
+    /// Whether a pod with these attributes counts towards the constraint of a pod in `namespace`.
     pub fn counts(&self, namespace: &str, traits: &PodAttributes) -> bool {
         !traits.terminating
             && *traits.namespace == *namespace

@@ -1,4 +1,4 @@
-//! Places: nodes that share the value of a label, by label. Kept up to date for the labels that rules are about.
+//! Topology domains: groups of nodes with the same value of a label. They are indexed for the keys that pods use.
 
 use crate::node::{NodeInfo, NodeSpec};
 use kubus_proto::rng::HashMap;
@@ -7,30 +7,30 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::compat::topology::*;
 
-/// The place of a node without the label.
+/// The domain of a node without the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 /// Label that names a node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Label that names the failure domain a node is in.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// Which place each node is in.
+/// The domain of each node for one topology key.
 #[derive(Clone, Debug, Default)]
 pub struct Domains {
-    /// Number of its place by each node's position, or [`NO_DOMAIN`].
+    /// The domain index by node position, or [`NO_DOMAIN`].
     pub of: Vec<u32>,
-    /// One more than the largest number.
+    /// One more than the largest index.
     pub count: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Topology {
-    /// Shared with cycles under way, so that these copy nothing.
+    /// Shared with running cycles, which need no copy.
     domains: Arc<Domains>,
     numbers: HashMap<Box<str>, u32>,
-    /// Name and number of nodes of each place.
+    /// The name and node count of each domain.
     members: Vec<(Box<str>, u32)>,
-    /// Numbers without a node, to be given again.
+    /// Indexes of empty domains, for reuse.
     free: Vec<u32>,
 }
 
@@ -84,7 +84,7 @@ impl Topology {
     }
 }
 
-/// The places of all nodes by every label that was asked for.
+/// The domains of all indexed topology keys.
 #[derive(Clone, Debug)]
 pub struct Topologies {
     by_key: HashMap<Box<str>, Topology>,
@@ -97,26 +97,26 @@ impl Default for Topologies {
 }
 
 impl Topologies {
-    /// Keeps the places of this label from now on.
+    /// Starts indexing `key`.
     pub fn learn(&mut self, key: &str, nodes: &[NodeInfo]) {
         if !self.by_key.contains_key(key) {
             self.by_key.insert(key.into(), built(key, nodes));
         }
     }
 
-    /// The places by `key`; worked out anew where it was not learnt.
+    /// The domains of `key`, computed on the spot if it is not indexed.
     pub fn domains(&self, key: &str, nodes: &[NodeInfo]) -> Arc<Domains> {
         self.by_key.get(key).map_or_else(|| built(key, nodes).domains, |topology| topology.domains.clone())
     }
 
-    /// A node is new at the end, or has changed.
+    /// Appends or updates the node at `position`.
     pub fn set(&mut self, position: usize, node: &NodeSpec) {
         for (key, topology) in &mut self.by_key {
             topology.set(position, node.labels.get(&**key));
         }
     }
 
-    /// A node is gone, and the last one has taken its position.
+    /// Removes a node, moving the last one into its position.
     pub fn swap_remove(&mut self, position: usize) {
         self.by_key.values_mut().for_each(|topology| topology.swap_remove(position));
     }

@@ -1,4 +1,4 @@
-//! What the scheduler keeps of claims, volumes and storage classes:
+//! The scheduler's view of claims, volumes and storage classes:
 //! <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>.
 
 use crate::node::NodeSpec;
@@ -11,11 +11,11 @@ use kubus_proto::selector::Selector;
 use kubus_proto::storage::{class_of_claim, class_of_volume, cloned_claim};
 use std::sync::Arc;
 
-/// Annotation of a claim: the node its first pod goes to.
+/// The claim annotation with the node selected for its first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a claim that is bound for good.
+/// The annotation of a claim whose binding is complete.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// The provisioner of classes whose volumes somebody makes by hand.
+/// The provisioner of classes with only statically provisioned volumes.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// Access mode of claims that one pod uses at a time.
 const ONE_POD: &str = "ReadWriteOncePod";
@@ -31,15 +31,15 @@ pub struct Claim {
     pub name: Box<str>,
     /// Uid.
     pub uid: Box<str>,
-    /// Version it was seen at.
+    /// The observed resourceVersion.
     pub resource_version: Box<str>,
     /// Class; empty for none.
     pub class: Box<str>,
     /// Its volume, once it is bound.
     pub volume: Option<Box<str>>,
-    /// Somebody has chosen a volume for it that it does not have yet.
+    /// It names a volume but is not bound yet.
     pub is_promised: bool,
-    /// The node that its volume is being made for.
+    /// The node for which its volume is being provisioned.
     pub selected_node: Option<Box<str>>,
     /// It is being deleted.
     pub terminating: bool,
@@ -62,7 +62,7 @@ fn text(text: Option<&String>) -> Box<str> {
 }
 
 impl Claim {
-    /// From one of the API, with its key; `None` for one without a name, which the API never gives.
+    /// Converts an API object and returns it with its key; `None` if it has no name.
     pub fn read(claim: &api::PersistentVolumeClaim) -> Option<(Arc<str>, Self)> {
         let (metadata, spec) = (&claim.metadata, claim.spec.as_ref()?);
         let note = |key: &str| metadata.annotations.as_ref().and_then(|all| all.get(key));
@@ -106,23 +106,23 @@ impl Claim {
 pub struct Volume {
     /// Name.
     pub name: Box<str>,
-    /// Version it was seen at.
+    /// The observed resourceVersion.
     pub resource_version: Box<str>,
     /// Its size.
     pub bytes: i64,
-    /// Terms of which one must hold for a node that uses it; `None` for every node.
+    /// Its node affinity terms, of which one must match; `None` allows every node.
     affinity: Option<Vec<Term>>,
     class: Box<str>,
     labels: Labels,
     modes: Vec<String>,
     is_block: bool,
-    /// `namespace/name` of the claim it is kept for.
+    /// The `namespace/name` of its `claimRef`.
     kept_for: Option<Box<str>>,
     free: bool,
 }
 
 impl Volume {
-    /// From one of the API, with its key; `None` for one without a name, which the API never gives.
+    /// Converts an API object and returns it with its key; `None` if it has no name.
     pub fn read(volume: &api::PersistentVolume) -> Option<(Arc<str>, Self)> {
         let (metadata, spec) = (&volume.metadata, volume.spec.as_ref()?);
         let name = metadata.name.as_deref()?;
@@ -144,7 +144,7 @@ impl Volume {
         Some((name.into(), read))
     }
 
-    /// Whether it is kept for one claim.
+    /// Whether it has a `claimRef`.
     pub fn is_reserved(&self) -> bool {
         self.kept_for.is_some()
     }
@@ -154,10 +154,10 @@ impl Volume {
         self.affinity.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(&node.name, &node.labels)))
     }
 
-    /// Whether it is free and all that `claim` asks for.
+    /// Whether it is available and satisfies `claim`.
     pub fn suits(&self, claim: &Claim) -> bool {
         let is_chosen = match self.kept_for.as_deref() {
-            // Whoever has reserved it has chosen it, whatever its class and labels.
+            // A `claimRef` overrides class and selector.
             Some(key) => key == claim.key(),
             None => {
                 self.class == claim.class
@@ -175,16 +175,16 @@ impl Volume {
 /// A StorageClass.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Class {
-    /// Volumes are made or chosen when the first pod has a node.
+    /// Whether its binding mode is `WaitForFirstConsumer`.
     pub waits_for_pod: bool,
-    /// Somebody makes volumes when they are asked for.
+    /// Whether it provisions volumes dynamically.
     pub makes_volumes: bool,
-    /// Labels and values of which one set must be a node's for a volume to be made for it; empty for every node.
+    /// `allowedTopologies`, of which a node must match one; empty allows every node.
     topologies: Vec<Vec<(String, Vec<String>)>>,
 }
 
 impl Class {
-    /// From one of the API, with its key; `None` for one without a name, which the API never gives.
+    /// Converts an API object and returns it with its key; `None` if it has no name.
     pub fn read(class: &StorageClass) -> Option<(Arc<str>, Self)> {
         let topologies = class.allowed_topologies.iter().flatten().map(|term| {
             let expressions = term.match_label_expressions.iter().flatten();
@@ -198,7 +198,7 @@ impl Class {
         Some((class.metadata.name.as_deref()?.into(), read))
     }
 
-    /// Whether a volume can be made for `node`.
+    /// Whether a volume can be provisioned for `node`.
     pub fn reaches(&self, node: &NodeSpec) -> bool {
         let holds = |(key, values): &(String, Vec<String>)| node.labels.get(key).is_some_and(|v| values.contains(v));
         self.makes_volumes && (self.topologies.is_empty() || self.topologies.iter().any(|set| set.iter().all(holds)))

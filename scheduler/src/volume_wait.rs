@@ -1,4 +1,4 @@
-//! Pods that have a node and wait for their volumes.
+//! Assumed pods that wait for their claims to be bound.
 
 use crate::object_cache::ObjectCache;
 use crate::pod::PodInfo;
@@ -11,33 +11,33 @@ pub type Assignment = (Arc<PodInfo>, Arc<str>);
 #[derive(Clone, Debug)]
 struct Wait {
     assignment: Assignment,
-    /// Its claims were seen to name the node.
+    /// Its claims have been seen with the selected-node annotation.
     named: bool,
 }
 
-/// All of them.
+/// All waiting pods.
 #[derive(Clone, Debug, Default)]
 pub struct VolumeWaits {
     pods: HashMap<Arc<str>, Wait>,
 }
 
 impl VolumeWaits {
-    /// A pod begins to wait.
+    /// Adds a waiting pod.
     pub fn add(&mut self, pod: Arc<PodInfo>, node: Arc<str>) {
         self.pods.insert(pod.uid.clone(), Wait { assignment: (pod, node), named: false });
     }
 
-    /// A pod waits no more.
+    /// Removes a pod.
     pub fn remove(&mut self, uid: &str) -> Option<Assignment> {
         self.pods.remove(uid).map(|wait| wait.assignment)
     }
 
-    /// Takes out everybody.
+    /// Removes and returns all pods.
     pub fn take_all(&mut self) -> Vec<Assignment> {
         self.pods.drain().map(|(_, wait)| wait.assignment).collect()
     }
 
-    /// Takes out the pods whose claims are all bound.
+    /// Removes and returns the pods whose claims are all bound.
     pub fn take_bound(&mut self, object_cache: &ObjectCache) -> Vec<Assignment> {
         let bound = |pod: &PodInfo| {
             pod.claim_keys().all(|key| object_cache.claims.get(&key).is_some_and(|claim| claim.volume.is_some()))
@@ -45,7 +45,7 @@ impl VolumeWaits {
         self.pods.extract_if(|_, wait| bound(&wait.assignment.0)).map(|(_, wait)| wait.assignment).collect()
     }
 
-    /// Takes out the pods for whose claims no volume can be made on their node: a claim no longer names it.
+    /// Removes and returns the pods for which provisioning failed: a claim lost its selected-node annotation.
     pub fn take_failed(&mut self, object_cache: &ObjectCache) -> Vec<Assignment> {
         let failed = |_: &Arc<str>, wait: &mut Wait| {
             let (pod, _) = &wait.assignment;

@@ -1,4 +1,4 @@
-//! Pods, nodes and what is beside them as they change, made small at the edge: the scheduler keeps none of the API's own structs.
+//! The scheduler's watches. They convert each object at once, so that no full API object is kept.
 
 use crate::budget::Budget;
 use crate::change::Change;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Tells `inputs` of everything that matters to the scheduler, in tasks of `tasks`. Gives how far each watch is.
+/// Spawns all watches in `tasks`, sending their changes to `inputs`. Returns the progress of each.
 pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input>) -> Vec<Progress> {
     let all: [Progress; 7] = std::array::from_fn(|_| Progress::default());
     let [of_nodes, of_pods, beside @ ..] = all.clone();
@@ -30,19 +30,19 @@ pub fn spawn_all(tasks: &mut JoinSet<()>, bus: &Bus, inputs: &mpsc::Sender<Input
     all.into()
 }
 
-/// Tells every pod and its changes for as long as somebody listens.
+/// Watches pods until `inputs` is closed.
 async fn pods(bus: Bus, inputs: mpsc::Sender<Input>, progress: Progress) {
     let key = |pod: &Pod| pod.metadata.uid.as_deref().map(Arc::from);
     follow::<Pod>(&bus, progress, inputs, |event| change(event, ObservedPod::read, key).map(Input::Pod)).await;
 }
 
-/// Tells every node and its changes for as long as somebody listens.
+/// Watches nodes until `inputs` is closed.
 async fn nodes(bus: Bus, inputs: mpsc::Sender<Input>, progress: Progress) {
     let key = |node: &Node| node.metadata.name.as_deref().map(Arc::from);
     follow::<Node>(&bus, progress, inputs, |event| change(event, NodeSpec::read, key).map(Input::Node)).await;
 }
 
-/// Tells what there is beside pods and nodes, and its changes, for as long as somebody listens.
+/// Watches the kinds of the object cache until `inputs` is closed.
 async fn object_cache(bus: Bus, inputs: mpsc::Sender<Input>, progress: [Progress; 5]) {
     let namespace = |namespace: &Namespace| {
         Some((namespace.metadata.name.as_deref()?.into(), namespace.metadata.labels.clone().unwrap_or_default()))
@@ -94,7 +94,7 @@ where
         let input = match event {
             Ok(event) => read(event),
             Err(error) => {
-                tracing::warn!(%error, kind = &*O::kind(&()), "watch failed; it is begun again");
+                tracing::warn!(%error, kind = &*O::kind(&()), "watch failed; retrying");
                 None
             }
         };

@@ -1,5 +1,5 @@
-//! What each node says about a pod that waits, for people who ask why. A cycle stops at the first filter that refuses; here all
-//! of them are asked, and amounts are told. Pure.
+//! Explains why a pending pod does not fit each node, for `kubus why`. Unlike a scheduling cycle, it runs all filters
+//! and reports amounts. No I/O.
 
 use crate::change::Change;
 use crate::node::{NodeInfo, NodeSpec};
@@ -17,11 +17,11 @@ use std::sync::Arc;
 #[doc(hidden)]
 pub use crate::compat::why::*;
 
-/// How a filter begins that misses an amount of something.
+/// The prefix of a rejection for lack of a resource.
 const INSUFFICIENT: &str = "Insufficient ";
 const MEBIBYTE: i64 = 1 << 20;
 
-/// The cluster as it was read: everything that decides where a pod may go.
+/// The objects that scheduling depends on.
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// Its nodes.
@@ -38,12 +38,12 @@ pub struct Cluster {
     pub namespaces: Vec<Namespace>,
 }
 
-/// What a node says.
+/// The result for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeVerdict {
     /// The node.
     pub node: String,
-    /// Why the pod cannot go there, in kube-scheduler's words; nothing where it can.
+    /// The reasons for rejecting it, as worded by kube-scheduler; empty if the pod fits.
     pub against: Vec<String>,
 }
 
@@ -68,7 +68,7 @@ impl Cluster {
         snapshot
     }
 
-    /// Asks every node about a pod that waits for one; nobody where it does not.
+    /// Filters every node for a pending pod. Returns nothing for other pods.
     pub fn ask(&self, pod: &Pod) -> Vec<NodeVerdict> {
         let waiting = ObservedPod::read(pod).filter(|pod| matches!(pod.standing, PodState::Pending));
         let Some(ObservedPod { info: pod, .. }) = waiting else { return Vec::new() };
@@ -102,7 +102,7 @@ fn see<O, T>(
     }
 }
 
-/// `Insufficient cpu` with what is wanted and what is left.
+/// Appends the requested and free amounts to a reason such as `Insufficient cpu`.
 fn with_amounts(reason: &str, pod: &PodInfo, node: &NodeInfo) -> String {
     let Some(resource) = reason.strip_prefix(INSUFFICIENT) else { return reason.to_owned() };
     let amounts = [&pod.demand.requests, &node.spec.allocatable, &node.usage.requested].map(|all| match resource {
@@ -113,12 +113,12 @@ fn with_amounts(reason: &str, pod: &PodInfo, node: &NodeInfo) -> String {
     });
     let shown = |amount: i64| match resource {
         "cpu" => Quantity::from_milli(amount),
-        // Sums of bytes are hard to read to the last one.
+        // Round down to whole mebibytes for readability.
         _ if amount > MEBIBYTE => Quantity::from_bytes(amount / MEBIBYTE * MEBIBYTE),
         _ => Quantity::from_bytes(amount),
     };
     let [wanted, all, used] = amounts;
-    format!("{reason} ({} wanted, {} of {} left)", shown(wanted), shown((all - used).max(0)), shown(all))
+    format!("{reason} ({} requested, {} of {} free)", shown(wanted), shown((all - used).max(0)), shown(all))
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
         let verdict = cluster.ask(&pod("p", "1", &json!({})));
         let all: Vec<(&str, String)> =
             verdict.iter().map(|verdict| (verdict.node.as_str(), verdict.against.join("; "))).collect();
-        let room = "Insufficient cpu (1 wanted, 500m of 2 left)";
+        let room = "Insufficient cpu (1 requested, 500m of 2 free)";
         let expected = [
             ("n1", room.to_owned()),
             ("n2", format!("node(s) had untolerated taint {{gpu: }}; {room}")),

@@ -1,4 +1,4 @@
-//! How fast an autoscaler may act: it remembers what it has wanted lately and how many pods there were.
+//! An autoscaler's scaling behavior: stabilization windows and rate limits, based on its recent recommendations.
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>
 
 use crate::object::Key;
@@ -7,31 +7,31 @@ use kubus_proto::rng::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Longest time that a behaviour can look back.
+/// The longest window that a behavior can have.
 const HISTORY: Duration = Duration::from_secs(3_600);
-/// How long the highest wish stands before there are fewer pods, where nothing is said.
+/// The default stabilization window for scaling down.
 const SCALE_DOWN_WINDOW_SECONDS: i32 = 300;
 
-/// One look at the metrics.
+/// The result of one evaluation of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recommendation {
     /// When, monotonic.
     pub at: Duration,
-    /// What the metrics asked for.
+    /// The replica count that the metrics recommended.
     pub wanted: i32,
-    /// How many pods there were to be before.
+    /// The replica count before scaling.
     pub before: i32,
-    /// How many pods there were to be afterwards.
+    /// The replica count after scaling.
     pub replicas: i32,
 }
 
-/// What all autoscalers have wanted within the last hour, by their uids.
+/// The last hour's recommendations of all autoscalers.
 #[derive(Debug, Default)]
 pub struct Recommendations(Mutex<HashMap<(Key, String), Vec<Recommendation>>>);
 
 impl Recommendations {
-    /// What one autoscaler remembers. The first time it remembers `current`, so that a new leader does not act at once on
-    /// what it has not seen going on.
+    /// One autoscaler's history. An empty one is seeded with `current`, so that a new leader observes a full window
+    /// before it acts.
     pub fn of(&self, key: &Key, uid: &str, now: Duration, current: i32) -> Vec<Recommendation> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let history = all.entry((key.clone(), uid.to_owned())).or_default();
@@ -41,18 +41,18 @@ impl Recommendations {
         history.clone()
     }
 
-    /// Forgets everything: another replica has led meanwhile.
+    /// Discards all history, which is stale after another replica has led.
     pub fn clear(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// When an autoscaler has last looked.
+    /// When an autoscaler was last evaluated.
     pub fn last(&self, key: &Key, uid: &str) -> Option<Duration> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(&(key.clone(), uid.to_owned())).and_then(|history| history.last()).map(|entry| entry.at)
     }
 
-    /// Remembers a look, and forgets what nobody can ask for any more.
+    /// Records a recommendation and drops expired ones.
     pub fn note(&self, key: &Key, uid: &str, entry: Recommendation) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, history| history.last().is_some_and(|last| last.at + HISTORY > entry.at));
@@ -61,7 +61,7 @@ impl Recommendations {
         history.push(entry);
     }
 
-    /// The last change was refused: it does not count.
+    /// Reverts the last scale change, which the API server rejected.
     pub fn take_back(&self, key: &Key, uid: &str) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(last) = all.get_mut(&(key.clone(), uid.to_owned())).and_then(|history| history.last_mut()) {
@@ -70,10 +70,11 @@ impl Recommendations {
     }
 }
 
-/// What a wish is held back by: reason and message, as conditions have them.
+/// The reason and message of a condition.
 pub type Why = (&'static str, &'static str);
 
-/// The size after the wishes of the last time: no fewer pods than were wanted lately, no more than were wanted all the time.
+/// Applies the stabilization windows: scale down no further than the highest recent recommendation, and up no further
+/// than the lowest.
 pub fn stabilize(
     now: Duration,
     history: &[Recommendation],
@@ -108,7 +109,7 @@ fn rules(behavior: Option<&HorizontalPodAutoscalerBehavior>) -> (Option<&HPAScal
     (behavior.and_then(|b| b.scale_up.as_ref()), behavior.and_then(|b| b.scale_down.as_ref()))
 }
 
-/// The size within the bounds and the pace of the policies; the second part says whether it was held back, and by what.
+/// Applies the replica bounds and scaling policies. Also returns whether the count was limited, and why.
 pub fn limit(
     now: Duration,
     history: &[Recommendation],
@@ -119,7 +120,7 @@ pub fn limit(
     let (up, down) = rules(behavior);
     if wanted > current {
         let rate_limit = match behavior {
-            // What is done where nothing is said is older than policies: double, or four to begin with, at each look.
+            // Without a behavior, the legacy rule applies: at most double per evaluation, but allow four replicas.
             None => current.saturating_mul(2).max(4),
             Some(_) => reach(now, history, up, current, true).max(current),
         };
@@ -156,8 +157,8 @@ pub fn limit(
     (wanted, false, ("DesiredWithinRange", "the desired count is within the acceptable range"))
 }
 
-/// The farthest size that the policies of a direction allow now. Each counts from how many pods there would be without
-/// what the autoscaler has done in its period: what others have done meanwhile is none of its steps.
+/// The furthest replica count that one direction's policies allow. Each starts from the count without the autoscaler's
+/// own changes in its period, so manual scaling does not use up the allowance.
 fn reach(now: Duration, history: &[Recommendation], rules: Option<&HPAScalingRules>, current: i32, is_up: bool) -> i32 {
     let policy = |kind: &str, value| HPAScalingPolicy { type_: kind.to_owned(), value, period_seconds: 15 };
     let default = if is_up { vec![policy("Pods", 4), policy("Percent", 100)] } else { vec![policy("Percent", 100)] };

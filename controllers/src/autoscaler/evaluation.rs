@@ -1,4 +1,4 @@
-//! What all metrics of an autoscaler together ask for: the most that any of them does.
+//! Evaluates all metrics of an autoscaler. The highest proposed replica count wins.
 
 use super::proposal::{self, Goal, Proposal, SharedGoal, Tolerance};
 use super::{World, samples, sources};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How far a metric may be off where nothing is said.
+/// The default tolerance.
 const TOLERANCE: f64 = 0.1;
 
 /// An autoscaler and the size of its target.
@@ -30,21 +30,21 @@ pub struct Evaluation<'a> {
     pub world: &'a World<'a>,
 }
 
-/// What comes of it.
+/// The result of an evaluation.
 #[derive(Default)]
 pub struct Wish {
-    /// How many pods, and the metric that asks for them. None where nothing can be said.
+    /// The replica count and the metric that proposed it; `None` if it cannot be computed.
     pub replicas: Option<(i32, String)>,
-    /// The values, for the status: one for each metric, since readers match them by their places.
+    /// One status entry per metric, because clients match them by position.
     pub metrics: Vec<MetricStatus>,
-    /// What went wrong first.
+    /// The first failure.
     pub failure: Option<(&'static str, String)>,
-    /// How many metrics could not be had.
+    /// The number of metrics that could not be read.
     pub invalid: usize,
 }
 
 impl Evaluation<'_> {
-    /// Asks every metric. `None` while the API has to be asked.
+    /// Evaluates every metric; `None` while lookups are pending.
     pub fn wish(&self, plan: &mut Plan) -> Option<Wish> {
         let mut wish = Wish::default();
         let selector = match Selector::parse(self.selector) {
@@ -90,7 +90,7 @@ impl Evaluation<'_> {
                 }
             }
         }
-        // What is not known may ask for more: nothing goes on account of the others.
+        // A missing metric might need more replicas, so do not scale down.
         if wish.invalid > 0 && wish.replicas.as_ref().is_some_and(|(replicas, _)| *replicas < self.current) {
             wish.replicas = None;
         }
@@ -118,7 +118,7 @@ impl Evaluation<'_> {
         let answer = match found {
             Some(Found::Object(answer)) => Ok(answer),
             Some(Found::Refused(message)) => Err(message.clone()),
-            _ => Err("nothing was answered".to_owned()),
+            _ => Err("the metrics API returned no result".to_owned()),
         };
         let (kind, field, mut status, proposal) = if let Some(source) = &metric.resource {
             let proposal = self.resource(answer, &source.name, None, &source.target, pods)?;
@@ -209,7 +209,7 @@ fn answer_of(found: Option<&Found>) -> Option<&Value> {
     }
 }
 
-/// The value of a metric that is wanted as a whole.
+/// The current value of a metric whose target type is `Value`.
 fn answer_value(answer: Option<&Value>, metric: &MetricSpec) -> Option<String> {
     let targets = [metric.object.as_ref().map(|o| &o.target), metric.external.as_ref().map(|e| &e.target)];
     targets.into_iter().flatten().find(|target| target.value.is_some())?;
@@ -220,7 +220,7 @@ fn milli(quantity: Option<&resource::Quantity>) -> i64 {
     quantity.and_then(|q| Quantity::parse(&q.0).ok()).map_or(0, Quantity::milli_value)
 }
 
-/// What each pod requests of a resource. A container that requests nothing cannot be held against a percentage.
+/// Each pod's request of a resource. Utilization is undefined if a container has no request.
 fn requests_of(pods: &[Arc<Pod>], name: &str, container: Option<&str>) -> Result<BTreeMap<String, i64>, String> {
     let request = |pod: &Pod, c: &Container| {
         let requests = c.resources.as_ref().and_then(|r| r.requests.as_ref());

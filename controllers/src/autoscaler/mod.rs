@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler controller: as many pods as their metrics ask for, not faster than its behaviour allows.
+//! HorizontalPodAutoscaler controller: scales a workload by metrics, within the limits of its behavior.
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>
 
 pub mod behavior;
@@ -28,7 +28,7 @@ use std::time::Duration;
 pub use crate::compat::autoscaler::*;
 
 const COMPONENT: &str = "horizontal-pod-autoscaler";
-/// How often metrics are looked at.
+/// The interval between evaluations.
 const PERIOD: Duration = Duration::from_secs(15);
 
 /// Row of the controllers table.
@@ -53,7 +53,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     if o.failure.is_some_and(|failure| failure.reason.is_some() && failure.name == reference.name) {
         o.looks.take_back(key, object::uid(metadata));
     }
-    // Every write of its status brings it back here; the metrics are looked at in their own time.
+    // Each status write requeues the autoscaler, but metrics are evaluated only once per period.
     let is_known = autoscaler.status.as_ref().and_then(|s| s.observed_generation) == metadata.generation;
     let last = o.looks.last(key, object::uid(metadata)).filter(|_| is_known && o.failure.is_none());
     if let Some(left) = last.map(|last| (last + PERIOD).saturating_sub(o.now.monotonic)).filter(|left| !left.is_zero())
@@ -95,17 +95,17 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
 pub struct World<'a> {
     /// Pods of its namespace that a selector selects.
     pub pods: &'a dyn Fn(&Selector) -> Vec<Arc<Pod>>,
-    /// How the metrics APIs call objects of a kind and apiVersion.
+    /// The resource name that the metrics APIs use for a kind and apiVersion.
     pub plural: &'a dyn Fn(&str, &str) -> Option<String>,
     /// All autoscalers of its target, itself among them.
     pub rivals: &'a [Key],
-    /// Answers of the API: the size of its target, and metrics.
+    /// Lookup results: the target's scale and the metrics.
     pub live: &'a Live,
-    /// What it remembers.
+    /// The recent recommendations.
     pub looks: &'a Recommendations,
 }
 
-/// Asks for what is not known yet, and then scales. `row` is the kind of the target.
+/// Requests any missing lookups, then scales. `row` is the kind of the target.
 pub fn plan_for(
     now: Now,
     autoscaler: &HorizontalPodAutoscaler,
@@ -155,7 +155,7 @@ pub fn plan_for(
     let (current, running) = (number("spec"), number("status"));
     let (least, most) = (autoscaler.spec.min_replicas.unwrap_or(1), autoscaler.spec.max_replicas);
     writer.status.current_replicas = Some(current);
-    // Values of former looks say nothing about now.
+    // Drop the values of earlier evaluations.
     writer.status.current_metrics = None;
     let (key, uid) = (Key::of(&autoscaler.metadata), object::uid(&autoscaler.metadata));
     let (mut wanted, mut size, mut reason) = (current, current, String::new());
@@ -169,7 +169,7 @@ pub fn plan_for(
     } else {
         let selector = scale["status"]["selector"].as_str().unwrap_or_default();
         if world.rivals.len() > 1 {
-            // Each would undo what the others do.
+            // They would undo each other's changes.
             let rivals: Vec<String> = world.rivals.iter().map(Key::to_string).collect();
             let why = format!("pods by selector {selector} are controlled by multiple HPAs: [{}]", rivals.join(" "));
             writer.warn("AmbiguousSelector", &why, &mut plan);
@@ -185,7 +185,7 @@ pub fn plan_for(
                 writer.status.current_metrics = Some(wish.metrics).filter(|metrics| !metrics.is_empty());
                 if let Some((reason, message)) = wish.failure {
                     writer.warn(reason, &message, &mut plan);
-                    // Where the other metrics are enough it scales all the same.
+                    // Scale anyway if the other metrics suffice.
                     if wish.replicas.is_none() {
                         let why = format!("the HPA was unable to compute the replica count: {message}");
                         writer.condition("ScalingActive", false, reason, &why);
@@ -228,7 +228,7 @@ pub fn plan_for(
     plan
 }
 
-/// Gathers what the status says.
+/// Builds the status.
 struct Writer<'a> {
     now: Now,
     autoscaler: &'a HorizontalPodAutoscaler,
@@ -274,7 +274,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Gives the target its new size.
+    /// The step that scales the target.
     fn rescale(&mut self, row: &'static KindRow, scale: &Value, size: i32, reason: &str) -> Step {
         let message = format!("New size: {size}; reason: {reason}");
         let why = format!("the HPA controller was able to update the target scale to {size}");

@@ -1,5 +1,5 @@
-//! How many pods a metric asks for: `ceil(pods × (current value ÷ wanted value))`, careful about pods that say nothing.
-//! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>
+//! The replica count for one metric: `ceil(pods × (current value ÷ target value))`, conservative about pods without
+//! samples. <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>
 
 use super::samples::{Sample, Samples};
 use crate::{object, pods};
@@ -8,12 +8,12 @@ use k8s_openapi::api::core::v1::Pod;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How long after its start a pod's use of processors says little.
+/// The CPU initialization period, during which a pod's CPU usage is unreliable.
 const CPU_START: SignedDuration = SignedDuration::from_mins(5);
 /// How long after its start a pod that is not ready counts as never having been.
 const FIRST_READINESS: SignedDuration = SignedDuration::from_secs(30);
 
-/// How far a value may be from the wanted one without anything being done, as parts of it.
+/// The fraction by which a metric may deviate from its target without scaling.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
     /// Above it.
@@ -54,7 +54,7 @@ pub struct Proposal {
     pub percent: Option<i32>,
 }
 
-/// Pods by what can be said about them.
+/// Pods by the state of their samples.
 struct Groups<'a> {
     /// Measured and at work.
     ready: usize,
@@ -87,7 +87,7 @@ fn group<'a>(now: Timestamp, all: &'a [Arc<Pod>], samples: &mut Samples, is_cpu:
     groups
 }
 
-/// Whether a pod's use of processors is that of its start and not of its work.
+/// Whether a pod's CPU sample may reflect its startup.
 fn is_starting(now: Timestamp, pod: &Pod, sample: &Sample) -> bool {
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     let (Some(ready), Some(started)) = (pods::condition(pod, "Ready"), started) else { return true };
@@ -100,8 +100,8 @@ fn is_starting(now: Timestamp, pod: &Pod, sample: &Sample) -> bool {
     is_unready && changed.duration_since(started.0) < FIRST_READINESS
 }
 
-/// How many pods the samples ask for. Pods that were not measured count as if they asked for no change; those that start
-/// count as idle when more are wanted.
+/// The replica count for per-pod samples. Pods without a sample are assumed to oppose the change, and starting pods
+/// count as idle when scaling up.
 pub fn per_pod(
     now: Timestamp,
     current: i32,
@@ -148,7 +148,7 @@ pub fn per_pod(
     Ok(proposal(if tolerance.covers(careful) || turns || contradicts { current } else { replicas }))
 }
 
-/// How the values stand to the goal, and the percentage of requests.
+/// The ratio of the values to the target, and their utilization in percent.
 fn ratio(values: &BTreeMap<&str, i64>, goal: Goal<'_>) -> Result<(f64, Option<i32>), String> {
     let total: i64 = values.values().sum();
     match goal {
@@ -177,7 +177,7 @@ pub fn times(ratio: f64, count: usize) -> i32 {
     (ratio * count as f64).ceil().clamp(0.0, f64::from(i32::MAX)) as i32
 }
 
-/// How many pods the value of something else asks for: `average` is wanted of each pod, or `value` of all together.
+/// The replica count for an object or external metric.
 pub fn shared(value: i64, (current, ready): (i32, usize), goal: SharedGoal, tolerance: Tolerance) -> Proposal {
     let count = i64::from(current.max(1));
     let ratio = match goal {

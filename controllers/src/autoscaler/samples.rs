@@ -1,4 +1,4 @@
-//! What the metrics APIs answer, as numbers: thousandths by the names of pods.
+//! Parses responses of the metrics APIs into samples in milli-units.
 
 use jiff::Timestamp;
 use kubus_proto::quantity::Quantity;

@@ -1,4 +1,4 @@
-//! Where the value of each metric is read, and what it is called.
+//! The API path and display name of each metric.
 
 use crate::plan::Lookup;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, MetricIdentifier, MetricSpec};
@@ -10,11 +10,11 @@ pub struct Source {
     pub lookup: Lookup,
     /// What it is called in conditions and events.
     pub name: String,
-    /// Reason of conditions and events when it cannot be had.
+    /// The reason of conditions and events when it cannot be read.
     pub failure: &'static str,
 }
 
-/// The source of a metric; an error for one that is not whole.
+/// The source of a metric; an error if its spec is incomplete.
 pub fn of(
     metric: &MetricSpec,
     namespace: &str,
@@ -36,7 +36,7 @@ pub fn of(
         }
         served(format!("/apis/custom.metrics.k8s.io/v1beta1/namespaces/{namespace}/{place}/{}", metric.name), query)
     };
-    let missing = || format!("metric of type {} says nothing about its source", metric.type_);
+    let missing = || format!("metric of type {} does not specify its source", metric.type_);
     Ok(match metric.type_.as_str() {
         "Resource" => {
             let source = metric.resource.as_ref().ok_or_else(missing)?;

@@ -1,4 +1,4 @@
-//! Issues certificates for requests that were approved, and removes requests nobody needs any more.
+//! Signs approved CertificateSigningRequests and deletes old ones.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>
 
 pub mod signer;
@@ -13,9 +13,9 @@ use serde_json::json;
 use signer::Signer;
 use std::time::Duration;
 
-/// How long a request that is settled stays.
+/// How long an issued, denied or failed request is kept.
 const SETTLED_LIFE: Duration = Duration::from_secs(3_600);
-/// How long one stays that nobody decides.
+/// How long a pending request is kept.
 const PENDING_LIFE: Duration = Duration::from_secs(24 * 3_600);
 
 /// Row of the controllers table.
@@ -35,7 +35,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     }
 }
 
-/// Signs, refuses, or removes the request `key`. Only the signature itself is not made of what is given here.
+/// Signs, fails or deletes the request `key`. Deterministic except for the signature.
 pub fn plan(now: Now, key: &Key, signer: Option<&Signer>, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let row = &certificate_signing_request::ROW;
@@ -48,7 +48,7 @@ pub fn plan(now: Now, key: &Key, signer: Option<&Signer>, live: &Live) -> Plan {
         Some(Found::Object(found)) => found,
         Some(Found::Missing | Found::Content { .. } | Found::Kinds(_) | Found::Refused(_)) => return plan,
     };
-    // One that cannot be read was refused when it was made.
+    // Validation rejects undecodable requests at creation.
     let Ok(request) = kubus_client::stored::from_value::<CertificateSigningRequest>(found) else { return plan };
     let conditions = request.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
     let has = |kind: &str| conditions.iter().any(|condition| condition.type_ == kind);
@@ -85,7 +85,7 @@ pub fn plan(now: Now, key: &Key, signer: Option<&Signer>, live: &Live) -> Plan {
     plan
 }
 
-/// How much of a life is left, zero if nothing.
+/// The remaining lifetime, or zero.
 fn left(now: Timestamp, since: Option<Timestamp>, life: Duration) -> Duration {
     let age = since.map(|since| Duration::try_from(now.duration_since(since)).unwrap_or(Duration::ZERO));
     life.saturating_sub(age.unwrap_or(Duration::ZERO))

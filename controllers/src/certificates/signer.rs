@@ -1,4 +1,4 @@
-//! Signs certificate requests with the cluster's authority, for the signers that Kubernetes itself defines.
+//! Signs certificate requests with the cluster's CA, for Kubernetes' built-in signers.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>
 
 use base64::Engine;
@@ -61,7 +61,7 @@ const EXTENDED_USAGES: &[(&str, ExtendedKeyUsagePurpose)] =
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
     /// It cannot be read.
-    #[error("the request cannot be read: {0}")]
+    #[error("cannot parse the certificate request: {0}")]
     Request(String),
     /// Its signer does not sign such requests.
     #[error("{0}")]
@@ -71,7 +71,7 @@ pub enum SignError {
     Sign(String),
 }
 
-/// The cluster's authority.
+/// The cluster's CA.
 pub struct Signer {
     issuer: Issuer<'static, KeyPair>,
 }
@@ -88,7 +88,7 @@ pub fn is_ours(signer: &str) -> bool {
 }
 
 impl Signer {
-    /// From the authority's certificate and key in PEM.
+    /// Loads the CA's certificate and key from PEM.
     pub fn new(certificate: &str, key: &str) -> Result<Self, SignError> {
         let wrong = |e: rcgen::Error| SignError::Sign(e.to_string());
         let key = KeyPair::from_pem(key).map_err(wrong)?;
@@ -107,7 +107,7 @@ impl Signer {
         let usages: BTreeSet<&str> = spec.usages.iter().flatten().map(String::as_str).collect();
         rules.check(&request, &usages)?;
         let params = &mut request.params;
-        // What a request says of its own use and life decides nothing.
+        // Ignore the usages and validity in the PKCS #10 request itself.
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = chosen(KEY_USAGES, &usages);
@@ -127,15 +127,15 @@ fn chosen<T: Clone>(all: &[(&str, T)], usages: &BTreeSet<&str>) -> Vec<T> {
     all.iter().filter(|(name, _)| usages.contains(name)).map(|(_, usage)| usage.clone()).collect()
 }
 
-/// The library that signs keeps one value of each kind in a subject; a group that got lost on the way would be a surprise.
-/// Whatever is in it must be legible to all.
+/// Rejects subjects that rcgen would change or approvers could misread. rcgen keeps one value per attribute, which
+/// would silently drop groups.
 fn plain_subject(pem: &str) -> Result<(), SignError> {
     let unreadable = |e: &dyn std::fmt::Display| SignError::Request(e.to_string());
     let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).map_err(|e| unreadable(&e))?;
     let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(|e| unreadable(&e))?;
     let mut seen = BTreeSet::new();
     for attribute in request.certification_request_info.subject.iter_attributes() {
-        // Who checks a request does not see names in old encodings, and programs that are shown the certificate do.
+        // An approver would not see a name in a legacy encoding, but verifiers of the certificate would.
         if attribute.as_str().is_err() {
             return Err(SignError::Rule("a subject in an old encoding is not supported".to_owned()));
         }

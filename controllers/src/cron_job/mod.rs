@@ -1,7 +1,7 @@
-//! CronJob controller: a job at each moment of a schedule.
+//! CronJob controller: creates a Job at each scheduled time.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>
 //!
-//! A job's name says for which moment it is, so that no moment gets two, whatever the status has missed.
+//! A Job's name contains its scheduled time, which prevents duplicates even if the status is stale.
 
 pub mod schedule;
 
@@ -22,11 +22,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const COMPONENT: &str = "cronjob-controller";
-/// Annotation of a job: the moment it is for.
+/// The annotation with a Job's scheduled time.
 const MOMENT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// A schedule that has missed more moments than that gets a warning.
+/// More missed schedules than this cause a warning.
 const MISSED_LIMIT: usize = 100;
-/// Clocks are not exact: a job is looked at a little after its moment, not a little before.
+/// Added to the requeue delay, so that clock inaccuracy does not wake the controller early.
 const LATENESS: Duration = Duration::from_millis(100);
 
 /// Row of the controllers table.
@@ -52,11 +52,11 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan(o.now, &cron_job, jobs, o.in_flight, o.live)
 }
 
-/// What must be done so that jobs run when they should, and old ones go. `jobs` are those it has made.
+/// Plans the creation of due Jobs and the deletion of old ones. `jobs` are the Jobs that the CronJob owns.
 pub fn plan(now: Now, cron_job: &CronJob, mut jobs: Vec<Arc<Job>>, in_flight: &InFlight, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let spec = &cron_job.spec;
-    // Its own writes have to be seen first, or a job would be made or missed twice.
+    // Wait for own writes, or a Job would be created or reported missing twice.
     if !in_flight.is_empty() {
         return plan;
     }
@@ -87,12 +87,12 @@ fn started(job: &Job) -> Timestamp {
     start.map_or_else(|| object::created(&job.metadata), |t| t.0)
 }
 
-/// The moment a job is for; none for one that somebody else has made.
+/// A Job's scheduled time; `None` if this controller did not create it.
 fn moment(job: &Job) -> Option<Timestamp> {
     job.metadata.annotations.as_ref()?.get(MOMENT)?.parse().ok()
 }
 
-/// What the status should say of the jobs. `None` while the API is asked about one that is not in the cache.
+/// The status for these Jobs; `None` while an uncached active Job is being looked up.
 fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -> Option<CronJobStatus> {
     let mut status = cron_job.status.clone().unwrap_or_default();
     let mut active = status.active.take().unwrap_or_default();
@@ -122,7 +122,7 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
         }
     }
     let is_cached = |r: &ObjectReference| jobs.iter().any(|job| r.uid.as_deref() == Some(object::uid(&job.metadata)));
-    // Jobs that make room for the next are not missed.
+    // Jobs deleted by the Replace policy are not reported as missing.
     let replaces = cron_job.spec.concurrency_policy.as_deref() == Some("Replace");
     for missing in active.iter().filter(|r| !is_cached(r)) {
         let name = missing.name.clone().unwrap_or_default();
@@ -160,7 +160,7 @@ fn reference(job: &Job) -> ObjectReference {
     }
 }
 
-/// Deletes the oldest jobs beyond what is to be kept of successes and of failures.
+/// Deletes the oldest Jobs beyond the history limits.
 fn forget(cron_job: &CronJob, spec: &CronJobSpec, jobs: &[Arc<Job>], plan: &mut Plan) {
     for (kind, limit) in [("Complete", spec.successful_jobs_history_limit), ("Failed", spec.failed_jobs_history_limit)]
     {
@@ -187,7 +187,7 @@ fn delete(cron_job: &CronJob, job: &Job) -> Step {
     }
 }
 
-/// Makes the job of the last moment that has none, unless it is too late for it, and comes back for the next.
+/// Creates the Job for the latest unserved schedule time if it is within the deadline, and requeues for the next.
 fn start(
     now: Timestamp,
     (cron_job, spec): (&CronJob, &CronJobSpec),
@@ -235,7 +235,7 @@ fn start(
     plan.steps.push(create(cron_job, spec, at));
 }
 
-/// A moment as the clocks of the schedule's zone show it.
+/// Formats a time in the schedule's time zone.
 fn local(at: Timestamp, zone: Option<&str>) -> String {
     let zoned = zone.and_then(|name| TimeZone::get(name).ok()).map(|zone| at.to_zoned(zone));
     match zoned.filter(|zoned| zoned.offset().seconds() != 0) {

@@ -1,4 +1,4 @@
-//! Moments of a schedule: crontab's five fields in a time zone, or `@every` some time.
+//! Cron schedules: five crontab fields in a time zone, or `@every <duration>`.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#schedule-syntax>
 
 use croner::Cron;
@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 /// Shortest time between two moments.
 const SHORTEST: SignedDuration = SignedDuration::from_secs(1);
 
-/// A schedule that can be asked for its moments.
+/// A parsed schedule.
 pub enum Schedule {
     /// Crontab's fields, read in a zone.
     Crontab(Box<Cron>, TimeZone),
@@ -25,7 +25,7 @@ pub enum ScheduleError {
     Zone {
         /// What was asked for.
         zone: String,
-        /// The database's words.
+        /// The error of the time zone lookup.
         reason: String,
     },
     /// Not a schedule.
@@ -33,7 +33,7 @@ pub enum ScheduleError {
     Schedule {
         /// What was read.
         schedule: String,
-        /// The parser's words.
+        /// The parser's error.
         reason: String,
     },
 }

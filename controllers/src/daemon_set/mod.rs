@@ -53,7 +53,7 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    // A pod's spec says which node it is for.
+    // The spec holds the pod's target node.
     if pods::stands_as_before(change, |before, after| before.spec == after.spec) {
         return Vec::new();
     }
@@ -68,7 +68,7 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     keys
 }
 
-/// DaemonSets to which the node means something else than before.
+/// The DaemonSets for which the node's eligibility changed.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let node = |state: &Option<Object>| match state {
         Some(Object::Node(node)) => Some(node.clone()),
@@ -99,19 +99,19 @@ fn matches(selector: &Selector, labels: &Option<BTreeMap<String, String>>) -> bo
 pub struct Observed<'a> {
     /// All nodes.
     pub nodes: Vec<Arc<Node>>,
-    /// Pods it manages, and those of the namespace that nobody manages.
+    /// Its own pods, and the namespace's orphans.
     pub pods: (Vec<Arc<Pod>>, Vec<Arc<Pod>>),
     /// The same of revisions.
     pub revisions: (Vec<Arc<ControllerRevision>>, Vec<Arc<ControllerRevision>>),
-    /// How much longer failed pods must be left alone, by uid.
+    /// The remaining backoff of failed pods, by uid.
     pub waits: HashMap<String, Duration>,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// How the last attempt failed.
     pub failure: Option<&'a Failure>,
-    /// Whether the namespace is being deleted, so that nothing can be made in it.
+    /// Whether the namespace is terminating, so that creates would fail.
     pub namespace_terminating: bool,
     /// A random number for names.
     pub seed: u64,
@@ -143,8 +143,8 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan(o.now, &set, observed)
 }
 
-/// What must be done next. How many pods may go depends on all others, so nothing is decided while a write of the last
-/// plan is not seen.
+/// Plans the next step. How many pods may be deleted depends on all others, so it waits until earlier writes are
+/// visible.
 pub fn plan(now: Now, set: &DaemonSet, observed: Observed<'_>) -> Plan {
     let mut plan = Plan::nothing();
     let Some(spec) = set.spec.as_ref().filter(|_| observed.in_flight.is_empty()) else {
@@ -216,7 +216,7 @@ fn hash_of(revision: &ControllerRevision) -> &str {
     revision.metadata.labels.as_ref().and_then(|l| l.get(HASH_LABEL)).map_or("", String::as_str)
 }
 
-/// Pods that go and nodes that get one.
+/// The pods to delete and the nodes to create one on.
 #[derive(Default)]
 struct Moves {
     delete: Vec<Arc<Pod>>,
@@ -258,7 +258,7 @@ fn labelled(mut template: PodTemplateSpec, owner: &PodOwner<'_>, hash: &str) -> 
     template
 }
 
-/// Sees to it that a node has the pod it should have and no more.
+/// Creates and deletes pods so that a node has exactly the pods that it should.
 fn tend(
     on_node: &NodePods,
     surges: bool,

@@ -1,4 +1,4 @@
-//! The nodes of a cluster as a DaemonSet sees them: each with the set's pods on it.
+//! Groups a DaemonSet's pods by node.
 
 use super::placement::{Eligibility, Placement, node_of};
 use crate::revisions::HASH_LABEL;
@@ -9,45 +9,45 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One node.
+/// One node and the DaemonSet's pods on it.
 #[derive(Debug)]
 pub struct NodePods {
     /// Its name.
     pub node: String,
-    /// What it means to the set.
+    /// Whether the DaemonSet's pods may be scheduled and keep running on it.
     pub eligibility: Eligibility,
-    /// The set's pods on it or bound to it, the oldest first; not those that have ended and are being deleted.
+    /// The pods on or targeted at it, oldest first, except terminated ones that are being deleted.
     pub pods: Vec<Arc<Pod>>,
 }
 
-/// By what pods are told apart.
+/// The criteria for updated and available pods.
 #[derive(Clone, Copy)]
 pub struct PodCriteria<'a> {
-    /// Hash of the present template.
+    /// The hash of the current template.
     pub hash: &'a str,
     /// How long a pod must be ready to be available.
     pub min_ready_seconds: i32,
-    /// Time of day.
+    /// The current time.
     pub now: Timestamp,
 }
 
 impl PodCriteria<'_> {
-    /// Whether the pod is of the present template.
+    /// Whether the pod has the current template.
     pub fn is_new(&self, pod: &Pod) -> bool {
         pod.metadata.labels.as_ref().and_then(|l| l.get(HASH_LABEL)).is_some_and(|h| h == self.hash)
     }
 
-    /// Whether the pod can be relied on.
+    /// Whether the pod has been ready for `minReadySeconds`.
     pub fn is_available(&self, pod: &Pod) -> bool {
         pods::available_in(pod, self.min_ready_seconds, self.now) == Some(Duration::ZERO)
     }
 }
 
-/// The pod of a former template and that of the present one.
+/// The pod of an old template and the pod of the current one.
 type OldAndNew<'a> = (Option<&'a Arc<Pod>>, Option<&'a Arc<Pod>>);
 
 impl NodePods {
-    /// The old and the new pod that run here. `None` where there are several of one sort.
+    /// The node's old and new pod; `None` if there are several of either.
     pub fn old_and_new(&self, criteria: &PodCriteria<'_>) -> Option<OldAndNew<'_>> {
         let running = self.pods.iter().filter(|p| !object::is_deleting(&p.metadata));
         let (new, old): (Vec<_>, Vec<_>) = running.partition(|p| criteria.is_new(p));
@@ -55,7 +55,7 @@ impl NodePods {
     }
 }
 
-/// Sorts `pods` to their nodes. The second part are pods that never got to a node and never will: it is gone.
+/// Groups `pods` by node. Also returns the unscheduled pods whose target node no longer exists.
 pub fn gather(placement: &Placement, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> (Vec<NodePods>, Vec<Arc<Pod>>) {
     let mut by_node: BTreeMap<String, NodePods> = nodes
         .iter()
@@ -72,7 +72,7 @@ pub fn gather(placement: &Placement, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> 
         }
         match node_of(pod).and_then(|node| by_node.get_mut(&node)) {
             Some(on_node) => on_node.pods.push(pod.clone()),
-            // Those on a node that is gone are removed with it.
+            // Pod garbage collection removes pods that are bound to a deleted node.
             None if pods::node_name(pod).is_none() && !deleting => unschedulable.push(pod.clone()),
             None => {}
         }

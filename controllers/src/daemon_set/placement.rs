@@ -1,4 +1,4 @@
-//! Which nodes a DaemonSet's pods belong on, and what such a pod gets so that it comes to its node and stays there.
+//! Which nodes should run a DaemonSet's pod, and the affinity and tolerations that the pod gets.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#how-daemon-pods-are-scheduled>
 
 use crate::{object, pods};
@@ -20,7 +20,7 @@ const TOLERATED: [(&str, &str); 7] = [
     ("node.kubernetes.io/network-unavailable", "NoSchedule"),
 ];
 
-/// What a node means to a DaemonSet.
+/// Whether a node should run a DaemonSet's pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Eligibility {
     /// There should be a pod.
@@ -29,7 +29,7 @@ pub struct Eligibility {
     pub stays: bool,
 }
 
-/// What a template says about nodes, read once for all of them.
+/// A template's node constraints, parsed once for all nodes.
 pub struct Placement {
     node_name: Option<String>,
     affinity: NodeAffinity,
@@ -47,7 +47,7 @@ impl Placement {
         }
     }
 
-    /// Judges a node.
+    /// Evaluates the constraints for a node.
     pub fn on(&self, node: &Node) -> Eligibility {
         let name = object::name(&node.metadata);
         let none = BTreeMap::new();

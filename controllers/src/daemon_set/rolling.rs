@@ -1,4 +1,4 @@
-//! RollingUpdate of a DaemonSet: which old pods go next, and which nodes get a new pod beside the old one.
+//! RollingUpdate of a DaemonSet: which old pods to delete next, and which nodes get a surge pod.
 //! <https://kubernetes.io/docs/tasks/manage-daemon/update-daemon-set/>
 
 use super::node_pods::{NodePods, PodCriteria};
@@ -55,7 +55,7 @@ pub fn next<'a>(by_node: &'a [NodePods], limits: Limits, criteria: &PodCriteria<
     }
 }
 
-/// Deletes old pods; what is missing is made when they are gone.
+/// Deletes old pods. Their replacements are created once they are gone.
 fn in_place<'a>(by_node: impl Iterator<Item = &'a NodePods>, limit: usize, criteria: &PodCriteria<'_>) -> Moves<'a> {
     let (mut unavailable, mut moves, mut candidates) = (0, Moves::default(), Vec::new());
     for on_node in by_node {
@@ -70,7 +70,7 @@ fn in_place<'a>(by_node: impl Iterator<Item = &'a NodePods>, limit: usize, crite
     moves
 }
 
-/// Makes new pods beside old ones, and deletes these as soon as the new ones are available.
+/// Creates new pods next to old ones, and deletes the old ones once the new are available.
 fn side_by_side<'a>(
     by_node: impl Iterator<Item = &'a NodePods>,
     limit: usize,

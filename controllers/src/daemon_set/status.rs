@@ -1,11 +1,11 @@
-//! Status of a DaemonSet: how many nodes should have a pod, have one, and have one that can be relied on.
+//! The status of a DaemonSet: desired, scheduled, ready and available pods.
 
 use super::node_pods::{NodePods, PodCriteria};
 use crate::pods;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetStatus};
 use std::time::Duration;
 
-/// The status that fits the sites, and when it will change because a ready pod becomes available.
+/// The status, and the time until a ready pod becomes available.
 pub fn calculate(
     set: &DaemonSet,
     by_node: &[NodePods],

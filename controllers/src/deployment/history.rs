@@ -1,4 +1,4 @@
-//! A Deployment's ReplicaSets as its history: which one is new, what revision each has, which can be forgotten.
+//! A Deployment's revision history: its new and old ReplicaSets, their revisions, and which to delete.
 
 use crate::object;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
@@ -123,8 +123,8 @@ pub fn is_settled(set: &ReplicaSet) -> bool {
     observed >= set.metadata.generation.unwrap_or(0)
 }
 
-/// Available pods that can be relied on: a status about a former size tells of pods that may be on their way out, and
-/// those beyond the size are.
+/// The available replicas, capped at `spec.replicas`. A stale status counts as none, because its pods may be
+/// terminating.
 pub fn available(set: &ReplicaSet) -> i32 {
     if !is_settled(set) {
         return 0;

@@ -85,13 +85,13 @@ fn selector(deployment: &Deployment) -> Option<Selector> {
 pub struct Observed<'a> {
     /// ReplicaSets it manages, as cached.
     pub sets: Vec<Arc<ReplicaSet>>,
-    /// ReplicaSets of the namespace that nobody manages.
+    /// The namespace's orphaned ReplicaSets.
     pub orphans: Vec<Arc<ReplicaSet>>,
     /// Pods of its ReplicaSets; only a Recreate looks at them.
     pub pods: Vec<Arc<Pod>>,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// How the last attempt failed.
     pub failure: Option<&'a Failure>,
@@ -184,7 +184,7 @@ fn created_name(plan: &Plan) -> Option<String> {
     })
 }
 
-/// Says that the new ReplicaSet is made, or why the last attempt failed: a quota or a webhook may refuse it for ever.
+/// Reports the creation of the new ReplicaSet, or the last failure: a quota or a webhook may reject it indefinitely.
 fn note_creation(
     now: Now,
     deployment: &Deployment,
@@ -239,7 +239,7 @@ fn resolve_taken_name(deployment: &Deployment, observed: &Observed<'_>) -> Optio
     Some(plan)
 }
 
-/// The Deployment with conditions that say whether it is paused, and that its ReplicaSet was found ready-made.
+/// The Deployment with its Progressing condition updated for a pause, a resume or an existing new ReplicaSet.
 fn note_pause_and_find(now: Now, deployment: &Deployment, history: &History) -> Deployment {
     let mut noted = deployment.clone();
     if status::progress_deadline(deployment).is_none() {

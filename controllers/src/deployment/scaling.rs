@@ -1,5 +1,5 @@
-//! Changing the size of a Deployment outside of its rollout's own moves: in proportion, so that a rollout half-way
-//! stays half-way. <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#proportional-scaling>
+//! Proportional scaling, which preserves the progress of a rollout when `spec.replicas` changes.
+//! <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#proportional-scaling>
 
 use super::history::{DESIRED_REPLICAS, History, MAX_REPLICAS, number, replicas};
 use super::rolling::Sizes;
@@ -25,8 +25,8 @@ fn is_saturated(sizing: &Sizing, new: &ReplicaSet) -> bool {
         && available == sizing.replicas
 }
 
-/// Sizes of all ReplicaSets that must be written, the unchanged ones too: their annotations note the new wish.
-/// `former_total` is status.replicas of the Deployment.
+/// The sizes to write, including unchanged ones, whose annotations need the new desired count. `former_total` is the
+/// Deployment's `status.replicas`.
 pub fn scaled_sizes(sizing: &Sizing, history: &History, former_total: i32) -> Sizes {
     let active: Vec<_> = history.all().filter(|s| replicas(s) > 0).cloned().collect();
     let only = match active.as_slice() {

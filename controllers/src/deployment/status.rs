@@ -74,8 +74,7 @@ pub fn progress_deadline(deployment: &Deployment) -> Option<SignedDuration> {
     (seconds != NO_DEADLINE).then(|| SignedDuration::from_secs(i64::from(seconds)))
 }
 
-/// Brings the Progressing and ReplicaFailure conditions of a rollout up to date. Gives when the deadline must be
-/// looked at.
+/// Updates the Progressing and ReplicaFailure conditions. Returns when to check the progress deadline.
 pub fn report_progress(
     now: Timestamp,
     deployment: &Deployment,
@@ -91,7 +90,7 @@ pub fn report_progress(
     let current = condition(status, "Progressing").cloned();
     let finished = status.replicas == status.updated_replicas
         && current.as_ref().and_then(|c| c.reason.as_deref()) == Some("NewReplicaSetAvailable");
-    // Nothing can be late that was refused.
+    // A ReplicaSet that could not be created has no deadline.
     if finished || is_not_created(status) {
         return None;
     }
@@ -105,7 +104,7 @@ pub fn report_progress(
         return None;
     }
     if is_progressing(&old, status) {
-        // Each step forward starts the deadline anew, so an equal condition is written with a new time, too.
+        // Progress restarts the deadline, so an unchanged condition gets a new update time.
         remove_condition(status, "Progressing");
         let message = format!("{about} is progressing.");
         set_condition(status, now, "Progressing", "True", "ReplicaSetUpdated", message);

@@ -1,4 +1,4 @@
-//! Steps of a rollout: the requests that make, size and forget ReplicaSets, and write the status.
+//! The writes of a rollout: creating, scaling and deleting ReplicaSets, and updating the status.
 
 use super::history::{self, History};
 use super::rolling::{self, Sizes};
@@ -23,7 +23,7 @@ pub(super) fn new_event(
     EventDraft::new(COMPONENT, (&deployment::ROW, &deployment.metadata), severity, reason, message)
 }
 
-/// Makes the ReplicaSet of a new template, as large as it may be at once.
+/// Creates the ReplicaSet of a new template, at the largest size that the strategy allows.
 pub(super) fn create_new(deployment: &Deployment, sizing: &Sizing, history: &History, plan: &mut Plan) {
     let Some(spec) = &deployment.spec else {
         return;

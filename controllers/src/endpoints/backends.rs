@@ -1,4 +1,4 @@
-//! What a service needs to know of its pods: addresses, ports, and whether they answer.
+//! The addresses, ports and readiness of a Service's pods.
 
 use crate::informer::{Caches, Index};
 use crate::{object, pods};
@@ -45,7 +45,7 @@ pub fn address<'p>(pod: &'p Pod, family: &str) -> Option<&'p str> {
     addresses(pod).find(|ip| ip.contains(':') == (family == "IPv6"))
 }
 
-/// Pods that a service selects and that may answer, in the order of their names.
+/// The unfinished pods that a Service selects, sorted by name.
 pub fn of(caches: &Caches, service: &Service) -> Vec<Arc<Pod>> {
     let Some(selector) = super::selector(service) else { return Vec::new() };
     let namespace = object::namespace(&service.metadata).to_owned();
@@ -85,7 +85,7 @@ pub fn reference(pod: &Pod) -> ObjectReference {
     }
 }
 
-/// Where a port of the service leads on a pod; `None` for a name that none of its containers' ports has.
+/// The target port on a pod; `None` if no container has a port of that name.
 pub fn port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     let name = match &port.target_port {
         None => return Some(port.port),

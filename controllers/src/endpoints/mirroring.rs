@@ -1,4 +1,4 @@
-//! Mirrors Endpoints that were made by hand into EndpointSlices, since nodes read only those.
+//! Mirrors manually managed Endpoints into EndpointSlices, because nodes read only those.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/#endpointslice-mirroring>
 
 use super::packing::{self, Group, Owner};
@@ -12,7 +12,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::{endpoint_slice, endpoints, service};
 
-/// What slices of this controller say of their keeper.
+/// The `managed-by` label value of this controller's slices.
 const KEEPER: &str = "endpointslicemirroring-controller.k8s.io";
 /// Label of Endpoints that are not to be mirrored.
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";

@@ -1,4 +1,4 @@
-//! Who answers for a service: its Endpoints, and the EndpointSlices that nodes and clients follow.
+//! The controllers of a Service's Endpoints and EndpointSlices.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>
 
 mod backends;
@@ -14,12 +14,12 @@ use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Label of a slice: who keeps it.
+/// The label with a slice's controller.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Label of what belongs to a headless service.
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// The labels by which a service finds its pods; `None` where it has none and others say who answers.
+/// A Service's pod selector; `None` if its endpoints are managed externally.
 fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"))?;
     spec.selector.as_ref().filter(|selector| !selector.is_empty())

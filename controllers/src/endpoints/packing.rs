@@ -19,7 +19,7 @@ pub struct Group {
     pub family: String,
     /// Their ports.
     pub ports: Vec<EndpointPort>,
-    /// Who answers.
+    /// The endpoints.
     pub endpoints: Vec<Endpoint>,
 }
 
@@ -35,7 +35,7 @@ pub struct Owner<'a> {
     pub limit: usize,
 }
 
-/// Tells an endpoint from others, however its condition changes.
+/// Identifies an endpoint regardless of its conditions.
 fn identity(endpoint: &Endpoint) -> (String, String) {
     let uid = endpoint.target_ref.as_ref().and_then(|r| r.uid.clone()).unwrap_or_default();
     (uid, endpoint.addresses.first().cloned().unwrap_or_default())
@@ -66,8 +66,7 @@ pub fn pack(existing: &[&[Endpoint]], wanted: Vec<Endpoint>, limit: usize) -> Ve
     packed
 }
 
-/// Makes the slices of an owner hold these groups. One slice of each family stays when there is nobody, so that clients
-/// see that nobody answers.
+/// Reconciles an owner's slices with these groups. A family without endpoints keeps one empty slice as a placeholder.
 pub fn write(owner: &Owner<'_>, groups: Vec<Group>, existing: &[Arc<EndpointSlice>], seed: u64, plan: &mut Plan) {
     let mut left: Vec<&Arc<EndpointSlice>> = existing.iter().collect();
     left.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
@@ -143,7 +142,7 @@ fn new_slice(owner: &Owner<'_>, family: &str, ports: &[EndpointPort], endpoints:
     Action::Create { row: &endpoint_slice::ROW, namespace, name, object }
 }
 
-/// Whether a slice is kept by the controller of that name.
+/// Whether a slice is managed by the controller of that name.
 pub fn is_kept_by(slice: &EndpointSlice, keeper: &str) -> bool {
     slice.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == keeper)
 }

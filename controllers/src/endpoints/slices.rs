@@ -14,7 +14,7 @@ use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::{endpoint_slice, node, pod, service};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What slices of this controller say of their keeper.
+/// The `managed-by` label value of this controller's slices.
 const KEEPER: &str = "endpointslice-controller.k8s.io";
 /// Most endpoints of a slice.
 const LIMIT: usize = 100;
@@ -70,7 +70,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(service) = o.caches.services.get(key).filter(|s| !object::is_deleting(&s.metadata)) else {
         return plan;
     };
-    // A slice that is not seen yet would be made twice.
+    // A slice that the cache does not show yet would be created twice.
     if selector(&service).is_none() || !o.in_flight.is_empty() || o.caches.is_terminating(&key.namespace) {
         return plan;
     }
@@ -93,7 +93,7 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// The endpoints of a service by family and ports. Every family has a group, though nobody may be in it.
+/// A Service's endpoints by family and ports. Every family has a group, even an empty one.
 pub fn groups(caches: &Caches, service: &Service) -> Vec<Group> {
     let pods = backends::of(caches, service);
     let mut groups = Vec::new();
@@ -150,7 +150,7 @@ fn endpoint(caches: &Caches, service: &Service, pod: &Pod, family: &str) -> Opti
     })
 }
 
-/// How near the service wants its traffic to stay. The annotation comes before the field, as in Kubernetes.
+/// The Service's traffic distribution. As in Kubernetes, the annotation overrides the field.
 fn distribution(service: &Service) -> Option<&str> {
     let annotations = service.metadata.annotations.as_ref();
     let mode = TOPOLOGY.iter().find_map(|name| annotations?.get(*name));
@@ -160,7 +160,7 @@ fn distribution(service: &Service) -> Option<&str> {
     service.spec.as_ref()?.traffic_distribution.as_deref()
 }
 
-/// Whom the endpoint is for, where the service wants its traffic to stay near.
+/// The topology hints of an endpoint.
 fn hints(distribution: Option<&str>, zone: Option<&str>, node: Option<&str>) -> Option<EndpointHints> {
     let for_zones = zone.map(|zone| vec![ForZone { name: zone.to_owned() }]);
     let for_nodes = node.map(|node| vec![ForNode { name: node.to_owned() }]);

@@ -1,4 +1,4 @@
-//! Who owns whom, over all kinds, from the informers' metadata.
+//! The ownership graph of all kinds, built from the informers' metadata.
 
 use crate::informer::Change;
 use crate::object::{self, Key};
@@ -82,7 +82,7 @@ pub struct Graph {
 struct Inner {
     items: HashMap<String, Arc<Item>>,
     dependents: HashMap<String, BTreeSet<String>>,
-    /// uids of owners that were seen to go, the oldest first: their kinds may be gone too, and nobody could be asked.
+    /// The uids of deleted owners, oldest first. A lookup is impossible if their CRD was deleted too.
     gone: VecDeque<String>,
     is_gone: HashSet<String>,
 }
@@ -130,7 +130,7 @@ impl Graph {
         self.inner.read().unwrap_or_else(PoisonError::into_inner).is_gone.contains(uid)
     }
 
-    /// Objects of a custom kind are seen in another version from now on.
+    /// Switches the objects of a custom resource to the row of another version.
     pub fn reread(&self, former: &'static KindRow, row: &'static KindRow) {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         for item in inner.items.values_mut().filter(|item| std::ptr::eq(item.row, former)) {

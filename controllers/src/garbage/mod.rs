@@ -1,4 +1,4 @@
-//! Garbage collector: objects whose owners are gone go, too; owners that wait for their dependents are let go last.
+//! Garbage collector: deletes objects whose owners are gone, and handles foreground and orphan deletion.
 //! <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>
 
 pub mod graph;
@@ -16,13 +16,13 @@ use std::time::Duration;
 
 /// The finalizer of an object whose dependents are deleted before it.
 pub const FOREGROUND: &str = "foregroundDeletion";
-/// The finalizer of an object whose dependents are let go before it is deleted.
+/// The finalizer of an object whose dependents are orphaned before it is deleted.
 pub const ORPHAN: &str = "orphan";
 /// How soon a foreground deletion looks at its dependents again even if none of them changes.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// How soon an object is looked at again whose dependents may not all be known yet.
 const LISTING: Duration = Duration::from_millis(200);
-/// Who reports, as Kubernetes names it.
+/// The event source, as in Kubernetes.
 const COMPONENT: &str = "garbage-collector-controller";
 
 /// Row of the controllers table. Its keys are uids.
@@ -49,7 +49,7 @@ fn keys_of_change(caches: &Caches, change: &Change) -> Vec<Key> {
     if std::ptr::eq(change.row, &custom_resource_definition::ROW)
         && let Some((group, kind)) = custom::appeared(change)
     {
-        // Owners of a kind that nobody knew can be looked for now.
+        // Owners of the newly served kind can now be looked up.
         keys.extend(caches.graph.with_unknown_owner(&group, &kind).iter().map(|d| key(d)));
     }
     if change.after.is_none() {
@@ -98,8 +98,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     plan(&item, o.caches, o.live)
 }
 
-/// What becomes of `item`. An owner that the caches do not know is looked up by the API, since they may not have heard of
-/// it yet.
+/// Plans what happens to `item`. An owner that is not cached is looked up, because the caches may lag.
 pub fn plan(item: &Item, caches: &Caches, live: &Live) -> Plan {
     let mut plan = Plan::nothing();
     let dependents = &caches.graph.dependents(&item.uid);
@@ -155,7 +154,7 @@ fn delete(item: &Item, propagation: Propagation) -> Action {
     Action::Delete { target: target(item), grace_seconds: None, propagation: Some(propagation) }
 }
 
-/// Lets the owners go before `item`. Where owners and dependents are a circle, each would wait for the next for ever.
+/// Clears `blockOwnerDeletion` on `item`, which breaks deadlocks in ownership cycles.
 fn stop_blocking(item: &Item, plan: &mut Plan) {
     let owners = item.owners.iter().cloned();
     let owners: Vec<_> = owners.map(|owner| OwnerReference { block_owner_deletion: Some(false), ..owner }).collect();
@@ -217,7 +216,7 @@ impl Owners {
                     self.solid.push(owner.clone());
                 }
             }
-            // A namesake is not the owner.
+            // A recreated object of the same name is not the owner.
             Some(_) => {}
         }
     }
@@ -245,7 +244,7 @@ fn wrong_namespace(item: &Item, owner: &OwnerReference) -> EventDraft {
     }
 }
 
-/// Lets every dependent go, then the object itself. A step that fails keeps the finalizer in its place.
+/// Orphans every dependent, then removes the finalizer. A failed step leaves the finalizer in place.
 fn orphan_dependents(item: &Item, dependents: &[Arc<Item>], plan: &mut Plan) {
     for dependent in dependents {
         let left: Vec<_> = dependent.owners.iter().filter(|o| o.uid != item.uid).cloned().collect();

@@ -1,6 +1,6 @@
-//! The table of kinds whose objects are cached whole; of all others only metadata is kept. A new one is a line here.
+//! The kinds whose objects are cached in full. For all others only metadata is cached.
 
-/// Gives the table to the macro whose path stands in brackets, after the arguments for it: a line is the field of
+/// Passes the table to the macro named in brackets, after the given arguments. Each line holds the field of
 /// [`Caches`](super::Caches), the type, and the module of its row in `kubus_proto::kinds`.
 macro_rules! typed_kinds {
     ([$($then:tt)*] $($arguments:tt)*) => {
@@ -32,8 +32,8 @@ macro_rules! typed_kinds {
     };
 }
 
-/// Does the same with the cache of whichever kind a row is of: `with_store!(caches, row, |store| …, what else)`. Custom
-/// kinds may have the plural of a built-in one.
+/// Evaluates an expression with the cache of a row's kind: `with_store!(caches, row, |store| …, fallback)`. Custom
+/// resources are checked first, because one may share its plural with a built-in kind.
 macro_rules! with_store {
     ($caches:expr, $row:expr, |$store:ident| $body:expr, $none:expr) => {
         $crate::informer::kinds::typed_kinds!(
@@ -42,7 +42,7 @@ macro_rules! with_store {
     };
 }
 
-/// What [`with_store`] becomes.
+/// The expansion of [`with_store`].
 macro_rules! store_of {
     ({ $caches:expr, $row:expr, $store:ident, $body:expr, $none:expr } $($field:ident: $kind:ident = $module:ident;)*) => {
         match $row.plural {

@@ -1,4 +1,4 @@
-//! Shared informers: one watch a kind, one cache a kind, and what each change means to the controllers.
+//! Shared informers: one watch and one cache per kind.
 
 pub mod custom;
 pub(crate) mod kinds;
@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 pub use store::{Index, Store};
 
-/// Kinds that no informer follows: Events are too many and neither own nor are owned.
+/// Whether a kind has an informer. Events have none: they are numerous and take no part in ownership.
 pub fn is_followed(row: &KindRow) -> bool {
     row.plural != event::ROW.plural && row.verbs.contains(&Verb::Watch)
 }
@@ -72,14 +72,14 @@ impl From<Arc<DynamicObject>> for Object {
     }
 }
 
-/// One change of one object, as the controllers hear of it.
+/// A change of one object.
 #[derive(Clone, Debug)]
 pub struct Change {
     /// Its kind.
     pub row: &'static KindRow,
-    /// Before, `None` for a new one.
+    /// The old state; `None` if it was created.
     pub before: Option<Object>,
-    /// After, `None` when it is gone.
+    /// The new state; `None` if it was deleted.
     pub after: Option<Object>,
 }
 
@@ -104,9 +104,9 @@ macro_rules! caches {
             $(pub $field: Store<$kind>,)*
             /// Metadata of all other built-in kinds, by plural.
             pub others: BTreeMap<&'static str, Store<DynamicObject>>,
-            /// Metadata of custom kinds.
+            /// Metadata of custom resources.
             pub custom: CustomResources,
-            /// Who owns whom, over all kinds.
+            /// The ownership graph of all kinds.
             pub graph: Graph,
         }
 
@@ -136,18 +136,18 @@ macro_rules! caches {
 typed_kinds!([caches]);
 
 impl Caches {
-    /// Whether every cache has a first complete listing.
+    /// Whether every cache has completed its first list.
     pub fn are_ready(&self) -> bool {
         KIND_TABLE.iter().filter(|r| is_followed(r)).all(|r| with_store!(self, r, |s| s.is_ready(), true))
     }
 
-    /// Kinds whose first listing is still missing.
+    /// The kinds whose first list is pending.
     pub fn missing(&self) -> Vec<&'static str> {
         let missing = |r: &&&KindRow| is_followed(r) && !with_store!(self, r, |s| s.is_ready(), true);
         KIND_TABLE.iter().filter(missing).map(|r| r.plural).collect()
     }
 
-    /// Every kind that is followed now.
+    /// All currently watched kinds.
     pub fn rows(&self) -> Vec<&'static KindRow> {
         let custom = self.custom.all().into_iter().map(|(_, kind)| kind.row);
         KIND_TABLE.iter().copied().filter(|r| is_followed(r)).chain(custom).collect()
@@ -158,7 +158,7 @@ impl Caches {
         by_kind(api_version, kind).or_else(|| self.custom.by_kind(api_version, kind))
     }
 
-    /// Takes in what all kinds have in common: owners, and for a definition its kind. `now` is monotonic.
+    /// Updates the ownership graph and, for a CRD, the custom resources. `now` is monotonic.
     pub fn learn(&self, change: &Change, now: Duration) {
         self.graph.apply(change);
         if std::ptr::eq(change.row, &custom_resource_definition::ROW)
@@ -168,7 +168,7 @@ impl Caches {
         }
     }
 
-    /// Every cached object as if it had just appeared: what a new leader starts from.
+    /// Every cached object as a creation, for a new leader's first reconciliation.
     pub fn everything(&self) -> Vec<Change> {
         let mut all = Vec::new();
         for row in self.rows() {

@@ -1,19 +1,19 @@
-//! For tests: objects of Kubernetes' types with something in every field, however deep.
+//! Test helper that builds Kubernetes objects with every nested field set.
 
 use serde::de::value::{Error, StrDeserializer};
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::forward_to_deserialize_any;
 
-/// Text that is base64, too.
+/// A string that is also valid base64.
 const TEXT: &str = "text";
 const TIME: &str = "1970-01-01T00:01:40Z";
 
-/// An object with something in every field.
+/// An object with every field set.
 pub fn populated<K: DeserializeOwned>() -> K {
     K::deserialize(Populated).expect("a Kubernetes type")
 }
 
-/// Gives every type what it asks for.
+/// A deserializer that supplies a value for any requested type.
 struct Populated;
 
 macro_rules! leaf {
@@ -62,7 +62,7 @@ impl<'de> Deserializer<'de> for Populated {
     }
 }
 
-/// A list or a map of one entry; whether it is over.
+/// A list or map with one entry. The flag is set once it is consumed.
 struct Once(bool);
 
 impl<'de> SeqAccess<'de> for Once {
@@ -95,7 +95,7 @@ impl<'de> MapAccess<'de> for Fields {
     type Error = Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        // A kind takes no other than its own, which it writes by itself.
+        // These accept only the type's own values, which it serializes anyway.
         while let Some(("apiVersion" | "kind", rest)) = self.0.split_first().map(|(field, rest)| (*field, rest)) {
             self.0 = rest;
         }

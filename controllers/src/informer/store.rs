@@ -11,12 +11,12 @@ use std::any::Any;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
-/// By what objects are found.
+/// An index key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Index {
     /// Objects managed by the owner with this uid.
     Owner(String),
-    /// Objects of a namespace that nobody manages.
+    /// Objects of a namespace that have no controlling owner.
     Orphans(String),
     /// Objects of a namespace.
     Namespace(String),
@@ -24,7 +24,7 @@ pub enum Index {
     Node(String),
 }
 
-/// An object before and after something happened to it; `None` where it was not or is no more.
+/// An object before and after a change; `None` if it did not or no longer exists.
 #[derive(Debug)]
 pub struct Difference<K> {
     /// Before.
@@ -53,9 +53,9 @@ struct Inner<K> {
     objects: HashMap<Key, Arc<K>>,
     index: HashMap<Index, HashSet<Key>>,
     revision: u64,
-    /// Objects of a listing that is not complete yet, and when it began.
+    /// The start time and objects of a list in progress.
     listing: Option<(Duration, HashMap<Key, Arc<K>>)>,
-    /// When the last complete listing began whose objects may not all be known elsewhere yet.
+    /// The start time of a completed list that the ownership graph may not reflect yet.
     unlearned: Option<Duration>,
     listed: Option<Duration>,
 }
@@ -75,7 +75,7 @@ impl<K> Default for Store<K> {
 }
 
 impl<K: Cacheable> Store<K> {
-    /// Takes in what the watch says at `now` (monotonic) and gives what has changed by it, the gone first.
+    /// Applies a watch event at the monotonic time `now` and returns the differences, deletions first.
     pub fn apply(&self, event: Event<K>, now: Duration) -> Vec<Difference<K>> {
         let mut inner = self.write();
         match event {
@@ -107,8 +107,8 @@ impl<K: Cacheable> Store<K> {
         }
     }
 
-    /// Everything that [`Store::apply`] gave is known wherever it must be: only now a listing counts as complete, since
-    /// whoever waits for it also looks at who owns whom.
+    /// Marks a list as complete once the results of [`Store::apply`] have reached the ownership graph, which callers
+    /// that wait for the list also read.
     pub fn learned(&self) {
         let mut inner = self.write();
         if let Some(began) = inner.unlearned.take() {
@@ -147,12 +147,12 @@ impl<K: Cacheable> Store<K> {
         self.read().index.keys().filter_map(name).collect()
     }
 
-    /// Whether there is none.
+    /// Whether the cache is empty.
     pub fn is_empty(&self) -> bool {
         self.read().objects.is_empty()
     }
 
-    /// Whether a first listing is complete.
+    /// Whether the first list is complete.
     pub fn is_ready(&self) -> bool {
         self.read().listed.is_some()
     }
@@ -162,12 +162,12 @@ impl<K: Cacheable> Store<K> {
         self.read().revision
     }
 
-    /// When the last complete listing began, monotonic.
+    /// When the last complete list started, monotonic.
     pub fn listed(&self) -> Option<Duration> {
         self.read().listed
     }
 
-    /// What expectations want to know of an object.
+    /// The object's state for checking expectations.
     pub fn seen(&self, key: &Key) -> Option<Seen> {
         self.read().objects.get(key).map(|object| Seen {
             uid: object::uid(object.meta()).to_owned(),
@@ -194,7 +194,7 @@ impl<K: Cacheable> Inner<K> {
         let mut before = self.objects.get(&key).cloned();
         if let Some(old) = &before {
             if object::uid(old.meta()) != object::uid(object.meta()) {
-                // The old one was deleted and a namesake made while nobody looked.
+                // The object was deleted and recreated between events.
                 differences = self.remove(&key);
                 before = None;
             } else if object::revision(old.meta()) >= revision && revision > 0 {

@@ -1,4 +1,4 @@
-//! The watches behind the caches: one task a kind that lists, watches, and starts over when the bus loses something.
+//! The watches that fill the caches: one task per kind, which relists after an error.
 
 use super::kinds::typed_kinds;
 use super::store::{Cacheable, Difference};
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Who hears of changes: called by one watch at a time for each kind, in order.
+/// Receives changes. Calls for one kind are sequential and in order.
 pub trait Listener: Send + Sync + 'static {
     /// Monotonic time.
     fn monotonic(&self) -> Duration;
@@ -37,7 +37,7 @@ pub trait Listener: Send + Sync + 'static {
     fn changed(&self, change: Change);
 }
 
-/// Starts a task of `tasks` for each followed kind; they run until they are aborted. Gives how far those are that are always there.
+/// Spawns a watch in `tasks` for each watched kind. Returns the progress of the watches of built-in kinds.
 pub fn spawn_all<L: Listener>(
     tasks: &mut JoinSet<()>,
     bus: &Bus,
@@ -75,7 +75,7 @@ pub fn spawn_all<L: Listener>(
     all
 }
 
-/// Lists and watches one kind for ever, and tells how far it is. `keep` makes what is kept of what is read of an object.
+/// Lists and watches one kind until aborted. `keep` converts each decoded object to its cached form.
 pub async fn follow<T, K, L>(
     bus: &Bus,
     progress: Progress,
@@ -99,7 +99,7 @@ pub async fn follow<T, K, L>(
             Ok(Event::Apply(object)) => Event::Apply(keep(object)),
             Ok(Event::Delete(object)) => Event::Delete(keep(object)),
             Err(error) => {
-                tracing::warn!(kind = row.kind, %error, "watch failed, trying again");
+                tracing::warn!(kind = row.kind, %error, "watch failed; retrying");
                 continue;
             }
         };
@@ -107,7 +107,7 @@ pub async fn follow<T, K, L>(
     }
 }
 
-/// Applies one watch event to the caches and tells the listener.
+/// Applies one watch event to the caches and notifies the listener.
 pub fn take_in<K, L>(row: &'static KindRow, store: &Store<K>, caches: &Caches, listener: &L, event: Event<K>)
 where
     K: Cacheable,
@@ -121,25 +121,25 @@ where
         after: difference.after.map(Object::from),
     };
     let changes: Vec<Change> = store.apply(event, now).into_iter().map(change).collect();
-    // A listing comes in no order: an owner must not be judged before its dependents are known.
+    // A list is unordered, and an owner must not be reconciled before its dependents are known.
     changes.iter().for_each(|change| caches.learn(change, now));
     store.learned();
     changes.into_iter().for_each(|change| listener.changed(change));
 }
 
-/// An object of a kind that is cached whole: without those who wrote its fields, in whom nobody is interested.
+/// Drops `managedFields`, which no controller reads.
 fn whole<K: Resource>(mut object: K) -> K {
     object.meta_mut().managed_fields = None;
     object
 }
 
-/// A definition of a custom kind, without its schemas.
+/// A CRD without its schemas.
 fn definition(object: DynamicObject) -> DynamicObject {
     let object = whole(object);
     DynamicObject { data: custom::without_schemas(&object.data), ..object }
 }
 
-/// What is read of objects of every other kind.
+/// The part of an object that is decoded for metadata-only caches.
 #[derive(Deserialize)]
 pub struct Bare {
     #[serde(default)]

@@ -1,4 +1,4 @@
-//! How long a job waits after failures before it tries again: 10 s, doubled with each up to 10 min.
+//! A Job's backoff after pod failures: 10 s, doubling up to 10 min.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>
 
 use super::summary;
@@ -12,7 +12,7 @@ use std::time::Duration;
 const FIRST: Duration = Duration::from_secs(10);
 const LAST: Duration = Duration::from_secs(600);
 
-/// When a pod came to its end: its last container, or what else tells it.
+/// When a pod finished: its last container's exit, or else the best available timestamp.
 pub fn finished_at(pod: &Pod) -> Timestamp {
     let status = pod.status.as_ref();
     let containers = status.iter().flat_map(|s| s.container_statuses.iter().flatten());
@@ -22,8 +22,8 @@ pub fn finished_at(pod: &Pod) -> Timestamp {
     last.map_or_else(|| object::created(&pod.metadata), |t| t.0)
 }
 
-/// What is left of the wait. It grows with the failures since the last success; pods that somebody deleted do not count,
-/// since their end says nothing about the work.
+/// The remaining backoff, which grows with the failures since the last success. Deleted pods do not count, because
+/// their end says nothing about the workload.
 pub fn left(now: Timestamp, pods: &[Arc<Pod>]) -> Duration {
     let ends = |phase: &'static str| pods.iter().filter(move |p| pods::phase(p) == phase).map(|p| finished_at(p));
     let success = ends("Succeeded").max();
@@ -32,7 +32,7 @@ pub fn left(now: Timestamp, pods: &[Arc<Pod>]) -> Duration {
     failures.into_iter().max().map_or(Duration::ZERO, |last| remaining(now, last, count))
 }
 
-/// The same for one index, whose last failed pod knows how many there were before it.
+/// The remaining backoff of one index, whose last failed pod carries the failure count.
 pub fn left_of_index(now: Timestamp, last: &Pod) -> Duration {
     remaining(now, finished_at(last), summary::failures_before(last).saturating_add(1))
 }

@@ -1,8 +1,8 @@
-//! Job controller: pods that run to their end, each end counted once.
+//! Job controller: runs pods to completion and counts each termination exactly once.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/>
 //!
-//! A pod carries a finalizer until its end is on record: first its uid is written into the status, then the finalizer
-//! goes, then the number in the status grows. Whatever is interrupted in between is taken up where it stopped.
+//! A pod keeps a finalizer until it is counted: its uid is written to the status, the finalizer is removed, and then
+//! the counter increases. An interrupted sequence resumes where it stopped.
 
 mod back_off;
 mod failure_policy;
@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use summary::PodSummary;
 
-/// Who reports events.
+/// The event source.
 const COMPONENT: &str = "job-controller";
 /// What `spec.managedBy` says where this controller is meant.
 const MANAGER: &str = "kubernetes.io/job-controller";
@@ -74,19 +74,19 @@ fn selects(job: &Job, pod: &Pod) -> bool {
     selector.is_some_and(|s| !s.is_empty() && s.matches(pod.metadata.labels.as_ref().unwrap_or(&none)))
 }
 
-/// What is seen of a job's surroundings.
+/// The observed state of a Job.
 pub struct Observed<'a> {
     /// Pods it manages, as cached.
     pub owned: Vec<Arc<Pod>>,
-    /// Pods of the namespace that nobody manages.
+    /// The namespace's orphaned pods.
     pub orphans: Vec<Arc<Pod>>,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// How the last attempt failed.
     pub failure: Option<&'a Failure>,
-    /// Whether the namespace is being deleted, so that nothing can be made in it.
+    /// Whether the namespace is terminating, so that creates would fail.
     pub namespace_terminating: bool,
     /// A random number for names.
     pub seed: u64,
@@ -143,7 +143,7 @@ pub fn plan(now: Now, job: &Job, observed: Observed<'_>) -> Plan {
     let record = summary.record(spec, outcome.as_ref(), deleting);
     let mut status = record.status;
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
-    // A pod that could not be made is not there: after a failure only what is seen counts.
+    // After a failure, planned creates do not count as active.
     let made = if observed.failure.is_some() { scaling.created } else { 0 };
     status.active = Some(count(active - made)).filter(|n| *n > 0);
     status.ready = Some(count(summary.ready().saturating_sub(scaling.ready_deleted)));
@@ -174,7 +174,7 @@ pub fn plan(now: Now, job: &Job, observed: Observed<'_>) -> Plan {
     plan
 }
 
-/// The status goes first and only onto the job that was seen: a plan made of an old one does nothing at all.
+/// Writes the status first, with a resourceVersion precondition, so that a stale plan does nothing.
 fn write(
     job: &Job,
     status: &k8s_openapi::api::batch::v1::JobStatus,

@@ -1,4 +1,4 @@
-//! Lets go of pods that wait to be counted by a job that is no more.
+//! Removes the tracking finalizer from pods whose Job no longer exists.
 
 use super::tracking;
 use crate::controller::{Controller, Observation, Watch, no_first_keys};

@@ -1,4 +1,4 @@
-//! When a job is over, and why.
+//! Decides whether a Job has finished, and why.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-termination-and-cleanup>
 
 use super::failure_policy::{self, Verdict};
@@ -12,12 +12,12 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use std::time::Duration;
 
-/// Why a job is over.
+/// The result of a finished Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobOutcome {
-    /// Whether it did what it should.
+    /// Whether it succeeded.
     pub is_success: bool,
-    /// CamelCase word.
+    /// The condition's reason.
     pub reason: String,
     /// For humans.
     pub message: String,
@@ -28,12 +28,12 @@ impl JobOutcome {
         Self { is_success, reason: reason.to_owned(), message: message.into() }
     }
 
-    /// There were as many successes as were wanted.
+    /// The Job reached its completions.
     pub fn complete() -> Self {
         Self::new(true, "CompletionsReached", "Reached expected number of succeeded pods")
     }
 
-    /// What the status announces already; it is not decided anew.
+    /// The outcome that the status already declares, which is final.
     pub fn declared(job: &Job) -> Option<Self> {
         let of = |kind: &str, is_success| {
             let condition = status::condition(job.status.as_ref()?, kind).filter(|c| c.status == "True")?;
@@ -43,7 +43,7 @@ impl JobOutcome {
         of("SuccessCriteriaMet", true).or_else(|| of("FailureTarget", false))
     }
 
-    /// Whether the job must end before its work is done.
+    /// The outcome, if the Job must finish before reaching its completions.
     pub fn decide(now: Timestamp, job: &Job, spec: &JobSpec, summary: &PodSummary) -> Option<Self> {
         let failed = |reason, message: &str| Some(Self::new(false, reason, message));
         if spec.pod_failure_policy.is_some() {
@@ -78,12 +78,12 @@ impl JobOutcome {
             .map(|rule| Self::new(true, "SuccessPolicy", format!("Matched rules at index {rule}")))
     }
 
-    /// What is said when the job is over.
+    /// The event for the finished Job.
     pub fn event(&self, job: &Job) -> EventDraft {
         if self.is_success {
             return super::new_event(job, Severity::Normal, "Completed", "Job completed");
         }
-        // Events have fixed reasons; these are all that a job can fail for.
+        // An event needs a static reason; these are all reasons for which a Job can fail.
         let reasons = [
             "PodFailurePolicy",
             "BackoffLimitExceeded",
@@ -96,7 +96,7 @@ impl JobOutcome {
     }
 }
 
-/// Containers that are started again in their pods count too, as long as the pods live.
+/// Container restarts in active pods count towards the backoff limit too.
 fn restarts_exceed(spec: &JobSpec, limit: i32, active: &[std::sync::Arc<Pod>]) -> bool {
     if spec.template.spec.as_ref().and_then(|s| s.restart_policy.as_deref()) != Some("OnFailure") {
         return false;
@@ -113,7 +113,7 @@ pub fn restarts(pod: &Pod) -> i32 {
     containers.map(|c| c.restart_count).fold(0, i32::saturating_add)
 }
 
-/// How long the job may still run; `None` where that is not limited, or it does not run.
+/// The time until `activeDeadlineSeconds`; `None` if there is none or the Job is not running.
 pub fn deadline(now: Timestamp, spec: &JobSpec, status: &JobStatus) -> Option<Duration> {
     let limit = u64::try_from(spec.active_deadline_seconds?).ok()?;
     let started = status.start_time.as_ref().filter(|_| spec.suspend != Some(true))?;

@@ -1,4 +1,4 @@
-//! Which pods of a job are made and which go, so that never more run than its parallelism.
+//! Creates and deletes a Job's pods according to its parallelism.
 
 use super::failure_policy::{self, Verdict};
 use super::summary::{FAILURES, IGNORED_FAILURES, PodSummary, count_of, replaces_failed_only};
@@ -26,9 +26,9 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 pub struct Scaling {
     /// Creates and deletes.
     pub steps: Vec<Step>,
-    /// How many are made.
+    /// The number of creates.
     pub created: usize,
-    /// How many go.
+    /// The number of deletes.
     pub deleted: usize,
     /// How many of these are ready.
     pub ready_deleted: usize,
@@ -47,12 +47,12 @@ impl Scaling {
         self.ready_deleted += usize::from(pods::is_ready(pod));
     }
 
-    /// The job is over: every pod goes, and still counts.
+    /// Deletes all active pods of a finished Job. They are still counted.
     pub fn end(&mut self, job: &Job, summary: &PodSummary) {
         summary.active.iter().for_each(|pod| self.delete(job, pod));
     }
 
-    /// Makes what is missing or lets go what is too much.
+    /// Creates missing pods or deletes surplus ones.
     pub fn adjust(
         &mut self,
         now: Timestamp,
@@ -64,7 +64,7 @@ impl Scaling {
         let parallelism = usize::try_from(spec.parallelism.unwrap_or(1)).unwrap_or(0);
         let wanted = match spec.completions {
             _ if spec.suspend == Some(true) => 0,
-            // Whoever works on a queue knows when it is empty: after the first success nobody new is sent.
+            // In a work queue Job, the first success means that the queue is empty, so no new pod starts.
             None if summary.succeeded > 0 => active,
             None => parallelism,
             Some(completions) => parallelism.min(usize::try_from(completions - summary.succeeded).unwrap_or(0)),
@@ -135,7 +135,7 @@ fn surplus(spec: &JobSpec, summary: &PodSummary, least: usize) -> Vec<Arc<Pod>> 
     gone
 }
 
-/// The lowest indexes that nobody works on; `None` where pods have none.
+/// The lowest pending indexes; `None` if the Job is not indexed.
 fn pending(spec: &JobSpec, summary: &PodSummary, count: usize) -> Option<Vec<i32>> {
     if !indexes::is_indexed(spec) {
         return None;
@@ -173,7 +173,7 @@ fn create(
     owner.create_object(name, object)
 }
 
-/// Gives a pod its index: as annotation, label, host name, and in the environment of its containers.
+/// Sets a pod's index in its annotation, label, hostname and container environment.
 fn number(pod: &mut Value, job: &Job, spec: &JobSpec, index: i32, summary: &PodSummary) {
     pod["metadata"]["annotations"][indexes::INDEX] = json!(index.to_string());
     pod["metadata"]["labels"][indexes::INDEX] = json!(index.to_string());

@@ -42,7 +42,7 @@ fn set(status: &mut JobStatus, kind: &str, holds: bool, (reason, message): (&str
     }
 }
 
-/// Says that the job will end and how, so that it cannot be decided otherwise while its last pods go.
+/// Sets the interim condition, which fixes the outcome while the last pods terminate.
 pub fn announce(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
     let kind = if outcome.is_success { "SuccessCriteriaMet" } else { "FailureTarget" };
     if !holds(status, kind) {
@@ -50,7 +50,7 @@ pub fn announce(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
     }
 }
 
-/// Says that the job has ended.
+/// Sets the terminal condition.
 pub fn finish(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
     let kind = if outcome.is_success { "Complete" } else { "Failed" };
     set(status, kind, true, (&outcome.reason, &outcome.message), now);
@@ -59,7 +59,7 @@ pub fn finish(status: &mut JobStatus, outcome: &JobOutcome, now: Timestamp) {
     }
 }
 
-/// Notes whether the job is suspended; gives what there is to say about a change.
+/// Updates the Suspended condition. Returns the event's reason and message if it changed.
 pub fn suspend(status: &mut JobStatus, is_suspended: bool, now: Timestamp) -> Option<(&'static str, &'static str)> {
     match (is_suspended, holds(status, "Suspended")) {
         (true, false) => {

@@ -1,4 +1,4 @@
-//! What the pods of a job add up to, and what the status must note of them.
+//! Counts a Job's pods and computes what its status must record about them.
 
 use super::failure_policy::{self, Verdict};
 use super::indexes::{self, Indexes};
@@ -16,39 +16,40 @@ use std::sync::Arc;
 pub const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 /// Annotation: those of them that the failure policy ignored.
 pub const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
-/// Most pods that a status holds before they are counted.
+/// The maximum number of uids in `uncountedTerminatedPods`.
 const UNCOUNTED_LIMIT: i32 = 500;
 
-/// The pods of a job, sorted by what they mean.
+/// A Job's pods, classified by state.
 pub struct PodSummary {
     /// All of them.
     pub pods: Vec<Arc<Pod>>,
-    /// Those that run or are about to.
+    /// The pending and running pods.
     pub active: Vec<Arc<Pod>>,
-    /// Those on their way out.
+    /// The number of terminating pods.
     pub terminating: usize,
-    /// Successes, on record or not.
+    /// Succeeded pods, whether or not the status has them yet.
     pub succeeded: i32,
-    /// Failures that count, on record or not.
+    /// Failures that count towards the backoff limit, whether or not the status has them yet.
     pub failed: i32,
     /// Indexes that have succeeded.
     pub succeeded_indexes: Indexes,
-    /// Indexes that are given up.
+    /// Indexes that have failed for good.
     pub failed_indexes: Indexes,
-    /// The last failed pod of each index that waits for another try; it is kept, since it knows how many there were.
+    /// The last failed pod of each index that awaits a retry. It is kept because its annotation holds the failure
+    /// count.
     pub last_failed: BTreeMap<i32, Arc<Pod>>,
     /// Pods whose finalizer is being removed, as far as the cache still shows it.
     pub untracking: Vec<Arc<Pod>>,
-    /// Pods whose end can be put on record now.
+    /// Terminated pods that can be recorded now.
     ended: Vec<(Arc<Pod>, End)>,
-    /// The status with what is settled counted.
+    /// The status, with pods that have lost their finalizer counted.
     status: JobStatus,
 }
 
-/// What became of a pod.
+/// How a terminated pod is accounted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// Its uid is on record; only the finalizer has to go.
+    /// Its uid is in the status; only the finalizer remains to be removed.
     Recorded,
     Succeeded,
     Failed,
@@ -56,13 +57,13 @@ enum End {
     Ignored,
 }
 
-/// What the status says next, and which pods can be let go once it does.
+/// The next status, and the pods whose finalizer can be removed once it is written.
 pub struct Record {
     pub status: JobStatus,
     pub untrack: Vec<Arc<Pod>>,
 }
 
-/// Whether only pods that have ended are replaced, and not those on their way out.
+/// Whether terminating pods are replaced only after they have failed.
 pub fn replaces_failed_only(spec: &JobSpec) -> bool {
     spec.pod_replacement_policy.as_deref() == Some("Failed")
 }
@@ -77,7 +78,7 @@ pub fn count_of(pod: &Pod, annotation: &str) -> u32 {
     pod.metadata.annotations.as_ref().and_then(|a| a.get(annotation)?.parse().ok()).unwrap_or(0)
 }
 
-/// Whether the pod has failed. One that is deleted will not succeed any more, unless the job waits to be sure.
+/// Whether the pod counts as failed. A terminating pod does, unless `podReplacementPolicy` is `Failed`.
 fn has_failed(pod: &Pod, spec: &JobSpec) -> bool {
     match pods::phase(pod) {
         "Failed" => true,
@@ -87,7 +88,7 @@ fn has_failed(pod: &Pod, spec: &JobSpec) -> bool {
 }
 
 impl PodSummary {
-    /// Adds up. Pods whose finalizer is just being removed are on record already.
+    /// Classifies the pods. Those whose finalizer is being removed are already recorded.
     pub fn of(job: &Job, spec: &JobSpec, pods: &[Arc<Pod>], in_flight: &InFlight) -> Self {
         let status = settle(job.status.clone().unwrap_or_default(), pods);
         let uncounted = status.uncounted_terminated_pods.clone().unwrap_or_default();
@@ -171,7 +172,7 @@ impl PodSummary {
         }
     }
 
-    /// Pods that have failed and are not on record yet.
+    /// Failed pods that are not recorded yet.
     pub fn failures(&self) -> impl Iterator<Item = &Pod> {
         let failed = self.ended.iter().filter(|(_, end)| matches!(end, End::Failed | End::Ignored));
         failed.map(|(pod, _)| pod.as_ref())
@@ -182,12 +183,12 @@ impl PodSummary {
         self.active.iter().filter(|p| pods::is_ready(p)).count()
     }
 
-    /// Whether there is nothing left to do: so many successes as were wanted, or any where no number is given.
+    /// Whether `completions` pods have succeeded, or any pod if it is not set.
     pub fn is_complete(&self, spec: &JobSpec) -> bool {
         spec.completions.map_or(self.succeeded > 0, |wanted| self.succeeded >= wanted)
     }
 
-    /// Puts the ends of pods on record. When the job ends or is deleted no pod is kept for its sake.
+    /// Records terminated pods in the status. Once the Job finishes or is deleted, no pod is held back.
     pub fn record(&self, spec: &JobSpec, outcome: Option<&JobOutcome>, deleting: bool) -> Record {
         let mut status = self.status.clone();
         let mut uncounted = status.uncounted_terminated_pods.take().unwrap_or_default();
@@ -245,7 +246,7 @@ fn note(uids: &mut Option<Vec<String>>, uid: &str) {
     uids.get_or_insert_default().push(uid.to_owned());
 }
 
-/// Counts the pods on record that are seen without their finalizer.
+/// Moves uncounted pods that have lost their finalizer into the counters.
 fn settle(mut status: JobStatus, pods: &[Arc<Pod>]) -> JobStatus {
     let held: HashSet<&str> =
         pods.iter().filter(|p| tracking::is_tracked(p)).map(|p| object::uid(&p.metadata)).collect();

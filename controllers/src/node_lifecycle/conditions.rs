@@ -1,4 +1,4 @@
-//! What a node's heartbeats say about its conditions.
+//! Derives a node's conditions from its heartbeats.
 
 use super::heartbeats::Sign;
 use crate::object;
@@ -9,23 +9,23 @@ use std::time::Duration;
 const SILENT: &str = "Kubelet stopped posting node status.";
 const NEVER_SPOKE: &str = "Kubelet never posted node status.";
 
-/// How a node does, by its heartbeats.
+/// A node's health according to its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// Nothing was heard yet, and there is still time.
+    /// No heartbeat has arrived yet, and the grace period is still running.
     Awaited,
-    /// It runs pods.
+    /// It can run pods.
     Ready,
-    /// It is there and says why it runs none.
+    /// It sends heartbeats but cannot run pods, for this reason.
     NotReady(String),
-    /// It said that it goes down.
+    /// It announced its shutdown.
     Leaving,
-    /// Nothing was heard for longer than the grace period.
+    /// No heartbeat arrived within the grace period.
     Silent,
 }
 
 impl Health {
-    /// Judges a sign of life of a node that may be silent for `grace`.
+    /// The health of a node with the grace period `grace`.
     pub fn of(sign: &Sign, grace: Duration) -> Self {
         match &sign.last {
             _ if sign.silence >= sign.patience(grace) => Health::Silent,
@@ -36,7 +36,7 @@ impl Health {
         }
     }
 
-    /// Whether pods on the node can still be trusted to be what their status says.
+    /// Whether the status of the node's pods can no longer be trusted.
     pub fn is_gone(&self) -> bool {
         matches!(self, Health::Silent | Health::Leaving)
     }
@@ -65,7 +65,7 @@ pub fn wanted(health: &Health, old: &[NodeCondition], now: Timestamp) -> Vec<Nod
                 set(&mut conditions, now, "Ready", "True", "KubeletReady", "kubelet is posting ready status");
             }
             for (kind, reason, message) in PRESSURES {
-                // Only what silence has made unknown; the agent tells about real pressure itself.
+                // Only reset what missed heartbeats made Unknown; the agent reports real pressure itself.
                 if condition(old, kind).is_some_and(|c| c.status == "Unknown") {
                     set(&mut conditions, now, kind, "False", reason, message);
                 }

@@ -1,4 +1,5 @@
-//! Signs of life of nodes as this replica has heard them, on its own monotonic clock: no other clock can be wrong.
+//! The node heartbeats that this replica has received, timed on its own monotonic clock so that clock skew does not
+//! matter.
 
 use super::zones::Census;
 use kubus_proto::heartbeat::Heartbeat;
@@ -6,66 +7,66 @@ use kubus_proto::rng::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long a node may be silent whose agent has hung up: one that was only started again, or that lost its bus server, has
-/// spoken by then.
+/// The grace period after an agent disconnects. It is long enough for a restart or a reconnect to another NATS server.
 const ENDED_GRACE: Duration = Duration::from_millis(2_500);
-/// How much of that a replica leaves at least when it begins to judge: it may have missed that the agent was back.
+/// The minimum of that grace period after a leader change, because this replica may have missed the agent's return.
 const ENDED_AFRESH: Duration = Duration::from_millis(1_500);
-/// How long a count of the nodes is used: where many are bad at once, each of them is judged by all the others.
+/// How long a census is cached. In a mass failure, every failed node needs one.
 const CENSUS_LIFE: Duration = Duration::from_millis(250);
-/// A rate of nothing is this one, in nodes per second.
+/// The minimum eviction rate in nodes per second, which avoids dividing by zero.
 const SLOWEST: f64 = 1e-6;
 
-/// What is known of one node.
+/// The heartbeat state of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sign {
-    /// How long nothing was heard, counted at most from when judging began, or little more where the agent has hung up.
+    /// The time since its last heartbeat, at most since this replica became the leader, or slightly more after a
+    /// disconnect.
     pub silence: Duration,
-    /// The last heartbeat, `None` where this replica never heard one.
+    /// The last heartbeat; `None` if this replica has received none.
     pub last: Option<Heartbeat>,
-    /// Whether its agent has hung up since then, as a process does that ends.
+    /// Whether its agent has disconnected since.
     pub ended: bool,
 }
 
 impl Sign {
-    /// How long the silence may last where others may be silent for `grace`. One that said that it goes is expected to.
+    /// The node's effective grace period. An unannounced disconnect shortens `grace`.
     pub fn patience(&self, grace: Duration) -> Duration {
         let said_so = self.last.as_ref().is_some_and(|last| last.leaving);
         if self.ended && !said_so { grace.min(ENDED_GRACE) } else { grace }
     }
 }
 
-/// All signs of life.
+/// The heartbeat state of all nodes.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     inner: Mutex<Inner>,
-    /// A heartbeat after so long a silence is news.
+    /// A heartbeat after a gap this long triggers a reconciliation.
     quiet: Duration,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// When judging began.
+    /// When this replica became the leader.
     since: Duration,
     heard: HashMap<String, (Duration, Heartbeat)>,
-    /// Nodes whose agents have hung up since they were heard.
+    /// Nodes whose agents disconnected after their last heartbeat.
     ended: HashSet<String>,
-    /// When a node that was not heard yet was first asked about.
+    /// When each node without a heartbeat was first queried.
     awaited: HashMap<String, Duration>,
-    /// When the last node of a zone was given up, by zone.
+    /// The time of the last node eviction, by zone.
     given_up: HashMap<String, Duration>,
-    /// The last count of the nodes, and when it was made.
+    /// The last census and its time.
     census: Option<(Duration, Arc<Census>)>,
 }
 
 impl Heartbeats {
-    /// For nodes that may be silent for `grace`.
+    /// Creates the state for the grace period `grace`.
     pub fn new(grace: Duration) -> Self {
         Self { inner: Mutex::default(), quiet: grace / 2 }
     }
 
-    /// Takes in a heartbeat at `now`. True where its node must be looked at: it says something else than before, or
-    /// says something at last. Heartbeats that were overtaken on the bus do not count.
+    /// Records a heartbeat at `now`. Returns whether the node needs reconciling: its state changed or the heartbeat
+    /// ends a gap. Out-of-order heartbeats are ignored.
     pub fn record(&self, heartbeat: Heartbeat, now: Duration) -> bool {
         let mut inner = self.lock();
         let news = match inner.heard.get(&heartbeat.node) {
@@ -85,12 +86,12 @@ impl Heartbeats {
         news
     }
 
-    /// Takes in that the agent of `node` has hung up.
+    /// Records that the agent of `node` disconnected.
     pub fn end(&self, node: &str) {
         self.lock().ended.insert(node.to_owned());
     }
 
-    /// This replica begins to judge: every node has a full grace period from now on, or [`ENDED_AFRESH`].
+    /// Restarts the timers for a new leader: every node gets a full grace period, or [`DISCONNECT_GRACE_ON_TAKEOVER`].
     pub fn begin(&self, now: Duration) {
         let mut inner = self.lock();
         inner.since = now;
@@ -98,7 +99,7 @@ impl Heartbeats {
         inner.census = None;
     }
 
-    /// What is known of `node`. One that never spoke has time from the first question about it.
+    /// The state of `node`. Without any heartbeat, its grace period starts at the first call.
     pub fn sign(&self, node: &str, now: Duration) -> Sign {
         let mut inner = self.lock();
         let heard = inner.heard.get(node).cloned();
@@ -107,7 +108,7 @@ impl Heartbeats {
             None => *inner.awaited.entry(node.to_owned()).or_insert(now),
         };
         let ended = inner.ended.contains(node);
-        // What this replica has not heard may have been its own fault; that somebody hung up is not.
+        // Missed heartbeats may be this replica's fault, but a disconnect is not.
         let since = if ended { inner.since.saturating_sub(ENDED_GRACE - ENDED_AFRESH) } else { inner.since };
         Sign { silence: now.saturating_sub(at.max(since)), last: heard.map(|(_, heartbeat)| heartbeat), ended }
     }
@@ -120,19 +121,19 @@ impl Heartbeats {
         inner.awaited.remove(node);
     }
 
-    /// How the nodes are at `now`, or were a moment ago; `count` counts them where nobody has done so lately.
+    /// The cached census, refreshed with `count` if it is stale.
     pub fn census(&self, now: Duration, count: impl FnOnce() -> Census) -> Arc<Census> {
         let last = self.lock().census.clone();
         if let Some((_, census)) = last.filter(|(at, _)| now < *at + CENSUS_LIFE) {
             return census;
         }
-        // Whoever counts looks at the signs, which must not be locked meanwhile.
+        // `count` takes the lock itself.
         let census = Arc::new(count());
         self.lock().census = Some((now, census.clone()));
         census
     }
 
-    /// Whether one more node of `zone` may be given up, at `rate` nodes a second; else how long to wait.
+    /// Takes an eviction slot for `zone` at `rate` nodes per second, or returns how long to wait.
     pub fn give_up(&self, zone: &str, rate: f64, now: Duration) -> Result<(), Duration> {
         let mut inner = self.lock();
         let pause = Duration::from_secs_f64(1.0 / rate.max(SLOWEST));

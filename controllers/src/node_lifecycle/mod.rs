@@ -24,7 +24,7 @@ use taints::Eviction;
 use zones::{Census, Pace};
 
 const COMPONENT: &str = "node-controller";
-/// How often a node that may not be given up now is looked at again.
+/// The requeue interval of a node whose eviction is paused.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 /// Row of the controllers table. Its keys are nodes; heartbeats make work, too.
@@ -76,7 +76,7 @@ pub enum Permission {
     Granted,
     /// Ask again after a while.
     Wait(Duration),
-    /// Every zone is bad: take evictions back.
+    /// All zones are down: cancel evictions.
     Amnesty,
 }
 
@@ -119,7 +119,7 @@ fn ask_permission(o: &Observation<'_>, node: &Node) -> Permission {
         Pace::Halt => Permission::Wait(LOOK_AGAIN),
         Pace::Rate(_) if already => Permission::Granted,
         Pace::Rate(rate) => match o.heartbeats.give_up(&zone, rate, o.now.monotonic) {
-            // Others may have fallen silent since the last count, and few get this far.
+            // More nodes may have failed since the cached census, and the rate limit makes a recount rare.
             Ok(()) if matches!(zones::pace(&zone, &count(o), o.settings), Pace::Rate(_)) => Permission::Granted,
             Ok(()) => Permission::Wait(LOOK_AGAIN),
             Err(wait) => Permission::Wait(wait),
@@ -127,7 +127,7 @@ fn ask_permission(o: &Observation<'_>, node: &Node) -> Permission {
     }
 }
 
-/// Whether the node is bad, is written down as bad, and has been so for a moment: then its pods could be evicted.
+/// Whether the node is unhealthy and its Ready condition has shown that for the settle time.
 pub fn is_up_for_eviction(now: Now, node: &Node, sign: &Sign, settings: &Settings) -> bool {
     let conditions = conditions_of(node);
     let Some(ready) = condition(&conditions, "Ready").filter(|c| c.status != "True") else {
@@ -212,7 +212,7 @@ fn eviction(
     }
 }
 
-/// A pod on a node that went away serves nobody, whatever its status says.
+/// Marks a pod on a failed node as not ready, so that Services stop routing to it.
 fn mark_not_ready(now: Now, pod: &Pod, in_flight: &InFlight, plan: &mut Plan) {
     if !pods::is_ready(pod) || in_flight.changed.contains(&Key::of(&pod.metadata)) {
         return;

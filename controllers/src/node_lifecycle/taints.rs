@@ -1,4 +1,4 @@
-//! Taints that say what is wrong with a node.
+//! The taints that follow from a node's conditions.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions>
 
 use super::conditions::condition;
@@ -29,7 +29,7 @@ const BY_CONDITION: [(&str, &str, &str); 6] = [
     ("NetworkUnavailable", "True", "node.kubernetes.io/network-unavailable"),
 ];
 
-/// Whether running pods are sent away.
+/// Whether the node's pods are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Eviction {
     /// They are, from now on or already.
@@ -80,7 +80,7 @@ pub fn wanted(node: &Node, conditions: &[NodeCondition], eviction: Eviction, now
             });
         }
     }
-    // Users do not write since when a taint is there. Without that the time of pods that tolerate it never runs out.
+    // Users omit `timeAdded`, without which `tolerationSeconds` would never expire.
     for taint in taints.iter_mut().filter(|t| t.effect == NO_EXECUTE && t.time_added.is_none()) {
         taint.time_added = Some(object::time(now));
     }

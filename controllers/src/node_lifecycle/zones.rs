@@ -1,32 +1,32 @@
-//! Failures of many nodes at once: more likely the network or this controller than the nodes, so evictions slow down or
-//! stop. <https://kubernetes.io/docs/concepts/architecture/nodes/#rate-limits-on-eviction>
+//! Slows or stops evictions when many nodes fail at once, which points to the network or this controller.
+//! <https://kubernetes.io/docs/concepts/architecture/nodes/#rate-limits-on-eviction>
 
 use crate::settings::Settings;
 use k8s_openapi::api::core::v1::Node;
 use std::collections::BTreeMap;
 
-/// Fewest bad nodes that can make a zone partially disrupted, less one.
+/// A partial disruption needs more unhealthy nodes than this.
 const FEW: usize = 2;
 
-/// How a zone does.
+/// The health of a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ZoneState {
-    /// Most nodes are well.
+    /// Most nodes are healthy.
     Normal,
-    /// Most are bad.
+    /// Most are unhealthy.
     PartialDisruption,
-    /// All are bad.
+    /// All are unhealthy.
     FullDisruption,
 }
 
-/// How fast nodes of a zone are given up.
+/// How fast the failed nodes of a zone are evicted.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Pace {
-    /// Nodes a second.
+    /// Nodes per second.
     Rate(f64),
-    /// Not at all until the zone is better.
+    /// Not at all until the zone recovers.
     Halt,
-    /// Every zone is bad: nobody is given up, and those that were are taken back.
+    /// All zones are down: evict none and cancel pending evictions.
     Amnesty,
 }
 
@@ -50,7 +50,7 @@ pub fn state(good: usize, bad: usize, settings: &Settings) -> ZoneState {
 /// How many nodes of each zone are good and how many are bad.
 pub type Census = BTreeMap<String, (usize, usize)>;
 
-/// Counts nodes, each told by its zone and whether it is good.
+/// Counts nodes from pairs of zone and health.
 pub fn count(nodes: impl Iterator<Item = (String, bool)>) -> Census {
     let mut zones = Census::new();
     for (zone, is_good) in nodes {
@@ -60,7 +60,7 @@ pub fn count(nodes: impl Iterator<Item = (String, bool)>) -> Census {
     zones
 }
 
-/// Pace in `zone`, where the nodes are as `zones` says.
+/// The eviction rate in `zone`, given the census `zones`.
 pub fn pace(zone: &str, zones: &Census, settings: &Settings) -> Pace {
     if zones.values().all(|(good, bad)| state(*good, *bad, settings) == ZoneState::FullDisruption) {
         return Pace::Amnesty;

@@ -42,7 +42,7 @@ pub struct Desired<'a> {
     pub min_ready_seconds: i32,
     /// The status as it stands.
     pub status: status::Status,
-    /// Who reports events.
+    /// The event source.
     pub component: &'static str,
 }
 
@@ -50,17 +50,17 @@ pub struct Desired<'a> {
 pub struct Observed<'a> {
     /// Pods it manages, as cached, finished and terminating ones too.
     pub owned: Vec<Arc<Pod>>,
-    /// Pods of the namespace that nobody manages.
+    /// The namespace's orphaned pods.
     pub orphans: Vec<Arc<Pod>>,
     /// Pods of all sets with the same controller, for ranking; its own where there is none.
     pub related: Vec<Arc<Pod>>,
     /// Own writes the cache does not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// How the last attempt failed.
     pub failure: Option<&'a Failure>,
-    /// Whether the namespace is being deleted, so that nothing can be made in it.
+    /// Whether the namespace is terminating, so that creates would fail.
     pub namespace_terminating: bool,
     /// A random number for names.
     pub seed: u64,
@@ -116,8 +116,8 @@ fn matches(selector: &Selector, pod: &Pod) -> bool {
     pod.metadata.labels.as_ref().map_or_else(|| selector.matches(&BTreeMap::new()), |l| selector.matches(l))
 }
 
-/// Takes over matching pods that nobody manages. The API is asked first whether the set itself is still there: a cache
-/// that lags would give pods to the dead. False while the answer is not there, and when the set is not.
+/// Adopts matching orphans after a live check that the owner still exists, since the cache may lag. Returns `false`
+/// while that lookup is pending or if the owner is gone.
 fn adopt(desired: &Desired<'_>, observed: &Observed<'_>, claimed: &mut Vec<Arc<Pod>>, plan: &mut Plan) -> bool {
     let adoptable = |p: &&Arc<Pod>| {
         pods::is_active(p)
@@ -138,7 +138,7 @@ fn adopt(desired: &Desired<'_>, observed: &Observed<'_>, claimed: &mut Vec<Arc<P
     true
 }
 
-/// Whether the API says that the object lives on under the same uid; asks it where it has not answered.
+/// Whether the API shows the object with the same uid and not terminating. Requests the lookup if needed.
 pub fn is_alive(row: &'static KindRow, metadata: &ObjectMeta, live: &Live, plan: &mut Plan) -> bool {
     let lookup = Lookup::Object {
         row,
@@ -171,8 +171,8 @@ fn scale(desired: &Desired<'_>, observed: &Observed<'_>, claimed: &[Arc<Pod>], p
             plan.steps.push(owner.create(template, observed.seed, i));
         }
     } else if have > desired.replicas && observed.in_flight.created.is_empty() {
-        // Pods just made are the first that could go, and they cannot be chosen before they are seen: ready ones would
-        // go in their place.
+        // New pods are the first candidates for deletion. Until the cache shows them, ready pods would be deleted
+        // instead.
         let too_many = (have - desired.replicas).min(BURST);
         ranking::sort(&mut active, &observed.related);
         for pod in active.iter().take(too_many) {

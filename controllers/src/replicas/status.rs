@@ -82,7 +82,7 @@ pub fn calculate(
     let mut status = Status {
         observed_generation: desired.metadata.generation.unwrap_or(0),
         conditions: conditions(now, desired, observed.failure),
-        // A pod just made is one, whether the cache has it or not: a Deployment relies on the number.
+        // Count pods that the cache does not show yet: a Deployment relies on this number.
         replicas: i32::try_from(observed.in_flight.created.len()).unwrap_or(i32::MAX),
         ..Status::default()
     };
@@ -123,8 +123,8 @@ fn conditions(now: Timestamp, desired: &Desired<'_>, failure: Option<&Failure>) 
         Some(FailedVerb::Delete) => "FailedDelete",
         Some(FailedVerb::Change) | None => return all,
     };
-    // One that stands stays as it is: messages name the pod that was not made, and each change would be an event that
-    // starts the next attempt at once.
+    // Keep an existing condition. Its message names the failed pod, and each update would trigger the next attempt at
+    // once.
     all.push(before.cloned().unwrap_or_else(|| Condition {
         type_: "ReplicaFailure".to_owned(),
         status: "True".to_owned(),

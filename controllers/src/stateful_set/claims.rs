@@ -1,4 +1,4 @@
-//! Claims of a StatefulSet's pods: made before their pod, kept or removed as the retention policy says.
+//! The claims of a StatefulSet's pods: created before the pod, and retained or deleted by policy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#persistentvolumeclaim-retention>
 
 use super::identity::claim_name;
@@ -36,8 +36,8 @@ impl Claims<'_> {
         policy.and_then(when).is_some_and(|w| w == "Delete")
     }
 
-    /// Whether a pod of that name can be made. Makes the claims that are missing; one that goes with a former pod of the
-    /// name must be gone first, or the new pod would lose its data.
+    /// Whether the claims of the pod of that name are ready. Creates missing ones. A claim that is deleted with a
+    /// previous pod must be gone first, or the new pod would lose its data.
     pub fn are_there(&self, pod: &str, plan: &mut Plan) -> bool {
         let mut all = true;
         for (key, template) in self.keys(pod) {
@@ -79,7 +79,7 @@ impl Claims<'_> {
         }
     }
 
-    /// Lets the claims of a pod go with the set, with the pod, or with nobody. True where they already do.
+    /// Sets the owner of a pod's claims to the set, the pod or none, by policy. Returns whether it already was.
     pub fn follow_policy(&self, pod: &Pod, condemned: bool, plan: &mut Plan) -> bool {
         let owner = if condemned && self.deletes(|p| p.when_scaled.as_ref()) {
             Some(object::controller_reference(&pod::ROW, &pod.metadata))

@@ -1,4 +1,4 @@
-//! What a pod of a StatefulSet keeps for ever: its number, its name, its host name and the claims that are its own.
+//! The stable identity of a StatefulSet's pod: ordinal, name, hostname and claims.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#pod-identity>
 
 use crate::object;
@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use serde_json::{Value, json};
 
-/// Label with a pod's name, so that a Service can lead to one pod.
+/// The label with a pod's name, which lets a Service select one pod.
 pub const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 /// Label with a pod's number.
 const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";

@@ -49,7 +49,7 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
         return Vec::new();
     }
     let mut keys = controller_key(&stateful_set::ROW, change);
-    // One that nobody manages may be taken over, and one whose name is wanted may have stood in the way.
+    // An orphan may be adopted, and a foreign pod may have been blocking the name.
     if let Some(Object::Pod(pod)) = change.newest()
         && let Some((set, _)) = object::name(&pod.metadata).rsplit_once('-')
     {
@@ -61,7 +61,7 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     keys
 }
 
-/// The set whose claim it is, told by its name: most claims stay when their set goes, so they have no owner.
+/// The sets that a claim belongs to, found by its name: most claims outlive their set and have no owner.
 fn keys_of_claim(caches: &Caches, change: &Change) -> Vec<Key> {
     let Some(Object::PersistentVolumeClaim(claim)) = change.newest() else {
         return Vec::new();
@@ -79,7 +79,7 @@ fn keys_of_claim(caches: &Caches, change: &Change) -> Vec<Key> {
 
 /// The observed state.
 pub struct Observed<'a> {
-    /// Pods it manages, and those of the namespace that nobody manages.
+    /// Its own pods, and the namespace's orphans.
     pub pods: (Vec<Arc<Pod>>, Vec<Arc<Pod>>),
     /// The same of revisions.
     pub revisions: (Vec<Arc<ControllerRevision>>, Vec<Arc<ControllerRevision>>),
@@ -87,11 +87,11 @@ pub struct Observed<'a> {
     pub claims: Find<'a>,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// How the last attempt failed.
     pub failure: Option<&'a Failure>,
-    /// Whether the namespace is being deleted, so that nothing can be made in it.
+    /// Whether the namespace is terminating, so that creates would fail.
     pub namespace_terminating: bool,
 }
 
@@ -126,7 +126,7 @@ pub fn plan(now: Now, set: &StatefulSet, observed: Observed<'_>) -> Plan {
         return plan;
     }
     if object::is_deleting(&set.metadata) {
-        // Its pods go without it; how many are left is still said.
+        // The garbage collector deletes its pods; only update the status.
         if let Some(old) = set.status.as_ref()
             && let (Some(current), Some(newest)) = (&old.current_revision, &old.update_revision)
         {

@@ -1,4 +1,4 @@
-//! Which pods of a StatefulSet are made and deleted next, in the order of their numbers.
+//! Which pods of a StatefulSet to create and delete next, in ordinal order.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#deployment-and-scaling-guarantees>
 
 use super::identity::{self, revision};

@@ -1,4 +1,4 @@
-//! Status of a StatefulSet: its pods, how many can be relied on, and how far an update is.
+//! The status of a StatefulSet: replica counts and the progress of an update.
 
 use super::identity::revision;
 use super::order::Rules;

@@ -1,4 +1,4 @@
-//! Claim controller: finds a volume for every claim, or has one made, and says how far that is.
+//! Claim controller: binds each claim to a matching volume or has one provisioned.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#lifecycle-of-a-volume-and-claim>
 
 use super::matching::{find, misfit};
@@ -68,7 +68,7 @@ fn default_class(classes: Vec<Arc<StorageClass>>) -> Option<Arc<StorageClass>> {
     defaults.min_by_key(|class| (Reverse(object::created(&class.metadata)), object::name(&class.metadata).to_owned()))
 }
 
-/// Claims whose volume is to be on a node that has come or says something new of itself.
+/// Unbound claims whose selected node appeared or changed its annotations.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let annotations = |o: &Option<Object>| o.as_ref().map(|o| o.metadata().annotations.clone());
     if annotations(&change.before) == annotations(&change.after) {
@@ -88,7 +88,7 @@ pub struct Observed<'a> {
     pub default_class: Option<Arc<StorageClass>>,
     /// The node that its first pod goes to.
     pub node: Option<Arc<Node>>,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
@@ -151,7 +151,7 @@ fn new_event(
     EventDraft::new(COMPONENT, (&persistent_volume_claim::ROW, &claim.metadata), severity, reason, message)
 }
 
-/// Takes a volume that is there, or has one made.
+/// Binds an existing volume or requests a new one.
 fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan) {
     let class = observed.class.as_deref();
     let waits = class.and_then(|c| c.volume_binding_mode.as_deref()) == Some("WaitForFirstConsumer");
@@ -160,7 +160,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
         return tie(claim, &volume, plan);
     }
     if let Some(default) = &observed.default_class {
-        // When it was made there was none.
+        // There was no default class when the claim was created.
         let patch = json!({"spec": {"storageClassName": default.metadata.name}});
         return plan.act(Action::Patch { target: target(claim), subresource: "", patch });
     }
@@ -193,7 +193,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
     plan.events.push(new_event(claim, severity, reason, message));
 }
 
-/// Notes who is to make the volume: provisioners look for claims with their name.
+/// Sets the annotations by which an external provisioner finds its claims.
 fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     let keys = ["volume.beta.kubernetes.io/storage-provisioner", "volume.kubernetes.io/storage-provisioner"];
     if keys.iter().any(|key| annotation(&claim.metadata, key) != Some(provisioner)) {
@@ -230,7 +230,8 @@ fn provision(claim: &PersistentVolumeClaim, class: &StorageClass, observed: &Obs
         return;
     };
     let Some(mut action) = local_path::volume_for(claim, class, node) else {
-        plan.events.push(failed("the selected node has not said where its volumes go"));
+        plan.events
+            .push(failed("the selected node has no kubus.io/local-volumes annotation with its volume directory"));
         return;
     };
     match (clones::source_directory(claim, &observed.volumes, node), &mut action) {
@@ -256,7 +257,7 @@ fn target(claim: &PersistentVolumeClaim) -> Target {
     Target::exact(&persistent_volume_claim::ROW, &claim.metadata)
 }
 
-/// Lets volume and claim name each other, the volume first: who loses a race for it has not said anything yet.
+/// Binds both sides, the volume first, so that a claim that loses a race for it stays unchanged.
 fn tie(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
     let metadata = &claim.metadata;
     let kept = volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref());

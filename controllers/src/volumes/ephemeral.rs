@@ -1,4 +1,4 @@
-//! Claims of ephemeral volumes: each is made for one pod, from a template in its spec, and goes with it.
+//! Creates the claims of generic ephemeral volumes from a pod's templates. The pod owns them.
 //! <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#generic-ephemeral-volumes>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
@@ -10,7 +10,7 @@ use kubus_proto::kinds::{persistent_volume_claim, pod};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Who reports, as Kubernetes names it.
+/// The event source, as in Kubernetes.
 const COMPONENT: &str = "ephemeral_volume";
 
 /// Row of the controllers table. Its keys are pods.
@@ -62,7 +62,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         let claim = Key::new(key.namespace.as_str(), claim_name(&pod, volume));
         match o.caches.persistent_volume_claims.get(&claim) {
             Some(found) if object::is_controlled_by(&found.metadata, object::uid(&pod.metadata)) => {}
-            // It may hold somebody's data.
+            // It may hold another workload's data.
             Some(_) => {
                 let why = format!("PVC {claim} was not created for pod {key} (pod is not owner)");
                 plan.events.push(failed(&pod, volume, &why));

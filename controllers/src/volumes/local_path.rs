@@ -1,4 +1,4 @@
-//! The provisioner `kubus.io/local-path`: a volume is a folder on the node that its first pod goes to.
+//! The provisioner `kubus.io/local-path`: a volume is a directory on the node selected for its first pod.
 
 use super::PROVISIONED_BY;
 use crate::object;
@@ -9,10 +9,10 @@ use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
 use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, class_of_claim};
 use serde_json::json;
 
-/// Why no folder can be what a claim asks for. A volume made all the same would never be given to it.
+/// Why a directory cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
 pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
     if spec.volume_mode.as_deref() == Some("Block") {
-        return Some("volumes of this provisioner are folders, and volumeMode is Block");
+        return Some("volumeMode Block is not supported: volumes of this provisioner are directories");
     }
     if spec.volume_attributes_class_name.as_ref().is_some_and(|name| !name.is_empty()) {
         return Some("volumeAttributesClassName needs a CSI driver");
@@ -22,7 +22,7 @@ pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
     selects.then_some("claim.Spec.Selector is not supported")
 }
 
-/// The volume for a claim on `node`; `None` where the node has not said where volumes go.
+/// The volume for a claim on `node`; `None` if the node has not published its volume directory.
 pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Option<Action> {
     let folder = super::annotation(&node.metadata, LOCAL_DIRECTORY)?.trim_end_matches('/');
     let (metadata, spec) = (&claim.metadata, claim.spec.clone().unwrap_or_default());

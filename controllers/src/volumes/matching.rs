@@ -1,4 +1,4 @@
-//! Which volume suits a claim: the smallest that is all it asks for.
+//! Matches a claim with the smallest volume that satisfies it.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>
 
 use super::is_kept_for;
@@ -20,7 +20,7 @@ pub fn find(
     node: Option<&Node>,
     only_kept: bool,
 ) -> Option<Arc<PersistentVolume>> {
-    // Whoever has reserved a volume has chosen it: its class and labels do not matter any more.
+    // A `claimRef` overrides class and selector.
     let kept = volumes.iter().find(|v| is_kept_for(v, claim) && obstacle(v, claim).is_none());
     let is_free = |v: &&Arc<PersistentVolume>| {
         v.spec.as_ref().is_some_and(|s| s.claim_ref.is_none())

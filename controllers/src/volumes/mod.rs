@@ -1,6 +1,5 @@
-//! Claims and volumes: which belong together, what becomes of a volume without its claim, claims that pods bring along,
-//! and volumes on nodes' own disks.
-//! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
+//! The storage controllers: binding, reclaiming, protection, attachment, expansion, ephemeral claims and local
+//! provisioning. <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
 
 pub(crate) mod attachments;
 pub mod claims;
@@ -19,7 +18,7 @@ use crate::object;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-/// Who reports what becomes of claims and volumes.
+/// The event source.
 const COMPONENT: &str = "persistentvolume-controller";
 /// The node that a claim's first pod goes to, written by the scheduler.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -27,7 +26,7 @@ pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 /// On either: the other was chosen here and not by a user.
 const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
-/// On a volume: who made it.
+/// On a volume: its provisioner.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     metadata.annotations.as_ref()?.get(key).map(String::as_str)

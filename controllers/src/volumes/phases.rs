@@ -1,4 +1,4 @@
-//! Volume controller: the phase of every volume, and what becomes of one whose claim is gone.
+//! Volume controller: maintains each volume's phase and reclaims released volumes.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#reclaiming>
 
 use super::matching::reaches;
@@ -55,7 +55,7 @@ pub struct Observed<'a> {
     pub claim: Option<Arc<PersistentVolumeClaim>>,
     /// All nodes.
     pub nodes: Vec<Arc<Node>>,
-    /// Answers of the API.
+    /// Lookup results.
     pub live: &'a Live,
     /// Own writes the caches do not show yet.
     pub in_flight: &'a InFlight,
@@ -108,7 +108,7 @@ pub fn plan(now: Now, volume: &PersistentVolume, observed: &Observed<'_>) -> Pla
     plan
 }
 
-/// Whether the API says that the claim with this uid is no more; asks it where it has not answered.
+/// Whether the API confirms that the claim with this uid is deleted. Requests the lookup if needed.
 fn is_gone(kept: &ObjectReference, uid: &str, live: &Live, plan: &mut Plan) -> bool {
     let Key { namespace, name } = key_of(kept);
     let lookup = Lookup::Object { row: &persistent_volume_claim::ROW, namespace, name };
@@ -159,7 +159,7 @@ fn reclaim(now: Now, volume: &PersistentVolume, plan: &mut Plan) {
     }
 }
 
-/// The folder of a deleted volume is removed by its node. Where that is gone, so is the folder.
+/// Removes the finalizer of a local volume whose node is gone and cannot remove the directory.
 fn forget_lost_folder(volume: &PersistentVolume, nodes: &[Arc<Node>], plan: &mut Plan) {
     let all = volume.metadata.finalizers.clone().unwrap_or_default();
     if all.iter().any(|f| f == LOCAL_FINALIZER) && !nodes.iter().any(|node| reaches(volume, node)) {

@@ -1,16 +1,16 @@
-//! ImageLocality: nodes that have a pod's images already are better, the more so the larger these are.
+//! ImageLocality: prefers nodes that already have a pod's images, weighted by their size.
 
 use super::{CycleContext, MAX_SCORE, PLAIN, Plugin, Score, score_each};
 
 const MIB: i64 = 1024 * 1024;
-/// Images that are smaller together than this count nothing, in bytes.
+/// A total image size up to this scores zero, in bytes.
 const LEAST_BYTES: i64 = 23 * MIB;
 /// What one container's image counts at most, in bytes.
 const MOST_BYTES: i64 = 1_000 * MIB;
 
 pub(super) const PLUGIN: Plugin = Plugin { name: "ImageLocality", score: Some(Score { weight: 1, score }), ..PLAIN };
 
-/// An image that few nodes have counts less, so that pods do not all go to the one that has it.
+/// An image that few nodes have counts less, so that pods do not pile up on those nodes.
 fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
     let (snapshot, images) = (context.snapshot, &context.pod.rules.images);
     let all = snapshot.nodes().len() as i64;

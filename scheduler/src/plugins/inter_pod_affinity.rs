@@ -1,4 +1,4 @@
-//! InterPodAffinity: pods that want to be beside others, or away from them; what they ask of a pod that comes later too.
+//! InterPodAffinity: the pod's own affinity and anti-affinity terms, and the terms of existing pods that select it.
 
 use super::{CycleContext, CycleState, MAX_SCORE, Plugin, Rejection, Score};
 use crate::cluster_event::ClusterEvent;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 const NOT_BESIDE: &str = "node(s) didn't match pod affinity rules";
 const NOT_AWAY: &str = "node(s) didn't match pod anti-affinity rules";
 const NOT_WANTED: &str = "node(s) didn't satisfy existing pods anti-affinity rules";
-/// What a rule that a pod needed to run counts for one that it might like, as kube-scheduler has it by default.
+/// The score weight of an existing pod's required term: kube-scheduler's default `hardPodAffinityWeight`.
 const REQUIRED_WEIGHT: i64 = 1;
 
 pub(super) const PLUGIN: Plugin = Plugin {
@@ -24,7 +24,7 @@ pub(super) const PLUGIN: Plugin = Plugin {
     helps,
 };
 
-/// How many pods of one kind are in each place.
+/// The number of matching pods in each topology domain.
 #[derive(Debug)]
 struct DomainCounts {
     domains: Arc<Domains>,
@@ -44,31 +44,31 @@ impl DomainCounts {
         }
     }
 
-    /// `None` where the node is in no place.
+    /// `None` if the node lacks the topology label.
     fn at(&self, node: &NodeInfo) -> Option<i64> {
         self.counts.get(self.domains.of[node.position] as usize).copied()
     }
 
-    /// Counts `weight` for each pod of a crowd.
+    /// Adds `weight` for each pod of an equivalence class.
     fn add_class(&mut self, on: &[(u32, u32)], weight: i64) {
         on.iter().for_each(|(position, count)| self.add(*position as usize, weight * i64::from(*count)));
     }
 }
 
-/// The pods that a pod's rules choose, and those whose rules choose it.
+/// The pods that a pod's terms select, and the pods whose terms select it.
 #[derive(Debug, Default)]
 pub(super) struct Neighbours {
-    /// For each required term, pods that all of them choose.
+    /// For each required affinity term, the pods that match all of them.
     wanted: Vec<DomainCounts>,
-    /// The pod is what it wants to be beside: where there is none yet, it may be the first.
+    /// The pod matches its own terms, so it may be scheduled if no other pod matches.
     may_be_first: bool,
-    /// For each forbidden term, the pods it chooses.
+    /// For each anti-affinity term, the pods that it selects.
     unwanted: Vec<DomainCounts>,
-    /// Pods that do not want this one beside them, by the label that says where that is.
+    /// By topology key, the pods whose anti-affinity selects this pod.
     against: Vec<(Box<str>, DomainCounts)>,
 }
 
-/// Whether all required terms of `pod` choose `other`.
+/// Whether all required affinity terms of the pod select `other`.
 fn is_wanted(context: &CycleContext<'_>, other: &PodInfo) -> bool {
     let namespaces = &context.snapshot.object_cache().namespaces;
     context.pod.traits.affinity.required.iter().all(|term| term.matches(&other.traits, namespaces))
@@ -146,7 +146,7 @@ fn displace(state: &mut CycleState, context: &CycleContext<'_>, other: &PodInfo,
         }
     }
     for term in other.traits.affinity.forbidden.iter().filter(|term| term.matches(&context.pod.traits, namespaces)) {
-        // A pod that comes may be the first that minds.
+        // An added pod may be the first with matching anti-affinity.
         let neighbours = state.affinity.get_or_insert_default();
         counts_of(&mut neighbours.against, context.snapshot, &term.topology_key).add(node.position, change);
     }
@@ -180,7 +180,7 @@ fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> boo
     range > 0
 }
 
-/// Namespaces' labels are not at hand here: a rule that goes by them may be helped.
+/// Namespace labels are not available here, so a term with a namespace selector is assumed to match.
 fn may_choose(terms: &[PodTerm], pod: &PodInfo) -> bool {
     let nothing = crate::object_cache::Namespaces::default();
     terms.iter().any(|term| term.named_namespaces().is_none() || term.matches(&pod.traits, &nothing))
@@ -190,7 +190,7 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
     let rules = &pod.traits.affinity;
     match event {
         ClusterEvent::PodPlaced(other) => may_choose(&rules.required, other),
-        // With the last of those that it wants beside it gone, a pod that is one of them may be the first elsewhere.
+        // When the last matching pod is gone, a pod that matches its own terms may start in any domain.
         ClusterEvent::PodRemoved { pod: other, .. } => {
             may_choose(&rules.forbidden, other)
                 || may_choose(&rules.required, other)

@@ -1,4 +1,4 @@
-//! The table of plugins: what keeps a pod off a node, which node is better, and what may help a pod that fits nowhere.
+//! The plugin table: filters, scores and queueing hints.
 //! <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>
 
 mod image_locality;
@@ -26,10 +26,10 @@ pub use volume_binding::VolumeStep;
 #[doc(hidden)]
 pub use crate::compat::plugins::*;
 
-/// The best score of a node by one plugin, before its weight.
+/// The highest score of one plugin, before weighting.
 pub const MAX_SCORE: i64 = 100;
 
-/// A pod to be placed in a cluster, by a profile.
+/// The inputs of one scheduling cycle.
 #[derive(Clone, Copy, Debug)]
 pub struct CycleContext<'a> {
     /// The pod.
@@ -40,43 +40,43 @@ pub struct CycleContext<'a> {
     pub profile: &'a Profile,
 }
 
-/// One plugin. Filters run in the table's order and stop at the first that refuses, as kube-scheduler's do.
+/// One plugin. As in kube-scheduler, filters run in table order and stop at the first rejection.
 pub struct Plugin {
-    /// Kubernetes' name of it.
+    /// Its name in Kubernetes.
     pub name: &'static str,
-    /// Works out once a pod what the filter needs at every node, or refuses the pod altogether.
+    /// PreFilter: computes the filter's state once per cycle, or rejects all nodes.
     pub prepare: Option<Prepare>,
-    /// Refuses a node for a pod.
+    /// Filter: rejects unsuitable nodes.
     pub filter: Option<Filter>,
-    /// Corrects what was prepared for one pod more, or less, on a node.
+    /// AddPod and RemovePod: updates the state when a dry run changes a node's pods.
     pub displace: Option<Displace>,
-    /// Prefers nodes for a pod.
+    /// Score: ranks feasible nodes.
     pub score: Option<Score>,
-    /// Whether an event may help a pod that this plugin kept off a node.
+    /// The queueing hint: whether an event may help a pod that this plugin rejected.
     pub helps: fn(&PodInfo, &ClusterEvent<'_>) -> bool,
 }
 
-/// A plugin that does nothing yet.
+/// A plugin without extension points, for struct update syntax.
 const PLAIN: Plugin =
     Plugin { name: "", prepare: None, filter: None, displace: None, score: None, helps: |_, _| false };
 
-/// Fills in the plugin's part. An error refuses every node.
+/// Fills in the plugin's part of the state. An error rejects all nodes.
 pub type Prepare = fn(&CycleContext<'_>, &mut CycleState) -> Result<(), Rejection>;
 /// `Ok` where the pod may go to the node.
 pub type Filter = fn(&CycleState, &PodInfo, &NodeInfo) -> Result<(), Rejection>;
-/// `change` is how many pods like the other one come to the node.
+/// `change` is the number of pods like `other` added to the node; negative for removals.
 pub type Displace = fn(&mut CycleState, &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64);
 
 /// How a plugin scores.
 #[derive(Clone, Copy)]
 pub struct Score {
-    /// What its scores are multiplied by, unless the profile says otherwise.
+    /// The default weight, which a profile can override.
     pub weight: i64,
-    /// Gives each of the nodes (by position) 0 to [`MAX_SCORE`]; `false` where it cannot tell them apart.
+    /// Scores the nodes at these positions from 0 to [`MAX_SCORE`]. Returns `false` if it has no preference.
     pub score: fn(&CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool,
 }
 
-/// What plugins have worked out for one pod. A part is empty where the plugin lets every node pass.
+/// The state that plugins compute for one pod. A part is empty if its plugin accepts every node.
 #[derive(Debug, Default)]
 pub struct CycleState {
     affinity: Option<inter_pod_affinity::Neighbours>,
@@ -86,7 +86,7 @@ pub struct CycleState {
 }
 
 impl CycleState {
-    /// For one pod. An error refuses every node, by the plugin at that position.
+    /// Runs all PreFilter steps. An error holds the position of the plugin that rejected all nodes.
     pub fn new(context: &CycleContext<'_>) -> Result<Self, (usize, Rejection)> {
         let mut state = Self::default();
         for (position, plugin) in PLUGINS.iter().enumerate() {
@@ -97,7 +97,7 @@ impl CycleState {
         Ok(state)
     }
 
-    /// Asks every filter about a node.
+    /// Runs all filters on a node.
     pub fn filter(&self, context: &CycleContext<'_>, node: &NodeInfo) -> Result<(), (usize, Rejection)> {
         for (position, plugin) in PLUGINS.iter().enumerate() {
             if let Some(filter) = plugin.filter.filter(|_| context.profile.filters(position)) {
@@ -107,42 +107,42 @@ impl CycleState {
         Ok(())
     }
 
-    /// Takes in that `change` pods like `other` come to a node, for a what-if.
+    /// Adds `change` pods like `other` to a node, for a dry run.
     pub fn displace(&mut self, context: &CycleContext<'_>, other: &PodInfo, node: &NodeInfo, change: i64) {
         for displace in PLUGINS.iter().filter_map(|plugin| plugin.displace) {
             displace(self, context, other, node, change);
         }
     }
 
-    /// Whether pods on other nodes matter, so that a what-if has to be taken back.
+    /// Whether the state depends on other pods, so that a dry run must be undone.
     pub fn minds_others(&self) -> bool {
         self.affinity.is_some() || !self.spread.is_empty() || self.exclusive.is_some()
     }
 
-    /// What is to be done about the pod's volumes before it is bound to a node that fits.
+    /// The volume steps to run before binding the pod to a feasible node.
     pub fn volume_steps(&self, node: &NodeInfo) -> Vec<VolumeStep> {
         self.volumes.as_ref().map(|volumes| volumes.steps(node)).unwrap_or_default()
     }
 }
 
-/// Why a node was refused.
+/// Why a node was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// As kube-scheduler words it.
+    /// The reason, as worded by kube-scheduler.
     pub reason: Cow<'static, str>,
-    /// Further reasons. Mostly there are none, and thousands of nodes are refused for one pod.
+    /// Further reasons. The first is separate so that rejecting thousands of nodes rarely allocates.
     pub more: Vec<Cow<'static, str>>,
-    /// Whether fewer pods on the node could change it.
+    /// Whether preemption could resolve it.
     pub curable_by_preemption: bool,
 }
 
 impl Rejection {
-    /// Fewer pods on the node would not help.
+    /// A rejection that preemption cannot resolve.
     pub fn unresolvable(reason: impl Into<Cow<'static, str>>) -> Self {
         Self { reason: reason.into(), more: Vec::new(), curable_by_preemption: false }
     }
 
-    /// Fewer pods on the node might help.
+    /// A rejection that preemption might resolve.
     pub fn resolvable(reason: impl Into<Cow<'static, str>>) -> Self {
         Self { curable_by_preemption: true, ..Self::unresolvable(reason) }
     }
@@ -171,9 +171,9 @@ pub static PLUGINS: [Plugin; 12] = [
 
 /// Position in [`PLUGINS`] of the plugin that limits a pod to named nodes.
 pub const NODE_AFFINITY: usize = 3;
-/// The plugins whose answer about a node depends on more than the node and what the pod asks of it.
+/// The plugins whose result depends on more than the pod and the node.
 pub const CLUSTER_WIDE: PluginSet = PluginSet(1 << 6 | 1 << 7 | 1 << 8 | 1 << 9);
-/// The plugins that a new pod somewhere may help.
+/// The plugins whose rejections the binding of another pod may resolve.
 pub const AFFECTED_BY_BINDINGS: PluginSet = PluginSet(1 << 8 | 1 << 9);
 
 /// A set of plugins, by their positions in [`PLUGINS`].
@@ -189,7 +189,7 @@ impl PluginSet {
         self.0 |= 1 << position;
     }
 
-    /// Takes out the plugin at `position`.
+    /// Removes the plugin at `position`.
     pub fn remove(&mut self, position: usize) {
         self.0 &= !(1 << position);
     }
@@ -199,12 +199,12 @@ impl PluginSet {
         self.0 & (1 << position) != 0
     }
 
-    /// Whether both have a plugin.
+    /// Whether the sets intersect.
     pub fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -214,7 +214,7 @@ impl PluginSet {
         PLUGINS.iter().enumerate().filter(move |(position, _)| self.contains(*position)).map(|(_, plugin)| plugin)
     }
 
-    /// Whether `event` may help `pod`, which these plugins kept off every node. With no plugin to ask, it may.
+    /// Whether `event` may help `pod`, which these plugins rejected. An empty set returns `true`.
     pub fn helped_by(self, pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
         self.is_empty() || self.iter().any(|plugin| (plugin.helps)(pod, event))
     }
@@ -226,7 +226,7 @@ fn score_each(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64], s
     scores.iter_mut().zip(nodes).for_each(|(slot, position)| *slot = score(&all[*position]));
 }
 
-/// Stretches scores so that the largest is [`MAX_SCORE`].
+/// Normalizes scores so that the largest becomes [`MAX_SCORE`].
 fn more_is_better(scores: &mut [i64]) {
     let largest = scores.iter().copied().max().unwrap_or(0);
     if largest > 0 {
@@ -234,7 +234,7 @@ fn more_is_better(scores: &mut [i64]) {
     }
 }
 
-/// Stretches scores so that the largest is 0, and nothing at all is [`MAX_SCORE`].
+/// Normalizes and reverses scores: the largest becomes 0, and 0 becomes [`MAX_SCORE`].
 fn less_is_better(scores: &mut [i64]) {
     let largest = scores.iter().copied().max().unwrap_or(0);
     scores.iter_mut().for_each(|s| *s = if largest > 0 { MAX_SCORE - *s * MAX_SCORE / largest } else { MAX_SCORE });

@@ -1,7 +1,7 @@
-//! NodeName: a pod that names a node goes there and nowhere else.
+//! NodeName: restricts a pod to the node in `spec.nodeName`.
 //!
-//! A pod that names its node is bound already and passes the scheduler by, so this row refuses only where a pod is asked
-//! about that is not in the queue (a what-if, an admission check).
+//! Such a pod is already bound and never enters the queue, so this filter only matters for dry runs and admission
+//! checks.
 
 use super::{CycleState, PLAIN, Plugin, Rejection};
 use crate::node::NodeInfo;

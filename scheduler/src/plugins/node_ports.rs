@@ -1,4 +1,4 @@
-//! NodePorts: two pods do not take the same port of a node.
+//! NodePorts: rejects nodes on which a requested host port is in use.
 
 use super::{CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;

@@ -1,5 +1,4 @@
-//! NodeResourcesFit: requests fit into what is left of a node; nodes with more left over are better, or the fuller
-//! ones, as the profile has it.
+//! NodeResourcesFit: rejects nodes without enough free resources, and scores by LeastAllocated or MostAllocated.
 
 use super::{CycleContext, MAX_SCORE, PLAIN, Plugin, Rejection, Score, score_each};
 use crate::cluster_event::ClusterEvent;
@@ -54,7 +53,7 @@ fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> boo
     true
 }
 
-/// Mean share of CPU and memory that stays free, or with `packs` is taken, of [`MAX_SCORE`].
+/// The mean free share of CPU and memory, or with `packs` the used share, scaled to [`MAX_SCORE`].
 fn share(pod: &PodInfo, node: &NodeInfo, packs: bool) -> i64 {
     let (have, usage, demand) = (&node.spec.allocatable, &node.usage, &pod.demand);
     let (mut sum, mut resources) = (0, 0);
@@ -80,7 +79,7 @@ fn wants_what_grew(pod: &PodInfo, a: &Resources, b: &Resources) -> bool {
         || wanted.extended.iter().any(|(name, amount)| *amount > 0 && b.extended(name) > a.extended(name))
 }
 
-/// Whether `pod` would fit with the less important pods of a node evicted.
+/// Whether `pod` would fit after preempting the node's lower-priority pods.
 fn fits_with_evictions(pod: &PodInfo, node: &NodeInfo) -> bool {
     if pod.never_preempts || !node.usage.has_lower_priority(pod.priority) {
         return false;
@@ -100,7 +99,7 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
                 || wants_what_grew(pod, &before.allocatable, &after.spec.allocatable);
             grew && filter(pod, after).is_ok()
         }
-        // One that could not be evicted for it may have been all that was in the way of evicting the others.
+        // The removed pod could not be preempted, and may have been the only obstacle to preempting the others.
         ClusterEvent::PodRemoved { pod: removed, node } => node.is_some_and(|node| {
             filter(pod, node).is_ok() || removed.priority >= pod.priority && fits_with_evictions(pod, node)
         }),

@@ -1,4 +1,4 @@
-//! PodTopologySpread: pods spread evenly over zones, hosts, or any other places; those of one controller by themselves.
+//! PodTopologySpread: spreads pods over topology domains. Pods without constraints are spread per controller.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>
 
 use super::{CycleContext, CycleState, MAX_SCORE, Plugin, Rejection, Score};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const UNEVEN: &str = "node(s) didn't match pod topology spread constraints";
 const MISSING_LABEL: &str = "node(s) didn't match pod topology spread constraints (missing required label)";
-/// What pods with a controller and no rules of their own are spread over, and by how many pods places may differ.
+/// The topology keys and `maxSkew` of the default constraints, for pods that have a controller.
 /// <https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/#internal-default-constraints>
 const DEFAULTS: [(&str, i64); 2] = [(HOSTNAME, 3), (ZONE, 5)];
 
@@ -26,20 +26,20 @@ pub(super) const PLUGIN: Plugin = Plugin {
     helps,
 };
 
-/// How the pods that a strict rule is about are spread now.
+/// The current distribution for one `DoNotSchedule` constraint.
 #[derive(Debug)]
 pub(super) struct Spread {
     /// Position of the rule among the pod's.
     rule: usize,
     domains: Arc<Domains>,
-    /// Nodes whose pods count; empty where all do.
+    /// Which nodes are eligible; empty if all are.
     counted: Vec<bool>,
-    /// Pods by place; `None` where no node of the place counts.
+    /// Pods per domain; `None` if the domain has no eligible node.
     pods: Vec<Option<i64>>,
-    /// Pods in the emptiest place.
+    /// The global minimum of pods per domain.
     least: i64,
     max_skew: i64,
-    /// One where the pod itself will count.
+    /// 1 if the pod matches its own selector, otherwise 0.
     own: i64,
 }
 
@@ -50,7 +50,7 @@ impl Spread {
     }
 }
 
-/// Whether the pods of a node count by `rule`.
+/// Whether a node is eligible under the affinity and taint policies of `rule`.
 fn counts(context: &CycleContext<'_>, rule: &SpreadRule, node: &NodeInfo) -> bool {
     let rules = &context.pod.rules;
     let taints = || node.spec.taints.iter().filter(|taint| taint.effect.forbids());
@@ -58,7 +58,7 @@ fn counts(context: &CycleContext<'_>, rule: &SpreadRule, node: &NodeInfo) -> boo
         && (!rule.honours_taints || taints().all(|taint| tolerated(&rules.tolerations, taint)))
 }
 
-/// Which nodes count by `rule`, where not all do: they are in a place by every one of `all_domains`.
+/// Which nodes are eligible for `rule` and have the label of each of `all_domains`; empty if all are.
 fn counted(context: &CycleContext<'_>, rule: Option<&SpreadRule>, all_domains: &[Arc<Domains>]) -> Vec<bool> {
     let nodes = context.snapshot.nodes();
     let everywhere = all_domains.iter().all(|domains| !domains.of.contains(&NO_DOMAIN));
@@ -70,7 +70,7 @@ fn counted(context: &CycleContext<'_>, rule: Option<&SpreadRule>, all_domains: &
     nodes.iter().map(|node| placed(node) && choosy.is_none_or(|rule| counts(context, rule, node))).collect()
 }
 
-/// Adds the pods of every crowd that `matches` to their places.
+/// Adds the pods of every matching equivalence class to their domains.
 fn add_pods(
     context: &CycleContext<'_>,
     domains: &Domains,
@@ -138,7 +138,7 @@ fn displace(state: &mut CycleState, context: &CycleContext<'_>, other: &PodInfo,
     }
 }
 
-/// Fewer pods in a node's places are better. Where there are many places a pod more weighs more.
+/// Prefers nodes whose domains have fewer matching pods. A pod weighs more if there are more domains.
 fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> bool {
     let CycleContext { pod, snapshot, .. } = *context;
     let own: Vec<&SpreadRule> = pod.rules.spread.iter().filter(|rule| !rule.strict).collect();
@@ -152,7 +152,7 @@ fn score(context: &CycleContext<'_>, nodes: &[usize], scores: &mut [i64]) -> boo
         own.iter().map(|rule| (&*rule.topology_key, rule.max_skew, Some(*rule))).collect()
     };
     let all_domains: Vec<Arc<Domains>> = rules.iter().map(|(key, ..)| snapshot.domains(key)).collect();
-    // A pod's own rules leave out nodes that are not in all places; the default ones take them as they are.
+    // Explicit constraints skip nodes that lack a topology label; the default constraints do not.
     let needed = if by_default { &[][..] } else { &all_domains[..] };
     let left_out = |position: usize| needed.iter().any(|domains| domains.of[position] == NO_DOMAIN);
     let mut sums = vec![0f64; nodes.len()];
@@ -200,9 +200,9 @@ fn helps(pod: &PodInfo, event: &ClusterEvent<'_>) -> bool {
         strict.into_iter().any(|rule| rule.counts(&pod.traits.namespace, &other.traits))
     };
     match event {
-        // One more in the emptiest place lifts what the others may have.
+        // A pod added to the emptiest domain raises the limit of the others.
         ClusterEvent::PodPlaced(other) | ClusterEvent::PodRemoved { pod: other, .. } => about(other),
-        // Nodes with taints that it does not tolerate may no longer count.
+        // With `nodeTaintsPolicy: Honor`, taints change which nodes are eligible.
         ClusterEvent::NodeUpdated { before, after } if before.taints != after.spec.taints => {
             event.changes_topology() || pod.rules.spread.iter().any(|rule| rule.strict && rule.honours_taints)
         }

@@ -1,4 +1,4 @@
-//! Plugins asked alone, for their tests: a small cluster, and one pod.
+//! Test helpers that run one plugin for one pod in a small cluster.
 
 use super::{CycleContext, CycleState, Plugin};
 use crate::fixtures::{NodeFixture, PodFixture, node, pod};
@@ -18,7 +18,7 @@ pub(super) fn cluster(nodes: impl IntoIterator<Item = (NodeFixture, Vec<PodFixtu
     snapshot
 }
 
-/// What the plugin's filter says of each node: nothing, or its first reason.
+/// The filter's first reason for each node; empty if it passes.
 pub(super) fn refusals(plugin: &Plugin, snapshot: &Snapshot, pod: &PodFixture) -> Vec<String> {
     let (pod, profile) = (pod.clone().info(), Profile::default());
     let context = CycleContext { pod: &pod, snapshot, profile: &profile };
@@ -45,7 +45,7 @@ pub(super) fn scores(plugin: &Plugin, snapshot: &Snapshot, pod: &PodFixture) -> 
     }
 }
 
-/// Whether an attempt for `pod` beside what a node has gives the same when pods are displaced as when they never were.
+/// Asserts that removing `others` in a dry run filters like a cluster that never had them.
 pub(super) fn displaced_like_absent(plugin: &Plugin, wants: &PodFixture, others: &[PodFixture]) {
     let nodes = || ["n1", "n2", "n3"].map(|name| node(name).label("zone", if name == "n3" { "b" } else { "a" }));
     let with = |pods: Vec<PodFixture>| {

@@ -1,5 +1,5 @@
-//! VolumeBinding: pods go where their volumes can be reached; volumes that wait for a pod are made or chosen where it goes.
-//! <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>
+//! VolumeBinding: restricts a pod to nodes that can reach its volumes, and binds or provisions `WaitForFirstConsumer`
+//! claims. <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>
 
 use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection};
 use crate::cluster_event::ClusterEvent;
@@ -16,15 +16,15 @@ const NONE_TO_BIND: &str = "node(s) didn't find available persistent volumes to 
 pub(super) const PLUGIN: Plugin =
     Plugin { name: "VolumeBinding", prepare: Some(prepare), filter: Some(filter), helps, ..PLAIN };
 
-/// What a claim needs that waited for its pod's node.
+/// How a `WaitForFirstConsumer` claim gets its volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VolumeStep {
-    /// A volume is to be made for the node.
+    /// Provision a volume for the node.
     Make {
         /// The claim.
         claim: Arc<Claim>,
     },
-    /// A volume that is there is to be kept for the claim.
+    /// Reserve an existing volume for the claim.
     Keep {
         /// The volume.
         volume: Arc<Volume>,
@@ -38,9 +38,9 @@ pub enum VolumeStep {
 struct Waiting {
     claim: Arc<Claim>,
     class: Arc<Class>,
-    /// The node its volume is being made for.
+    /// The node for which its volume is being provisioned.
     settled: Option<Box<str>>,
-    /// Free volumes that suit it, the smallest first.
+    /// Available volumes that match it, smallest first.
     free: Vec<Arc<Volume>>,
 }
 
@@ -74,7 +74,7 @@ impl Volumes {
         Some(steps)
     }
 
-    /// What is to be done on a node that fits.
+    /// The steps for a feasible node.
     pub(super) fn steps(&self, node: &NodeInfo) -> Vec<VolumeStep> {
         self.choose(node).unwrap_or_default()
     }
@@ -98,7 +98,7 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
         if claim.terminating {
             return refuse("is being deleted");
         }
-        // Somebody else's data is not for a pod that asks for a volume of its own.
+        // An ephemeral volume must not expose the data of a claim that the pod does not own.
         if *ephemeral && claim.owner.as_deref() != Some(&*pod.uid) {
             let why = format!("PVC {key} was not created for pod {} (pod is not owner)", pod.full_name());
             return Err(Rejection::unresolvable(why));
@@ -110,7 +110,7 @@ fn prepare(context: &CycleContext<'_>, state: &mut CycleState) -> Result<(), Rej
             }
             continue;
         }
-        // Another volume that was kept for a claim with a volume of its choice would be taken from it again and again.
+        // A claim that names its volume would release any other volume reserved for it, endlessly.
         let class = object_cache.classes.get(&claim.class).filter(|class| class.waits_for_pod && !claim.is_promised);
         let Some(class) = class else { return Err(Rejection::unresolvable(UNBOUND)) };
         if let Some(source) = &claim.source {

@@ -1,4 +1,4 @@
-//! VolumeRestrictions: a claim that is for one pod (ReadWriteOncePod) is used by one at a time, wherever that is.
+//! VolumeRestrictions: allows only one pod in the cluster to use a `ReadWriteOncePod` claim.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>
 
 use super::{CycleContext, CycleState, PLAIN, Plugin, Rejection};
@@ -18,7 +18,7 @@ pub(super) const PLUGIN: Plugin = Plugin {
     ..PLAIN
 };
 
-/// Claims of a pod that are for one pod, and in use.
+/// A pod's `ReadWriteOncePod` claims, if any is in use.
 #[derive(Debug)]
 pub(super) struct Exclusive {
     /// Their keys, `namespace/name`.

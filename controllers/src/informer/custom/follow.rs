@@ -1,4 +1,4 @@
-//! The watches of custom kinds: one begins with each definition and ends after it. Where there are none, nothing runs.
+//! Starts a watch for each CRD and stops it after the CRD is deleted.
 
 use super::CustomResource;
 use crate::informer::Caches;
@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 
-/// How often a kind whose definition is gone is looked at while objects of it are left.
+/// The polling interval while a deleted CRD still has cached objects.
 const DRAIN_POLL: Duration = Duration::from_millis(500);
 
-/// What is to be done about a kind.
+/// What to do about one custom resource.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
-    /// Its watch is as it should be.
+    /// Its watch is up to date.
     Nothing,
-    /// A watch must begin, in place of another one where there is one.
+    /// Start a watch, replacing any existing one.
     Begin,
-    /// The last objects are waited for.
+    /// Wait for its last objects to be deleted.
     Wait,
-    /// Its watch ends, and it is forgotten.
+    /// Stop its watch and forget it.
     End,
 }
 
@@ -36,7 +36,7 @@ fn step(kind: &CustomResource, watched: Option<&'static KindRow>, now: Duration)
     }
 }
 
-/// Keeps a watch for each custom kind there is, until it is aborted.
+/// Maintains a watch for each custom resource until the task is aborted.
 pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Arc<L>) {
     let mut changes = caches.custom.changes();
     let mut watches = JoinSet::new();
@@ -50,19 +50,23 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
                 Step::Wait => is_draining |= running.contains_key(&name),
                 Step::End => {
                     if let Some((row, watch)) = running.remove(&name) {
-                        tracing::info!(kind = row.kind, group = row.group, "a custom kind is gone");
+                        tracing::info!(kind = row.kind, group = row.group, "stopped watching a custom resource");
                         watch.abort();
                     }
                     caches.custom.forget(&name);
                 }
                 Step::Begin => {
                     let row = kind.row;
-                    tracing::info!(kind = row.kind, api_version = row.api_version(), "following a custom kind");
+                    tracing::info!(
+                        kind = row.kind,
+                        api_version = row.api_version(),
+                        "started watching a custom resource"
+                    );
                     let (bus, caches, listener) = (bus.clone(), caches.clone(), listener.clone());
                     let former = running.remove(&name).map(|(_, watch)| watch).inspect(AbortHandle::abort);
                     let watch = watches.spawn(async move {
-                        // It may be in the middle of a listing: of two that fill one cache, each would take the other's
-                        // listing for its own, and what is missing there for gone.
+                        // The old watch may be in the middle of a list. Two lists into one cache would mix, and objects
+                        // missing from the mix would count as deleted.
                         while former.as_ref().is_some_and(|former| !former.is_finished()) {
                             tokio::task::yield_now().await;
                         }
@@ -74,7 +78,7 @@ pub async fn follow_all<L: Listener>(bus: Bus, caches: Arc<Caches>, listener: Ar
         }
         while watches.try_join_next().is_some() {}
         if is_draining {
-            // Whichever comes first; everything is looked at either way.
+            // A timeout and a change both lead to another pass.
             let _ = tokio::time::timeout(DRAIN_POLL, changes.changed()).await;
         } else if changes.changed().await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! Custom kinds as the cluster defines them now, read from their definitions, each with a cache of its objects' metadata.
+//! The custom resources that CRDs currently define, each with a cache of its objects' metadata.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/custom-resources/>
 
 pub mod follow;
@@ -16,38 +16,38 @@ use tokio::sync::watch;
 #[doc(hidden)]
 pub use crate::compat::custom::*;
 
-/// How long the first listing of a kind is waited for. One that cannot be listed, because its conversion webhook is down
-/// say, must not keep the objects of others from being deleted.
+/// How long to wait for a custom resource's first list. One that cannot be listed, for example because its conversion
+/// webhook is down, must not block garbage collection of the others.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the last objects of a kind whose definition is gone are still waited for.
+/// How long to wait for the deletion events of a deleted CRD's objects.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A custom kind.
+/// A custom resource.
 #[derive(Clone, Debug)]
 pub struct CustomResource {
     /// Its row, at a version that is served.
     pub row: &'static KindRow,
     /// Metadata of its objects.
     pub store: Arc<Store<DynamicObject>>,
-    /// Every version that is served; none once the definition is gone.
+    /// Its served versions; empty once the CRD is deleted.
     served: Vec<String>,
     /// When this was last changed, monotonic.
     since: Duration,
 }
 
 impl CustomResource {
-    /// Whether its definition is there.
+    /// Whether its CRD exists.
     pub fn is_defined(&self) -> bool {
         !self.served.is_empty()
     }
 
-    /// Whether nothing more will be heard of it.
+    /// Whether no more events are expected.
     pub fn is_over(&self, now: Duration) -> bool {
         !self.is_defined() && (self.store.is_empty() || now >= self.since + DRAIN_TIMEOUT)
     }
 }
 
-/// All custom kinds, by the names of their definitions.
+/// All custom resources by CRD name.
 #[derive(Debug)]
 pub struct CustomResources {
     kinds: RwLock<BTreeMap<String, CustomResource>>,
@@ -60,14 +60,14 @@ impl Default for CustomResources {
     }
 }
 
-/// What a definition says of its kind, as far as it is served.
+/// The names and served versions of an established CRD.
 #[derive(Debug, PartialEq, Eq)]
 struct Served {
     kind: Definition,
     versions: Vec<String>,
 }
 
-/// What is kept of a stored definition: all but its schemas, which are most of it.
+/// Strips a CRD of its schemas, which make up most of its size.
 pub fn without_schemas(definition: &Value) -> Value {
     let mut kept = json!({"spec": definition["spec"], "status": definition["status"]});
     for version in kept["spec"]["versions"].as_array_mut().into_iter().flatten() {
@@ -95,7 +95,7 @@ fn read(definition: &Value) -> Option<Served> {
     Some(Served { kind, versions: served().map(|version| text(&version["name"])).collect() })
 }
 
-/// The row of a kind with no more than its names, so that most changes of a definition make no new one.
+/// A row with only the resource's names, so that most CRD changes do not intern a new one.
 pub fn bare_row(definition: &Definition) -> Option<&'static KindRow> {
     let bare = Definition {
         group: definition.group.clone(),
@@ -107,7 +107,7 @@ pub fn bare_row(definition: &Definition) -> Option<&'static KindRow> {
         ..Definition::default()
     };
     let row = intern(&bare);
-    row.inspect_err(|error| tracing::error!(kind = definition.kind, %error, "a custom kind is not followed")).ok()
+    row.inspect_err(|error| tracing::error!(kind = definition.kind, %error, "cannot watch a custom resource")).ok()
 }
 
 fn served(object: Option<&Object>) -> Option<Served> {
@@ -117,7 +117,7 @@ fn served(object: Option<&Object>) -> Option<Served> {
     }
 }
 
-/// The group and the kind that a change of a definition has brought, or brought in another version.
+/// The group and kind that a CRD change made available or whose versions it changed.
 pub fn appeared(change: &Change) -> Option<(String, String)> {
     let after = served(change.after.as_ref())?;
     let is_news = served(change.before.as_ref()).is_none_or(|before| before != after);
@@ -125,8 +125,7 @@ pub fn appeared(change: &Change) -> Option<(String, String)> {
 }
 
 impl CustomResources {
-    /// Takes in a change of a definition at `now`, monotonic. Gives the former row and the new one where objects are seen
-    /// in another version from now on.
+    /// Applies a CRD change at the monotonic time `now`. Returns the old and new rows if the watched version changed.
     pub fn apply(&self, change: &Change, now: Duration) -> Option<(&'static KindRow, &'static KindRow)> {
         let name = change.newest()?.metadata().name.clone()?;
         let served = served(change.after.as_ref());
@@ -142,7 +141,7 @@ impl CustomResources {
             return None;
         }
         let former = known.map(|known| known.row).filter(|former| !std::ptr::eq(*former, row));
-        // A definition that comes back finds what was known of its objects; a listing says what has become of them.
+        // A recreated CRD reuses the old cache, and the next list reconciles it.
         let store = known.map(|known| known.store.clone()).unwrap_or_default();
         kinds.insert(name, CustomResource { row, store, served, since: now });
         drop(kinds);
@@ -150,7 +149,7 @@ impl CustomResources {
         former.map(|former| (former, row))
     }
 
-    /// Forgets a kind whose definition is gone, unless objects of it are left that can be reached no more.
+    /// Forgets a resource whose CRD is deleted, unless unreachable objects remain in its cache.
     pub fn forget(&self, name: &str) {
         let mut kinds = self.kinds.write().unwrap_or_else(PoisonError::into_inner);
         if kinds.get(name).is_some_and(|kind| !kind.is_defined() && kind.store.is_empty()) {
@@ -158,12 +157,12 @@ impl CustomResources {
         }
     }
 
-    /// Tells of every change of what is here.
+    /// Notifies of every change to the set of custom resources.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// All of them with the names of their definitions.
+    /// All custom resources with their CRD names.
     pub fn all(&self) -> Vec<(String, CustomResource)> {
         self.read().iter().map(|(name, kind)| (name.clone(), kind.clone())).collect()
     }
@@ -181,7 +180,7 @@ impl CustomResources {
         named.find(|known| known.served.iter().any(|served| served == version)).map(|known| known.row)
     }
 
-    /// Whether objects may exist that no cache shows because their kind was not listed yet.
+    /// Whether a custom resource's first list is pending, so that the caches may be missing objects.
     pub fn are_listing(&self, now: Duration) -> bool {
         let waits =
             |kind: &CustomResource| kind.is_defined() && !kind.store.is_ready() && now < kind.since + LIST_TIMEOUT;
