@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     fn files(directory: &Path) -> Vec<String> {
-        let files = std::fs::read_dir(directory).expect("folder").map(|file| file.expect("file").file_name());
+        let files = std::fs::read_dir(directory).expect("directory").map(|file| file.expect("file").file_name());
         let mut files: Vec<String> = files.map(|name| name.into_string().expect("text")).collect();
         files.sort();
         files
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn full_files_are_kept_up_to_a_number_and_an_age() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("directory");
         let path = directory.path().join("logs/audit.log");
         let day = Duration::from_secs(86_400);
         let limits = FileLimits { size_bytes: 10, backup_count: 2, age: 30 * day };
@@ -143,7 +143,7 @@ mod tests {
         for i in 0..5 {
             file.write(format!("line {i}\n").as_bytes()).expect("writes");
         }
-        let directory = path.parent().expect("folder");
+        let directory = path.parent().expect("directory");
         let names = files(directory);
         assert_eq!((names.len(), names[2].as_str()), (3, "audit.log"));
         assert_eq!(std::fs::read_to_string(&path).expect("reads"), "line 4\n");

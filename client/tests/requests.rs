@@ -147,7 +147,7 @@ async fn a_daemon_waits_for_its_bus() {
 struct Guarded {
     nats: Nats,
     credentials: Credentials,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 fn guarded() -> Guarded {
@@ -181,7 +181,7 @@ fn guarded() -> Guarded {
         seed: user.seed().unwrap(),
         token: String::new(),
     };
-    Guarded { nats, credentials, _folder: directory }
+    Guarded { nats, credentials, _directory: directory }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

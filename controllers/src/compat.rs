@@ -3,6 +3,7 @@
 
 use crate::api::ApiServer;
 use crate::expectations::Owner;
+use crate::node_lifecycle::heartbeats::{Heartbeats, Liveness};
 use crate::object::Key;
 use crate::plan::{Action, EventDraft, Severity};
 use futures::Stream;
@@ -35,6 +36,26 @@ pub mod daemon_set {
     pub mod sites {
         pub use crate::daemon_set::node_pods::{NodePods as Site, PodCriteria as Standard, gather};
     }
+}
+
+pub mod heartbeats {
+    pub use crate::node_lifecycle::heartbeats::Liveness as Sign;
+}
+
+pub mod load_balancer {
+    pub use crate::load_balancer::external_address as way_in;
+}
+
+pub mod pods {
+    pub use crate::pods::is_unchanged_for_owner as stands_as_before;
+}
+
+pub mod revisions {
+    pub use crate::revisions::RevisionOwner as Keeper;
+}
+
+pub mod zones {
+    pub use crate::node_lifecycle::zones::{EvictionRate as Pace, eviction_rate as pace};
 }
 
 pub mod recorder {
@@ -82,7 +103,29 @@ impl<A: ApiServer> crate::executor::Executor<A> {
     }
 }
 
-impl crate::node_lifecycle::heartbeats::Heartbeats {
+impl Liveness {
+    #[doc(hidden)]
+    pub fn patience(&self, grace: Duration) -> Duration {
+        self.timeout(grace)
+    }
+}
+
+impl Heartbeats {
+    #[doc(hidden)]
+    pub fn end(&self, node: &str) {
+        self.record_disconnect(node);
+    }
+
+    #[doc(hidden)]
+    pub fn sign(&self, node: &str, now: Duration) -> Liveness {
+        self.liveness(node, now)
+    }
+
+    #[doc(hidden)]
+    pub fn give_up(&self, zone: &str, rate: f64, now: Duration) -> Result<(), Duration> {
+        self.try_evict(zone, rate, now)
+    }
+
     #[doc(hidden)]
     pub fn hear(&self, heartbeat: Heartbeat, now: Duration) -> bool {
         self.record(heartbeat, now)

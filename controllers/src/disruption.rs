@@ -22,7 +22,7 @@ const COMPONENT: &str = "controllermanager";
 /// How long an evicted pod counts as gone although it is still there.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The retry interval when the expected pod count cannot be computed.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Row of the controllers table.
 pub static CONTROLLER: Controller = Controller {
@@ -42,16 +42,16 @@ pub static CONTROLLER: Controller = Controller {
 
 /// What of a pod matters to budgets.
 #[derive(PartialEq)]
-struct Standing<'a> {
+struct PodView<'a> {
     labels: Option<&'a BTreeMap<String, String>>,
     is_ready: bool,
     is_finished: bool,
     is_deleting: bool,
 }
 
-fn standing(object: &Object) -> Option<Standing<'_>> {
+fn pod_view(object: &Object) -> Option<PodView<'_>> {
     let Object::Pod(pod) = object else { return None };
-    Some(Standing {
+    Some(PodView {
         labels: pod.metadata.labels.as_ref(),
         is_ready: pods::is_ready(pod),
         is_finished: pods::is_finished(pod),
@@ -60,7 +60,7 @@ fn standing(object: &Object) -> Option<Standing<'_>> {
 }
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    if change.before.as_ref().and_then(standing) == change.after.as_ref().and_then(standing) {
+    if change.before.as_ref().and_then(pod_view) == change.after.as_ref().and_then(pod_view) {
         return Vec::new();
     }
     let Some(newest) = change.newest() else { return Vec::new() };
@@ -213,7 +213,7 @@ pub fn plan(now: Now, budget: &PodDisruptionBudget, pods: &[Arc<Pod>], wanted: &
         Err(error) => {
             let message = format!("Failed to calculate the number of expected pods: {error}");
             plan.events.push(new_event(Severity::Warning, "CalculateExpectedPodCountFailed", message));
-            plan.again_after(ASK_AGAIN);
+            plan.again_after(RETRY_INTERVAL);
             // Allow no eviction while its effect is unknown.
             status.disruptions_allowed = Some(0);
             set_condition(now, &mut status, false, "SyncFailed", &error);

@@ -3,7 +3,7 @@
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
-use crate::load_balancer::{address, given, way_in};
+use crate::load_balancer::{address, external_address, given};
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Target};
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -39,7 +39,7 @@ fn all(caches: &Caches) -> Vec<Key> {
 /// All Ingresses, if a node's address or role changed.
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
     let seen = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => (way_in(node), is_control_plane(node)),
+        Some(Object::Node(node)) => (external_address(node), is_control_plane(node)),
         _ => (None, false),
     };
     if seen(&change.before) == seen(&change.after) { Vec::new() } else { all(caches) }
@@ -51,11 +51,11 @@ fn is_control_plane(node: &Node) -> bool {
 
 /// The addresses of control plane hosts with a ready node. A host may have several nodes, and the labelled one may be
 /// down.
-fn ways_in(caches: &Caches) -> BTreeSet<Ipv4Addr> {
+fn control_plane_addresses(caches: &Caches) -> BTreeSet<Ipv4Addr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
         nodes.iter().filter(|node| is_control_plane(node)).filter_map(|node| address(node)).collect();
-    nodes.iter().filter_map(|node| way_in(node)).filter(|address| marked.contains(address)).collect()
+    nodes.iter().filter_map(|node| external_address(node)).filter(|address| marked.contains(address)).collect()
 }
 
 /// The addresses that an Ingress names.
@@ -76,13 +76,18 @@ pub fn first_served(caches: &Caches, ingress_ports: &[u16], ports: &BTreeSet<i32
 }
 
 /// A service that had the controller's port at the nodes' addresses before there was an Ingress.
-fn in_the_way(services: &[std::sync::Arc<Service>], ports: &[u16], ways_in: &BTreeSet<Ipv4Addr>) -> Option<Key> {
+fn in_the_way(
+    services: &[std::sync::Arc<Service>],
+    ports: &[u16],
+    control_plane_addresses: &BTreeSet<Ipv4Addr>,
+) -> Option<Key> {
     let has_port = |service: &Service| {
         let mut own = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         own.any(|own| ports.iter().any(|port| i32::from(*port) == own.port))
     };
-    let found =
-        services.iter().find(|service| has_port(service) && given(service).iter().any(|at| ways_in.contains(at)));
+    let found = services
+        .iter()
+        .find(|service| has_port(service) && given(service).iter().any(|at| control_plane_addresses.contains(at)));
     found.map(|service| Key::of(&service.metadata))
 }
 
@@ -102,8 +107,10 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
             annotation.to_string(),
         )
     }));
-    let (before, now) =
-        (named(&ingress), o.settings.ingress_address.map_or_else(|| ways_in(o.caches), |address| [address].into()));
+    let (before, now) = (
+        named(&ingress),
+        o.settings.ingress_address.map_or_else(|| control_plane_addresses(o.caches), |address| [address].into()),
+    );
     if o.settings.ingress_ports.is_empty() || before == now {
         return plan;
     }
@@ -115,8 +122,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     match in_the_way(&o.caches.services.all(), &o.settings.ingress_ports, &now).filter(|_| before.is_empty()) {
         Some(service) => {
             let about = (&ingress::ROW, &ingress.metadata);
-            let message =
-                format!("a port of the Ingress controller is taken by the service {service}; it goes on having it");
+            let message = format!("a port of the Ingress controller is taken by the service {service}, which keeps it");
             plan.act_with_event(action, EventDraft::new(COMPONENT, about, Severity::Warning, "PortTaken", message));
         }
         None => plan.act(action),

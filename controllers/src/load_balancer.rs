@@ -16,6 +16,9 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::compat::load_balancer::*;
+
 const COMPONENT: &str = "service-controller";
 /// The label that excludes a node from load balancing.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -24,10 +27,10 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers"
 const NODES_LIMIT: usize = 16;
 /// The IP mode of a pool address: any node that sees a packet for it handles it.
 /// <https://kubernetes.io/docs/concepts/services-networking/service/#load-balancer-ip-mode>
-const OF_ALL: &str = "VIP";
+const VIP_MODE: &str = "VIP";
 /// The IP mode of a node's address. Only that node may handle it, because its host uses other ports of the same
 /// address.
-const OF_ONE: &str = "Proxy";
+const PROXY_MODE: &str = "Proxy";
 
 /// Row of the controllers table. Its keys are services; one at a time, since what one takes the next cannot have.
 pub static CONTROLLER: Controller = Controller {
@@ -75,11 +78,11 @@ fn keys_of_service(caches: &Caches, change: &Change) -> Vec<Key> {
 }
 
 fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
-    let way_in = |object: &Option<Object>| match object {
-        Some(Object::Node(node)) => way_in(node),
+    let external_address = |object: &Option<Object>| match object {
+        Some(Object::Node(node)) => external_address(node),
         _ => None,
     };
-    if way_in(&change.before) == way_in(&change.after) { Vec::new() } else { all_balanced(caches) }
+    if external_address(&change.before) == external_address(&change.after) { Vec::new() } else { all_balanced(caches) }
 }
 
 /// With `externalTrafficPolicy: Local`, a Service's addresses follow its endpoints.
@@ -102,7 +105,7 @@ fn is_local(service: &Service) -> bool {
 }
 
 /// The address at which a node accepts external traffic; `None` if it is not ready, excluded or being deleted.
-pub fn way_in(node: &Node) -> Option<Ipv4Addr> {
+pub fn external_address(node: &Node) -> Option<Ipv4Addr> {
     let is_excluded = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED));
     if !is_ready(node) || is_excluded || object::is_deleting(&node.metadata) {
         return None;
@@ -119,11 +122,11 @@ pub fn address(node: &Node) -> Option<Ipv4Addr> {
 
 /// The addresses in a Service's load balancer status.
 pub fn given(service: &Service) -> Vec<Ipv4Addr> {
-    ways_in(service).filter_map(|way| way.ip.as_ref()?.parse().ok()).collect()
+    ingress_points(service).filter_map(|point| point.ip.as_ref()?.parse().ok()).collect()
 }
 
 /// The entries of a Service's load balancer status.
-fn ways_in(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
+fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
     let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten())
 }
@@ -131,7 +134,7 @@ fn ways_in(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(service) = o.caches.services.get(key).filter(|_| o.in_flight.is_empty()) else { return Plan::nothing() };
     if !is_balanced(&service) {
-        return if is_anothers(&service) { Plan::nothing() } else { write(&service, Vec::new(), OF_ONE) };
+        return if is_anothers(&service) { Plan::nothing() } else { write(&service, Vec::new(), PROXY_MODE) };
     }
     if let Some(pool) = Some(&o.settings.load_balancer_pool).filter(|pool| !pool.is_empty()) {
         let lookup = Lookup::list(&service::ROW);
@@ -141,7 +144,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         let services = list["items"].as_array().into_iter().flatten();
         let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
         return match from_pool(&service, &services, pool) {
-            Ok(address) => write(&service, vec![address], OF_ALL),
+            Ok(address) => write(&service, vec![address], VIP_MODE),
             Err(why) => refuse(&service, &why),
         };
     }
@@ -156,7 +159,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return refuse(&service, &format!("its ports at the nodes' addresses are taken by the Ingress {ingress}"));
     }
     let hosts = is_local(&service).then(|| hosts(o.caches, key));
-    write(&service, of_nodes(&o.caches.nodes.all(), hosts.as_ref()), OF_ONE)
+    write(&service, of_nodes(&o.caches.nodes.all(), hosts.as_ref()), PROXY_MODE)
 }
 
 fn tcp_ports(service: &Service) -> BTreeSet<i32> {
@@ -178,7 +181,7 @@ fn hosts(caches: &Caches, key: &Key) -> BTreeSet<String> {
 /// Addresses of the nodes, of those with such names where these are given.
 fn of_nodes(nodes: &[Arc<Node>], hosts: Option<&BTreeSet<String>>) -> Vec<Ipv4Addr> {
     let chosen = nodes.iter().filter(|node| hosts.is_none_or(|hosts| hosts.contains(object::name(&node.metadata))));
-    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| way_in(node)).collect();
+    let addresses: BTreeSet<Ipv4Addr> = chosen.filter_map(|node| external_address(node)).collect();
     addresses.into_iter().take(NODES_LIMIT).collect()
 }
 
@@ -214,7 +217,7 @@ fn from_pool(service: &Service, all: &[Service], pool: &[Ipv4Net]) -> Result<Ipv
 }
 
 fn refuse(service: &Service, why: &str) -> Plan {
-    let mut plan = write(service, Vec::new(), OF_ONE);
+    let mut plan = write(service, Vec::new(), PROXY_MODE);
     let message = format!("Error syncing load balancer: failed to ensure load balancer: {why}");
     let about = (&service::ROW, &service.metadata);
     plan.events.push(EventDraft::new(COMPONENT, about, Severity::Warning, "SyncLoadBalancerFailed", message));
@@ -225,7 +228,8 @@ fn refuse(service: &Service, why: &str) -> Plan {
 fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
     let mut plan = Plan::nothing();
     let before = given(service);
-    if before == addresses && ways_in(service).all(|way| way.ip_mode.as_deref().unwrap_or(OF_ALL) == mode) {
+    if before == addresses && ingress_points(service).all(|point| point.ip_mode.as_deref().unwrap_or(VIP_MODE) == mode)
+    {
         return plan;
     }
     let ingress: Vec<_> = addresses.iter().map(|address| json!({"ip": address, "ipMode": mode})).collect();

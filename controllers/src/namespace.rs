@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The entry of spec.finalizers that this controller takes away.
 const FINALIZER: &str = "kubernetes";
 /// How often remaining content is counted again.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Row of the controllers table.
 pub static CONTROLLER: Controller = Controller {
@@ -80,7 +80,7 @@ pub fn plan(now: Now, namespace: &Namespace, failure: Option<&Failure>, live: &L
         let target = Target::exact(&namespace::ROW, &namespace.metadata);
         plan.act(Action::Patch { target, subresource: "status", patch });
     }
-    plan.again_after(LOOK_AGAIN);
+    plan.again_after(RECHECK_INTERVAL);
     plan
 }
 

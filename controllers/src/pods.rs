@@ -8,6 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::pods::*;
+
 /// status.phase, empty before there is one.
 pub fn phase(pod: &Pod) -> &str {
     pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
@@ -59,7 +62,7 @@ pub fn available_in(pod: &Pod, min_ready_seconds: i32, now: Timestamp) -> Option
 /// What of a pod matters to the set that it is one of. Its node, its restarts and its age decide only which pod goes where
 /// there are too many, and are read when that is decided.
 #[derive(PartialEq)]
-struct Standing<'a> {
+struct PodView<'a> {
     uid: &'a str,
     labels: Option<&'a BTreeMap<String, String>>,
     owners: Option<&'a [OwnerReference]>,
@@ -69,7 +72,7 @@ struct Standing<'a> {
     ready_since: Option<Timestamp>,
 }
 
-impl<'a> Standing<'a> {
+impl<'a> PodView<'a> {
     fn of(pod: &'a Pod) -> Self {
         Self {
             uid: object::uid(&pod.metadata),
@@ -85,10 +88,10 @@ impl<'a> Standing<'a> {
 
 /// Whether a pod change is irrelevant to its owner. `is_same` compares any further fields of the old and new pod that
 /// the owner reads.
-pub fn stands_as_before(change: &Change, is_same: impl FnOnce(&Pod, &Pod) -> bool) -> bool {
+pub fn is_unchanged_for_owner(change: &Change, is_same: impl FnOnce(&Pod, &Pod) -> bool) -> bool {
     match (&change.before, &change.after) {
         (Some(Object::Pod(before)), Some(Object::Pod(after))) => {
-            Standing::of(before) == Standing::of(after) && is_same(before, after)
+            PodView::of(before) == PodView::of(after) && is_same(before, after)
         }
         _ => false,
     }

@@ -13,13 +13,16 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::revisions::*;
+
 /// Label that tells the pods of one template from those of another.
 pub const HASH_LABEL: &str = "controller-revision-hash";
 /// How soon a revision whose name is taken by itself is looked for in the cache again.
 const CATCH_UP: Duration = Duration::from_millis(200);
 
 /// The workload that owns the revisions.
-pub struct Keeper<'a> {
+pub struct RevisionOwner<'a> {
     /// Its kind.
     pub row: &'static KindRow,
     /// Its metadata.
@@ -57,18 +60,18 @@ pub fn sorted(mut revisions: Vec<Arc<ControllerRevision>>) -> Vec<Arc<Controller
 
 /// The newest revision, if it has the current template. Otherwise plans to create or renumber one and returns `None`.
 pub fn present(
-    keeper: &Keeper<'_>,
+    owner: &RevisionOwner<'_>,
     sorted: &[Arc<ControllerRevision>],
     failure: Option<&Failure>,
     live: &Live,
     plan: &mut Plan,
 ) -> Option<Arc<ControllerRevision>> {
-    let data = data_of(keeper.template);
+    let data = data_of(owner.template);
     let same = |r: &&Arc<ControllerRevision>| r.data.as_ref().is_some_and(|d| same_data(&d.0, &data));
     let newest = sorted.last().map_or(0, |r| r.revision);
     let Some(found) = sorted.iter().rev().find(same) else {
-        if !resolve_taken_name(keeper, &data, failure, live, plan) {
-            create(keeper, data, newest.saturating_add(1), plan);
+        if !resolve_taken_name(owner, &data, failure, live, plan) {
+            create(owner, data, newest.saturating_add(1), plan);
         }
         return None;
     };
@@ -82,17 +85,17 @@ pub fn present(
     Some(found.clone())
 }
 
-fn create(keeper: &Keeper<'_>, data: Value, revision: i64, plan: &mut Plan) {
-    let hash = template_hash(keeper.template, keeper.collisions);
-    let name = format!("{}-{hash}", object::name(keeper.metadata));
-    let namespace = object::namespace(keeper.metadata).to_owned();
-    let mut labels = keeper.template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();
-    labels.insert(keeper.hash_label.to_owned(), hash);
+fn create(owner: &RevisionOwner<'_>, data: Value, revision: i64, plan: &mut Plan) {
+    let hash = template_hash(owner.template, owner.collisions);
+    let name = format!("{}-{hash}", object::name(owner.metadata));
+    let namespace = object::namespace(owner.metadata).to_owned();
+    let mut labels = owner.template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();
+    labels.insert(owner.hash_label.to_owned(), hash);
     let object = json!({
         "apiVersion": "apps/v1", "kind": "ControllerRevision",
         "metadata": {
-            "name": name, "namespace": namespace, "labels": labels, "annotations": keeper.metadata.annotations,
-            "ownerReferences": [object::controller_reference(keeper.row, keeper.metadata)],
+            "name": name, "namespace": namespace, "labels": labels, "annotations": owner.metadata.annotations,
+            "ownerReferences": [object::controller_reference(owner.row, owner.metadata)],
         },
         "data": data, "revision": revision,
     });
@@ -102,28 +105,27 @@ fn create(keeper: &Keeper<'_>, data: Value, revision: i64, plan: &mut Plan) {
 /// The last attempt found the name taken: by this very revision (the cache lags), or by that of another template with
 /// the same hash, which the next collision count tells apart. True where that is dealt with.
 fn resolve_taken_name(
-    keeper: &Keeper<'_>,
+    owner: &RevisionOwner<'_>,
     data: &Value,
     failure: Option<&Failure>,
     live: &Live,
     plan: &mut Plan,
 ) -> bool {
-    let taken = |f: &&Failure| {
-        f.verb == FailedVerb::Create && f.reason == Some(Reason::AlreadyExists) && is_revision(keeper, f)
-    };
+    let taken =
+        |f: &&Failure| f.verb == FailedVerb::Create && f.reason == Some(Reason::AlreadyExists) && is_revision(owner, f);
     let Some(failure) = failure.filter(taken) else {
         return false;
     };
-    let namespace = object::namespace(keeper.metadata).to_owned();
+    let namespace = object::namespace(owner.metadata).to_owned();
     let lookup = Lookup::Object { row: &controller_revision::ROW, namespace, name: failure.name.clone() };
     match live.get(&lookup) {
         None => plan.lookups.push(lookup),
-        Some(Found::Object(found)) if same_data(&found["data"], data) && belongs(keeper, found) => {
+        Some(Found::Object(found)) if same_data(&found["data"], data) && belongs(owner, found) => {
             plan.again_after(CATCH_UP)
         }
         Some(Found::Object(_)) => {
-            let patch = json!({"status": {"collisionCount": keeper.collisions.saturating_add(1)}});
-            let target = Target::exact(keeper.row, keeper.metadata);
+            let patch = json!({"status": {"collisionCount": owner.collisions.saturating_add(1)}});
+            let target = Target::exact(owner.row, owner.metadata);
             plan.act(Action::Patch { target, subresource: "status", patch });
         }
         Some(Found::Missing | Found::Content { .. } | Found::Kinds(_) | Found::Refused(_)) => return false,
@@ -131,14 +133,14 @@ fn resolve_taken_name(
     true
 }
 
-fn is_revision(keeper: &Keeper<'_>, failure: &Failure) -> bool {
-    let hash = template_hash(keeper.template, keeper.collisions);
-    failure.name == format!("{}-{hash}", object::name(keeper.metadata))
+fn is_revision(owner: &RevisionOwner<'_>, failure: &Failure) -> bool {
+    let hash = template_hash(owner.template, owner.collisions);
+    failure.name == format!("{}-{hash}", object::name(owner.metadata))
 }
 
-fn belongs(keeper: &Keeper<'_>, found: &Value) -> bool {
+fn belongs(owner: &RevisionOwner<'_>, found: &Value) -> bool {
     let owners = found["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-    owners.into_iter().any(|o| o["uid"] == object::uid(keeper.metadata) && o["controller"] == true)
+    owners.into_iter().any(|o| o["uid"] == object::uid(owner.metadata) && o["controller"] == true)
 }
 
 /// Deletes the oldest revisions beyond `limit` that no pod is of any more.

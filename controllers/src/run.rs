@@ -184,7 +184,7 @@ impl<A: ApiServer> Runtime<A> {
     /// Records the disconnects of node agents until the stream ends.
     pub async fn receive_disconnects(self: Arc<Self>, mut disconnects: impl Stream<Item = String> + Unpin) {
         while let Some(node) = disconnects.next().await {
-            self.heartbeats.end(&node);
+            self.heartbeats.record_disconnect(&node);
             self.enqueue_node(&node);
         }
     }

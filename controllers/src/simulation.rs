@@ -414,7 +414,7 @@ impl Simulation {
 
     /// Lets the caches of one kind see one more change. False where they have seen all.
     pub fn deliver(&mut self, row: &'static KindRow) -> bool {
-        // Some kinds that nobody can follow have the plural of one that everybody does.
+        // Some unwatchable kinds share their plural with a watched one.
         if !is_followed(row) {
             return false;
         }

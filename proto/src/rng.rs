@@ -71,6 +71,7 @@ pub type HashSet<K> = std::collections::HashSet<K, SeededState>;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::now;
 
     #[test]
     fn a_simulation_is_the_same_each_time_and_only_its_own_thread_has_it() {

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_file_learns_of_new_servers_and_stays_private() {
-        let directory = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("directory");
         let file = directory.path().join("node.json");
         let credentials = Credentials {
             identity: "node:a".to_owned(),

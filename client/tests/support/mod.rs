@@ -8,7 +8,7 @@ use kubus_testbed::NatsServer;
 use std::time::{Duration, Instant};
 
 /// How long anything here may take before a test gives up.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A NATS server that hands out bus connections.
 pub struct Nats(NatsServer);
@@ -57,21 +57,21 @@ impl Nats {
 pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
-        assert!(begun.elapsed() < PATIENCE, "never: {what}");
+        assert!(begun.elapsed() < TIMEOUT, "never: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Gives up on what hangs.
 pub async fn soon<F: Future>(what: &str, future: F) -> F::Output {
-    match tokio::time::timeout(PATIENCE, future).await {
+    match tokio::time::timeout(TIMEOUT, future).await {
         Ok(output) => output,
         Err(_) => panic!("hangs: {what}"),
     }
 }
 
 /// Returns when the server has taken everything that was said on this connection before, subscriptions above all:
-/// it answers that nobody listens here.
+/// it responds that the subject has no subscriber.
 pub async fn settled(nats: &async_nats::Client) {
     nats.request("nobody.listens.here", "".into()).await.unwrap_err();
 }

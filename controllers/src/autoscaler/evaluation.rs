@@ -32,7 +32,7 @@ pub struct Evaluation<'a> {
 
 /// The result of an evaluation.
 #[derive(Default)]
-pub struct Wish {
+pub struct Evaluated {
     /// The replica count and the metric that proposed it; `None` if it cannot be computed.
     pub replicas: Option<(i32, String)>,
     /// One status entry per metric, because clients match them by position.
@@ -45,13 +45,14 @@ pub struct Wish {
 
 impl Evaluation<'_> {
     /// Evaluates every metric; `None` while lookups are pending.
-    pub fn wish(&self, plan: &mut Plan) -> Option<Wish> {
-        let mut wish = Wish::default();
+    pub fn evaluate(&self, plan: &mut Plan) -> Option<Evaluated> {
+        let mut evaluated = Evaluated::default();
         let selector = match Selector::parse(self.selector) {
             Ok(selector) if !selector.is_empty() => selector,
             _ => {
-                wish.failure = Some(("InvalidSelector", "the HPA target's scale is missing a selector".to_owned()));
-                return Some(wish);
+                evaluated.failure =
+                    Some(("InvalidSelector", "the HPA target's scale is missing a selector".to_owned()));
+                return Some(evaluated);
             }
         };
         let namespace = object::namespace(&self.autoscaler.metadata);
@@ -73,28 +74,28 @@ impl Evaluation<'_> {
                 Err(message) => (String::new(), "InvalidMetricSourceType", Err(message)),
                 Ok(source) => {
                     let found = self.world.live.get(&source.lookup);
-                    (source.name, source.failure, self.ask(metric, found, &pods))
+                    (source.name, source.failure, self.evaluate_metric(metric, found, &pods))
                 }
             };
             match result {
                 Ok((proposal, status)) => {
-                    wish.metrics.push(status);
-                    if wish.replicas.as_ref().is_none_or(|(most, _)| proposal.replicas > *most) {
-                        wish.replicas = Some((proposal.replicas, name));
+                    evaluated.metrics.push(status);
+                    if evaluated.replicas.as_ref().is_none_or(|(most, _)| proposal.replicas > *most) {
+                        evaluated.replicas = Some((proposal.replicas, name));
                     }
                 }
                 Err(message) => {
-                    wish.invalid += 1;
-                    wish.metrics.push(MetricStatus::default());
-                    wish.failure.get_or_insert((failure, message));
+                    evaluated.invalid += 1;
+                    evaluated.metrics.push(MetricStatus::default());
+                    evaluated.failure.get_or_insert((failure, message));
                 }
             }
         }
         // A missing metric might need more replicas, so do not scale down.
-        if wish.invalid > 0 && wish.replicas.as_ref().is_some_and(|(replicas, _)| *replicas < self.current) {
-            wish.replicas = None;
+        if evaluated.invalid > 0 && evaluated.replicas.as_ref().is_some_and(|(replicas, _)| *replicas < self.current) {
+            evaluated.replicas = None;
         }
-        Some(wish)
+        Some(evaluated)
     }
 
     fn tolerance(&self) -> Tolerance {
@@ -109,37 +110,37 @@ impl Evaluation<'_> {
         }
     }
 
-    fn ask(
+    fn evaluate_metric(
         &self,
         metric: &MetricSpec,
         found: Option<&Found>,
         pods: &[Arc<Pod>],
     ) -> Result<(Proposal, MetricStatus), String> {
-        let answer = match found {
-            Some(Found::Object(answer)) => Ok(answer),
+        let response = match found {
+            Some(Found::Object(response)) => Ok(response),
             Some(Found::Refused(message)) => Err(message.clone()),
             _ => Err("the metrics API returned no result".to_owned()),
         };
         let (kind, field, mut status, proposal) = if let Some(source) = &metric.resource {
-            let proposal = self.resource(answer, &source.name, None, &source.target, pods)?;
+            let proposal = self.resource(response, &source.name, None, &source.target, pods)?;
             ("Resource", "resource", json!({"name": source.name}), proposal)
         } else if let Some(source) = &metric.container_resource {
-            let proposal = self.resource(answer, &source.name, Some(&source.container), &source.target, pods)?;
+            let proposal = self.resource(response, &source.name, Some(&source.container), &source.target, pods)?;
             let status = json!({"name": source.name, "container": source.container});
             ("ContainerResource", "containerResource", status, proposal)
         } else if let Some(source) = &metric.pods {
             let why = |message| format!("unable to get metric {}: {message}", source.metric.name);
-            let samples = samples::of_pods(answer.map_err(why)?);
+            let samples = samples::of_pods(response.map_err(why)?);
             let goal = Goal::Average(milli(source.target.average_value.as_ref()));
             let rules = (false, self.tolerance());
             let proposal = proposal::per_pod(self.now, self.current, pods, samples, goal, rules)?;
             ("Pods", "pods", json!({"metric": source.metric}), proposal)
         } else if let Some(source) = &metric.object {
-            let proposal = self.shared(answer, &source.metric.name, &source.target, pods)?;
+            let proposal = self.shared(response, &source.metric.name, &source.target, pods)?;
             let status = json!({"metric": source.metric, "describedObject": source.described_object});
             ("Object", "object", status, proposal)
         } else if let Some(source) = &metric.external {
-            let proposal = self.shared(answer, &source.metric.name, &source.target, pods)?;
+            let proposal = self.shared(response, &source.metric.name, &source.target, pods)?;
             ("External", "external", json!({"metric": source.metric}), proposal)
         } else {
             return Err(format!("unknown metric source type {:?}", metric.type_));
@@ -149,7 +150,7 @@ impl Evaluation<'_> {
         if let Some(percent) = proposal.percent {
             status["current"]["averageUtilization"] = json!(percent);
         }
-        if let Some(value) = answer_value(answer_of(found), metric) {
+        if let Some(value) = current_value(response_of(found), metric) {
             status["current"] = json!({"value": value});
         }
         let status = json!({"type": kind, field: status});
@@ -158,7 +159,7 @@ impl Evaluation<'_> {
 
     fn resource(
         &self,
-        answer: Result<&Value, String>,
+        response: Result<&Value, String>,
         name: &str,
         container: Option<&str>,
         target: &MetricTarget,
@@ -167,7 +168,7 @@ impl Evaluation<'_> {
         let what = if target.average_utilization.is_some() { "utilization" } else { "resource metric value" };
         let why = |message: String| format!("failed to get {name} {what}: {message}");
         let unknown = |message| why(format!("unable to get metrics for resource {name}: {message}"));
-        let samples = samples::of_resource(answer.map_err(unknown)?, name, container);
+        let samples = samples::of_resource(response.map_err(unknown)?, name, container);
         if samples.is_empty() {
             return Err(unknown("no metrics returned from resource metrics API".to_owned()));
         }
@@ -185,13 +186,13 @@ impl Evaluation<'_> {
 
     fn shared(
         &self,
-        answer: Result<&Value, String>,
+        response: Result<&Value, String>,
         name: &str,
         target: &MetricTarget,
         pods: &[Arc<Pod>],
     ) -> Result<Proposal, String> {
         let why = |message: String| format!("unable to get metric {name}: {message}");
-        let value = samples::total(answer.map_err(why)?);
+        let value = samples::total(response.map_err(why)?);
         let value = value.ok_or_else(|| why("no metrics returned from the metrics API".to_owned()))?;
         let ready = pods.iter().filter(|pod| pods::is_ready(pod)).count();
         let (goal, count) = match &target.average_value {
@@ -202,18 +203,18 @@ impl Evaluation<'_> {
     }
 }
 
-fn answer_of(found: Option<&Found>) -> Option<&Value> {
+fn response_of(found: Option<&Found>) -> Option<&Value> {
     match found {
-        Some(Found::Object(answer)) => Some(answer),
+        Some(Found::Object(response)) => Some(response),
         _ => None,
     }
 }
 
 /// The current value of a metric whose target type is `Value`.
-fn answer_value(answer: Option<&Value>, metric: &MetricSpec) -> Option<String> {
+fn current_value(response: Option<&Value>, metric: &MetricSpec) -> Option<String> {
     let targets = [metric.object.as_ref().map(|o| &o.target), metric.external.as_ref().map(|e| &e.target)];
     targets.into_iter().flatten().find(|target| target.value.is_some())?;
-    samples::total(answer?).map(|milli| Quantity::from_milli(milli).to_string())
+    samples::total(response?).map(|milli| Quantity::from_milli(milli).to_string())
 }
 
 fn milli(quantity: Option<&resource::Quantity>) -> i64 {

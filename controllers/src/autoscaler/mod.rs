@@ -179,25 +179,25 @@ pub fn plan_for(
             return plan;
         }
         let evaluation = Evaluation { now: now.wall, autoscaler, current, running, selector, world };
-        match evaluation.wish(&mut plan) {
+        match evaluation.evaluate(&mut plan) {
             None => return plan,
-            Some(wish) => {
-                writer.status.current_metrics = Some(wish.metrics).filter(|metrics| !metrics.is_empty());
-                if let Some((reason, message)) = wish.failure {
+            Some(evaluated) => {
+                writer.status.current_metrics = Some(evaluated.metrics).filter(|metrics| !metrics.is_empty());
+                if let Some((reason, message)) = evaluated.failure {
                     writer.warn(reason, &message, &mut plan);
                     // Scale anyway if the other metrics suffice.
-                    if wish.replicas.is_none() {
+                    if evaluated.replicas.is_none() {
                         let why = format!("the HPA was unable to compute the replica count: {message}");
                         writer.condition("ScalingActive", false, reason, &why);
                         let all = autoscaler.spec.metrics.as_ref().map_or(0, Vec::len);
-                        let why = match wish.invalid {
+                        let why = match evaluated.invalid {
                             0 => message,
                             bad => format!("invalid metrics ({bad} invalid out of {all}), first error is: {message}"),
                         };
                         writer.warn("FailedComputeMetricsReplicas", &why, &mut plan);
                     }
                 }
-                let Some((asked, metric)) = wish.replicas else {
+                let Some((asked, metric)) = evaluated.replicas else {
                     writer.write(&mut plan);
                     return plan;
                 };

@@ -31,7 +31,7 @@ pub fn of(
         format!("{name} {suffix}{}{part}", if is_part { " utilization" } else { "" })
     };
     let custom = |place: &str, metric: &MetricIdentifier, mut query: Vec<(&'static str, String)>| {
-        if let Some(selector) = words(metric) {
+        if let Some(selector) = selector_text(metric) {
             query.push(("metricLabelSelector", selector));
         }
         served(format!("/apis/custom.metrics.k8s.io/v1beta1/namespaces/{namespace}/{place}/{}", metric.name), query)
@@ -64,7 +64,7 @@ pub fn of(
         "External" => {
             let source = metric.external.as_ref().ok_or_else(missing)?;
             let path = format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{}", source.metric.name);
-            let query = words(&source.metric).map(|selector| ("labelSelector", selector)).into_iter().collect();
+            let query = selector_text(&source.metric).map(|selector| ("labelSelector", selector)).into_iter().collect();
             let name = format!("external metric {}", source.metric.name);
             Source { lookup: served(path, query), name, failure: "FailedGetExternalMetric" }
         }
@@ -72,6 +72,6 @@ pub fn of(
     })
 }
 
-fn words(metric: &MetricIdentifier) -> Option<String> {
+fn selector_text(metric: &MetricIdentifier) -> Option<String> {
     Selector::from_label_selector(metric.selector.as_ref()?).ok().map(|selector| selector.to_string())
 }

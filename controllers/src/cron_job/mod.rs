@@ -23,7 +23,7 @@ use std::time::Duration;
 
 const COMPONENT: &str = "cronjob-controller";
 /// The annotation with a Job's scheduled time.
-const MOMENT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+const SCHEDULED_TIME: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// More missed schedules than this cause a warning.
 const MISSED_LIMIT: usize = 100;
 /// Added to the requeue delay, so that clock inaccuracy does not wake the controller early.
@@ -88,15 +88,15 @@ fn started(job: &Job) -> Timestamp {
 }
 
 /// A Job's scheduled time; `None` if this controller did not create it.
-fn moment(job: &Job) -> Option<Timestamp> {
-    job.metadata.annotations.as_ref()?.get(MOMENT)?.parse().ok()
+fn scheduled_time(job: &Job) -> Option<Timestamp> {
+    job.metadata.annotations.as_ref()?.get(SCHEDULED_TIME)?.parse().ok()
 }
 
 /// The status for these Jobs; `None` while an uncached active Job is being looked up.
 fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -> Option<CronJobStatus> {
     let mut status = cron_job.status.clone().unwrap_or_default();
     let mut active = status.active.take().unwrap_or_default();
-    let mut said = Vec::new();
+    let mut events = Vec::new();
     for job in jobs {
         let (name, uid) = (object::name(&job.metadata), object::uid(&job.metadata));
         let known = active.iter().position(|reference| reference.uid.as_deref() == Some(uid));
@@ -104,12 +104,12 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
             (Some(place), Some(condition)) => {
                 active.remove(place);
                 let message = format!("Saw completed job: {name}, condition: {}", condition.type_);
-                said.push(new_event(cron_job, Severity::Normal, "SawCompletedJob", message));
+                events.push(new_event(cron_job, Severity::Normal, "SawCompletedJob", message));
             }
-            (None, None) if moment(job).is_some() => active.push(reference(job)),
+            (None, None) if scheduled_time(job).is_some() => active.push(reference(job)),
             (None, None) => {
                 let message = format!("Saw a job that the controller did not create or forgot: {name}");
-                said.push(new_event(cron_job, Severity::Warning, "UnexpectedJob", message));
+                events.push(new_event(cron_job, Severity::Warning, "UnexpectedJob", message));
             }
             _ => {}
         }
@@ -117,8 +117,8 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
         if succeeded.as_ref().map(|t| t.0) > status.last_successful_time.as_ref().map(|t| t.0) {
             status.last_successful_time = succeeded;
         }
-        if moment(job) > status.last_schedule_time.as_ref().map(|t| t.0) {
-            status.last_schedule_time = moment(job).map(object::time);
+        if scheduled_time(job) > status.last_schedule_time.as_ref().map(|t| t.0) {
+            status.last_schedule_time = scheduled_time(job).map(object::time);
         }
     }
     let is_cached = |r: &ObjectReference| jobs.iter().any(|job| r.uid.as_deref() == Some(object::uid(&job.metadata)));
@@ -131,7 +131,7 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
             None => plan.lookups.push(lookup),
             Some(Found::Missing) if !replaces => {
                 let message = format!("Active job went missing: {}", missing.name.as_deref().unwrap_or_default());
-                said.push(new_event(cron_job, Severity::Normal, "MissingJob", message));
+                events.push(new_event(cron_job, Severity::Normal, "MissingJob", message));
             }
             Some(_) => {}
         }
@@ -143,7 +143,7 @@ fn status(cron_job: &CronJob, jobs: &[Arc<Job>], live: &Live, plan: &mut Plan) -
         let (namespace, name) = (r.namespace.clone().unwrap_or_default(), r.name.clone().unwrap_or_default());
         is_cached(r) || !matches!(live.get(&Lookup::Object { row: &job::ROW, namespace, name }), Some(Found::Missing))
     });
-    plan.events = said;
+    plan.events = events;
     status.active = Some(active).filter(|active| !active.is_empty());
     Some(status)
 }
@@ -249,7 +249,7 @@ fn create(cron_job: &CronJob, spec: &CronJobSpec, at: Timestamp) -> Step {
     let name = format!("{}-{}", object::name(&cron_job.metadata), at.as_second() / 60);
     let template = spec.job_template.metadata.clone().unwrap_or_default();
     let mut annotations = template.annotations.unwrap_or_default();
-    annotations.insert(MOMENT.to_owned(), local(at, spec.time_zone.as_deref()));
+    annotations.insert(SCHEDULED_TIME.to_owned(), local(at, spec.time_zone.as_deref()));
     let mut object = json!({
         "apiVersion": job::ROW.api_version(), "kind": job::ROW.kind,
         "metadata": {

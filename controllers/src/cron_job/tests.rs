@@ -25,7 +25,7 @@ fn job_at(moment: &str, end: &str) -> Arc<Job> {
     let completed = (end == "Complete").then(|| at(moment));
     Arc::new(
         serde_json::from_value(json!({
-            "metadata": {"namespace": "ns", "name": name, "uid": moment, "annotations": {MOMENT: at(moment)}},
+            "metadata": {"namespace": "ns", "name": name, "uid": moment, "annotations": {SCHEDULED_TIME: at(moment)}},
             "status": {"startTime": at(moment), "conditions": conditions, "completionTime": completed},
         }))
         .expect("job"),

@@ -14,7 +14,7 @@ use crate::ownership::claim;
 use crate::plan::{Action, EventDraft, Failure, Live, Now, Plan, Severity, Target};
 use crate::pod_steps::PodOwner;
 use crate::pods;
-use crate::revisions::{self, HASH_LABEL, Keeper};
+use crate::revisions::{self, HASH_LABEL, RevisionOwner};
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
 use kubus_proto::kinds::{controller_revision, daemon_set, node, pod};
@@ -54,7 +54,7 @@ pub static CONTROLLER: Controller = Controller {
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     // The spec holds the pod's target node.
-    if pods::stands_as_before(change, |before, after| before.spec == after.spec) {
+    if pods::is_unchanged_for_owner(change, |before, after| before.spec == after.spec) {
         return Vec::new();
     }
     let mut keys = controller_key(&daemon_set::ROW, change);
@@ -170,7 +170,7 @@ pub fn plan(now: Now, set: &DaemonSet, observed: Observed<'_>) -> Plan {
         return plan;
     };
     let collisions = set.status.as_ref().and_then(|s| s.collision_count).unwrap_or(0);
-    let keeper = Keeper {
+    let revision_owner = RevisionOwner {
         row: owner.row,
         metadata: owner.metadata,
         template: &spec.template,
@@ -180,7 +180,8 @@ pub fn plan(now: Now, set: &DaemonSet, observed: Observed<'_>) -> Plan {
     if observed.namespace_terminating {
         return plan;
     }
-    let Some(present) = revisions::present(&keeper, &revisions, observed.failure, observed.live, &mut plan) else {
+    let Some(present) = revisions::present(&revision_owner, &revisions, observed.failure, observed.live, &mut plan)
+    else {
         return plan;
     };
     let hash = hash_of(&present);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// What of a pod matters to services. As long as it stays the same nothing has to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct PodView {
     labels: Option<BTreeMap<String, String>>,
     addresses: Vec<String>,
     node: Option<String>,
@@ -18,7 +18,7 @@ pub struct Standing {
     is_finished: bool,
 }
 
-impl Standing {
+impl PodView {
     /// Reads a pod.
     pub fn of(pod: &Pod) -> Self {
         Self {

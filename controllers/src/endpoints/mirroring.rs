@@ -13,7 +13,7 @@ use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::{endpoint_slice, endpoints, service};
 
 /// The `managed-by` label value of this controller's slices.
-const KEEPER: &str = "endpointslicemirroring-controller.k8s.io";
+const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 /// Label of Endpoints that are not to be mirrored.
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Annotation of Endpoints that are only a lock of an election.
@@ -43,7 +43,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return plan;
     }
     let existing = o.caches.endpoint_slices.select(&Index::Owner(object::uid(&endpoints.metadata).to_owned()));
-    let existing: Vec<_> = existing.into_iter().filter(|slice| packing::is_kept_by(slice, KEEPER)).collect();
+    let existing: Vec<_> = existing.into_iter().filter(|slice| packing::is_managed_by(slice, MANAGER)).collect();
     let has_service = o.caches.services.get(key).is_some_and(|service| selector(&service).is_none());
     if !has_service || !is_mirrored(&endpoints) {
         for slice in &existing {
@@ -54,7 +54,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     }
     let mut labels = endpoints.metadata.labels.clone().unwrap_or_default();
     labels.insert(SERVICE_LABEL.to_owned(), key.name.clone());
-    labels.insert(MANAGED_BY.to_owned(), KEEPER.to_owned());
+    labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     let owner = Owner { row: &endpoints::ROW, metadata: &endpoints.metadata, labels, limit: LIMIT };
     packing::write(&owner, groups(&endpoints), &existing, o.seed, &mut plan);
     plan

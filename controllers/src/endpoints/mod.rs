@@ -9,7 +9,7 @@ pub mod slices;
 
 use crate::informer::{Caches, Change, Index, Object};
 use crate::object::{self, Key};
-use backends::Standing;
+use backends::PodView;
 use k8s_openapi::api::core::v1::Service;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +36,8 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
         _ => None,
     };
     let states = [pod(&change.before), pod(&change.after)];
-    let standings = states.each_ref().map(|pod| pod.as_ref().map(|pod| Standing::of(pod)));
-    if standings[0] == standings[1] {
+    let views = states.each_ref().map(|pod| pod.as_ref().map(|pod| PodView::of(pod)));
+    if views[0] == views[1] {
         return Vec::new();
     }
     let Some(newest) = change.newest() else { return Vec::new() };

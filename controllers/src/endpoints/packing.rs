@@ -143,6 +143,6 @@ fn new_slice(owner: &Owner<'_>, family: &str, ports: &[EndpointPort], endpoints:
 }
 
 /// Whether a slice is managed by the controller of that name.
-pub fn is_kept_by(slice: &EndpointSlice, keeper: &str) -> bool {
-    slice.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == keeper)
+pub fn is_managed_by(slice: &EndpointSlice, manager: &str) -> bool {
+    slice.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == manager)
 }

@@ -15,7 +15,7 @@ use kubus_proto::kinds::{endpoint_slice, node, pod, service};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The `managed-by` label value of this controller's slices.
-const KEEPER: &str = "endpointslice-controller.k8s.io";
+const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// Most endpoints of a slice.
 const LIMIT: usize = 100;
 /// Label of a node: its zone.
@@ -75,7 +75,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return plan;
     }
     let existing = o.caches.endpoint_slices.select(&Index::Owner(object::uid(&service.metadata).to_owned()));
-    let existing: Vec<_> = existing.into_iter().filter(|slice| packing::is_kept_by(slice, KEEPER)).collect();
+    let existing: Vec<_> = existing.into_iter().filter(|slice| packing::is_managed_by(slice, MANAGER)).collect();
     let owner = Owner { row: &service::ROW, metadata: &service.metadata, labels: labels(&service), limit: LIMIT };
     packing::write(&owner, groups(o.caches, &service), &existing, o.seed, &mut plan);
     plan
@@ -86,7 +86,7 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     let mut labels = service.metadata.labels.clone().unwrap_or_default();
     labels.remove(HEADLESS);
     labels.insert(SERVICE_LABEL.to_owned(), object::name(&service.metadata).to_owned());
-    labels.insert(MANAGED_BY.to_owned(), KEEPER.to_owned());
+    labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     if is_headless(service) {
         labels.insert(HEADLESS.to_owned(), String::new());
     }

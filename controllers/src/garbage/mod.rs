@@ -19,7 +19,7 @@ pub const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer of an object whose dependents are orphaned before it is deleted.
 pub const ORPHAN: &str = "orphan";
 /// How soon a foreground deletion looks at its dependents again even if none of them changes.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How soon an object is looked at again whose dependents may not all be known yet.
 const LISTING: Duration = Duration::from_millis(200);
 /// The event source, as in Kubernetes.
@@ -261,7 +261,7 @@ fn delete_dependents_first(item: &Item, dependents: &[Arc<Item>], plan: &mut Pla
         return;
     }
     // Each dependent is judged by its own key, because it may have another owner that lives on.
-    plan.again_after(LOOK_AGAIN);
+    plan.again_after(RECHECK_INTERVAL);
 }
 
 fn remove_finalizer(item: &Item, name: &str, plan: &mut Plan) {

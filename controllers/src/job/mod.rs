@@ -46,7 +46,7 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    if pods::stands_as_before(change, is_same) {
+    if pods::is_unchanged_for_owner(change, is_same) {
         return Vec::new();
     }
     let mut keys = controller_key(&job::ROW, change);

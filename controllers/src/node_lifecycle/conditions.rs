@@ -1,13 +1,13 @@
 //! Derives a node's conditions from its heartbeats.
 
-use super::heartbeats::Sign;
+use super::heartbeats::Liveness;
 use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::NodeCondition;
 use std::time::Duration;
 
 const SILENT: &str = "Kubelet stopped posting node status.";
-const NEVER_SPOKE: &str = "Kubelet never posted node status.";
+const NEVER_POSTED: &str = "Kubelet never posted node status.";
 
 /// A node's health according to its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,9 +26,9 @@ pub enum Health {
 
 impl Health {
     /// The health of a node with the grace period `grace`.
-    pub fn of(sign: &Sign, grace: Duration) -> Self {
+    pub fn of(sign: &Liveness, grace: Duration) -> Self {
         match &sign.last {
-            _ if sign.silence >= sign.patience(grace) => Health::Silent,
+            _ if sign.silence >= sign.timeout(grace) => Health::Silent,
             None => Health::Awaited,
             Some(last) if last.leaving => Health::Leaving,
             Some(last) if last.ready => Health::Ready,
@@ -76,7 +76,7 @@ pub fn wanted(health: &Health, old: &[NodeCondition], now: Timestamp) -> Vec<Nod
         Health::Silent => {
             let (reason, message) = match ready {
                 Some(_) => ("NodeStatusUnknown", SILENT),
-                None => ("NodeStatusNeverUpdated", NEVER_SPOKE),
+                None => ("NodeStatusNeverUpdated", NEVER_POSTED),
             };
             if ready != Some("Unknown") {
                 set(&mut conditions, now, "Ready", "Unknown", reason, message);

@@ -7,10 +7,13 @@ use kubus_proto::rng::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use crate::compat::heartbeats::*;
+
 /// The grace period after an agent disconnects. It is long enough for a restart or a reconnect to another NATS server.
-const ENDED_GRACE: Duration = Duration::from_millis(2_500);
+const DISCONNECT_GRACE: Duration = Duration::from_millis(2_500);
 /// The minimum of that grace period after a leader change, because this replica may have missed the agent's return.
-const ENDED_AFRESH: Duration = Duration::from_millis(1_500);
+const DISCONNECT_GRACE_ON_TAKEOVER: Duration = Duration::from_millis(1_500);
 /// How long a census is cached. In a mass failure, every failed node needs one.
 const CENSUS_LIFE: Duration = Duration::from_millis(250);
 /// The minimum eviction rate in nodes per second, which avoids dividing by zero.
@@ -18,7 +21,7 @@ const SLOWEST: f64 = 1e-6;
 
 /// The heartbeat state of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sign {
+pub struct Liveness {
     /// The time since its last heartbeat, at most since this replica became the leader, or slightly more after a
     /// disconnect.
     pub silence: Duration,
@@ -28,11 +31,11 @@ pub struct Sign {
     pub ended: bool,
 }
 
-impl Sign {
+impl Liveness {
     /// The node's effective grace period. An unannounced disconnect shortens `grace`.
-    pub fn patience(&self, grace: Duration) -> Duration {
-        let said_so = self.last.as_ref().is_some_and(|last| last.leaving);
-        if self.ended && !said_so { grace.min(ENDED_GRACE) } else { grace }
+    pub fn timeout(&self, grace: Duration) -> Duration {
+        let is_leaving = self.last.as_ref().is_some_and(|last| last.leaving);
+        if self.ended && !is_leaving { grace.min(DISCONNECT_GRACE) } else { grace }
     }
 }
 
@@ -48,13 +51,13 @@ pub struct Heartbeats {
 struct Inner {
     /// When this replica became the leader.
     since: Duration,
-    heard: HashMap<String, (Duration, Heartbeat)>,
+    latest: HashMap<String, (Duration, Heartbeat)>,
     /// Nodes whose agents disconnected after their last heartbeat.
     ended: HashSet<String>,
     /// When each node without a heartbeat was first queried.
     awaited: HashMap<String, Duration>,
     /// The time of the last node eviction, by zone.
-    given_up: HashMap<String, Duration>,
+    last_eviction: HashMap<String, Duration>,
     /// The last census and its time.
     census: Option<(Duration, Arc<Census>)>,
 }
@@ -69,7 +72,7 @@ impl Heartbeats {
     /// ends a gap. Out-of-order heartbeats are ignored.
     pub fn record(&self, heartbeat: Heartbeat, now: Duration) -> bool {
         let mut inner = self.lock();
-        let news = match inner.heard.get(&heartbeat.node) {
+        let changed = match inner.latest.get(&heartbeat.node) {
             Some((_, last)) if last.boot_id == heartbeat.boot_id && last.sequence >= heartbeat.sequence => {
                 return false;
             }
@@ -81,13 +84,13 @@ impl Heartbeats {
             None => true,
         };
         inner.awaited.remove(&heartbeat.node);
-        let news = inner.ended.remove(&heartbeat.node) || news;
-        inner.heard.insert(heartbeat.node.clone(), (now, heartbeat));
-        news
+        let changed = inner.ended.remove(&heartbeat.node) || changed;
+        inner.latest.insert(heartbeat.node.clone(), (now, heartbeat));
+        changed
     }
 
     /// Records that the agent of `node` disconnected.
-    pub fn end(&self, node: &str) {
+    pub fn record_disconnect(&self, node: &str) {
         self.lock().ended.insert(node.to_owned());
     }
 
@@ -95,28 +98,32 @@ impl Heartbeats {
     pub fn begin(&self, now: Duration) {
         let mut inner = self.lock();
         inner.since = now;
-        inner.given_up.clear();
+        inner.last_eviction.clear();
         inner.census = None;
     }
 
     /// The state of `node`. Without any heartbeat, its grace period starts at the first call.
-    pub fn sign(&self, node: &str, now: Duration) -> Sign {
+    pub fn liveness(&self, node: &str, now: Duration) -> Liveness {
         let mut inner = self.lock();
-        let heard = inner.heard.get(node).cloned();
-        let at = match &heard {
+        let latest = inner.latest.get(node).cloned();
+        let at = match &latest {
             Some((at, _)) => *at,
             None => *inner.awaited.entry(node.to_owned()).or_insert(now),
         };
         let ended = inner.ended.contains(node);
         // Missed heartbeats may be this replica's fault, but a disconnect is not.
-        let since = if ended { inner.since.saturating_sub(ENDED_GRACE - ENDED_AFRESH) } else { inner.since };
-        Sign { silence: now.saturating_sub(at.max(since)), last: heard.map(|(_, heartbeat)| heartbeat), ended }
+        let since = if ended {
+            inner.since.saturating_sub(DISCONNECT_GRACE - DISCONNECT_GRACE_ON_TAKEOVER)
+        } else {
+            inner.since
+        };
+        Liveness { silence: now.saturating_sub(at.max(since)), last: latest.map(|(_, heartbeat)| heartbeat), ended }
     }
 
     /// Forgets a node that was deleted.
     pub fn forget(&self, node: &str) {
         let mut inner = self.lock();
-        inner.heard.remove(node);
+        inner.latest.remove(node);
         inner.ended.remove(node);
         inner.awaited.remove(node);
     }
@@ -134,13 +141,13 @@ impl Heartbeats {
     }
 
     /// Takes an eviction slot for `zone` at `rate` nodes per second, or returns how long to wait.
-    pub fn give_up(&self, zone: &str, rate: f64, now: Duration) -> Result<(), Duration> {
+    pub fn try_evict(&self, zone: &str, rate: f64, now: Duration) -> Result<(), Duration> {
         let mut inner = self.lock();
         let pause = Duration::from_secs_f64(1.0 / rate.max(SLOWEST));
-        match inner.given_up.get(zone) {
+        match inner.last_eviction.get(zone) {
             Some(last) if now < *last + pause => Err(*last + pause - now),
             _ => {
-                inner.given_up.insert(zone.to_owned(), now);
+                inner.last_eviction.insert(zone.to_owned(), now);
                 Ok(())
             }
         }
@@ -165,18 +172,18 @@ mod tests {
         let at = Duration::from_secs;
         let heartbeats = Heartbeats::new(at(10));
         heartbeats.begin(at(100));
-        assert_eq!(heartbeats.sign("n1", at(103)).silence, at(0), "a node is new when it is first asked about");
-        assert_eq!(heartbeats.sign("n1", at(106)).silence, at(3));
+        assert_eq!(heartbeats.liveness("n1", at(103)).silence, at(0), "a node is new when it is first asked about");
+        assert_eq!(heartbeats.liveness("n1", at(106)).silence, at(3));
         assert!(heartbeats.record(beat(0, false), at(107)), "the first word is news");
         assert!(!heartbeats.record(beat(1, false), at(108)));
         assert!(heartbeats.record(beat(3, true), at(109)), "it is leaving");
         assert!(!heartbeats.record(beat(2, false), at(109)), "overtaken");
-        assert!(heartbeats.sign("n1", at(110)).last.expect("heard").leaving);
+        assert!(heartbeats.liveness("n1", at(110)).last.expect("heard").leaving);
         assert!(heartbeats.record(beat(4, true), at(120)), "a word after a long silence");
         heartbeats.begin(at(125));
-        assert_eq!(heartbeats.sign("n1", at(126)).silence, at(1), "a new leader gives a full grace period");
+        assert_eq!(heartbeats.liveness("n1", at(126)).silence, at(1), "a new leader gives a full grace period");
         heartbeats.forget("n1");
-        assert_eq!(heartbeats.sign("n1", at(126)).last, None);
+        assert_eq!(heartbeats.liveness("n1", at(126)).last, None);
     }
 
     #[test]
@@ -194,21 +201,25 @@ mod tests {
         let at = Duration::from_secs;
         let heartbeats = Heartbeats::new(at(10));
         heartbeats.record(beat(0, false), at(1));
-        heartbeats.end("n1");
-        assert_eq!(heartbeats.sign("n1", at(2)).patience(at(10)), ENDED_GRACE);
+        heartbeats.record_disconnect("n1");
+        assert_eq!(heartbeats.liveness("n1", at(2)).timeout(at(10)), DISCONNECT_GRACE);
         heartbeats.begin(at(8));
-        assert_eq!(heartbeats.sign("n1", at(8)).silence, ENDED_GRACE - ENDED_AFRESH, "a new leader has heard it too");
+        assert_eq!(
+            heartbeats.liveness("n1", at(8)).silence,
+            DISCONNECT_GRACE - DISCONNECT_GRACE_ON_TAKEOVER,
+            "a new leader has heard it too"
+        );
         assert!(heartbeats.record(beat(1, false), at(9)), "it is back");
-        assert_eq!(heartbeats.sign("n1", at(9)).patience(at(10)), at(10));
+        assert_eq!(heartbeats.liveness("n1", at(9)).timeout(at(10)), at(10));
     }
 
     #[test]
     fn nodes_are_given_up_one_after_another() {
         let at = Duration::from_secs;
         let heartbeats = Heartbeats::new(at(10));
-        assert_eq!(heartbeats.give_up("a", 0.1, at(0)), Ok(()));
-        assert_eq!(heartbeats.give_up("a", 0.1, at(4)), Err(at(6)));
-        assert_eq!(heartbeats.give_up("b", 0.1, at(4)), Ok(()), "another zone");
-        assert_eq!(heartbeats.give_up("a", 0.1, at(10)), Ok(()));
+        assert_eq!(heartbeats.try_evict("a", 0.1, at(0)), Ok(()));
+        assert_eq!(heartbeats.try_evict("a", 0.1, at(4)), Err(at(6)));
+        assert_eq!(heartbeats.try_evict("b", 0.1, at(4)), Ok(()), "another zone");
+        assert_eq!(heartbeats.try_evict("a", 0.1, at(10)), Ok(()));
     }
 }

@@ -14,18 +14,18 @@ use crate::plan::{Action, EventDraft, Now, Plan, Severity, Target};
 use crate::pods;
 use crate::settings::Settings;
 use conditions::{Health, condition};
-use heartbeats::Sign;
+use heartbeats::Liveness;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod, PodCondition};
 use kubus_proto::kinds::{node, pod};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use taints::Eviction;
-use zones::{Census, Pace};
+use zones::{Census, EvictionRate};
 
 const COMPONENT: &str = "node-controller";
 /// The requeue interval of a node whose eviction is paused.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Row of the controllers table. Its keys are nodes; heartbeats make work, too.
 pub static CONTROLLER: Controller = Controller {
@@ -58,7 +58,7 @@ pub fn is_ready(node: &Node) -> bool {
 /// The observed state of one node.
 pub struct Observed<'a> {
     /// What its heartbeats say.
-    pub sign: Sign,
+    pub sign: Liveness,
     /// Whether its pods may be evicted now, as far as the other nodes and the pace are concerned.
     pub permission: Permission,
     /// Its pods.
@@ -85,11 +85,11 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         o.heartbeats.forget(&key.name);
         return Plan::nothing();
     };
-    let sign = o.heartbeats.sign(&key.name, o.now.monotonic);
+    let sign = o.heartbeats.liveness(&key.name, o.now.monotonic);
     let permission = if is_up_for_eviction(o.now, &node, &sign, o.settings) {
         ask_permission(o, &node)
     } else {
-        Permission::Wait(LOOK_AGAIN)
+        Permission::Wait(RECHECK_INTERVAL)
     };
     let observed = Observed {
         sign,
@@ -105,7 +105,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
 fn count(o: &Observation<'_>) -> Census {
     let nodes = o.caches.nodes.all();
     zones::count(nodes.iter().map(|n| {
-        let sign = o.heartbeats.sign(object::name(&n.metadata), o.now.monotonic);
+        let sign = o.heartbeats.liveness(object::name(&n.metadata), o.now.monotonic);
         (zones::zone_of(n), is_ready(n) && !Health::of(&sign, o.settings.node_grace).is_gone())
     }))
 }
@@ -114,21 +114,23 @@ fn ask_permission(o: &Observation<'_>, node: &Node) -> Permission {
     let zone = zones::zone_of(node);
     let already = node.spec.iter().flat_map(|s| s.taints.iter().flatten()).any(taints::is_evicting);
     let census = o.heartbeats.census(o.now.monotonic, || count(o));
-    match zones::pace(&zone, &census, o.settings) {
-        Pace::Amnesty => Permission::Amnesty,
-        Pace::Halt => Permission::Wait(LOOK_AGAIN),
-        Pace::Rate(_) if already => Permission::Granted,
-        Pace::Rate(rate) => match o.heartbeats.give_up(&zone, rate, o.now.monotonic) {
+    match zones::eviction_rate(&zone, &census, o.settings) {
+        EvictionRate::Amnesty => Permission::Amnesty,
+        EvictionRate::Halt => Permission::Wait(RECHECK_INTERVAL),
+        EvictionRate::Rate(_) if already => Permission::Granted,
+        EvictionRate::Rate(rate) => match o.heartbeats.try_evict(&zone, rate, o.now.monotonic) {
             // More nodes may have failed since the cached census, and the rate limit makes a recount rare.
-            Ok(()) if matches!(zones::pace(&zone, &count(o), o.settings), Pace::Rate(_)) => Permission::Granted,
-            Ok(()) => Permission::Wait(LOOK_AGAIN),
+            Ok(()) if matches!(zones::eviction_rate(&zone, &count(o), o.settings), EvictionRate::Rate(_)) => {
+                Permission::Granted
+            }
+            Ok(()) => Permission::Wait(RECHECK_INTERVAL),
             Err(wait) => Permission::Wait(wait),
         },
     }
 }
 
 /// Whether the node is unhealthy and its Ready condition has shown that for the settle time.
-pub fn is_up_for_eviction(now: Now, node: &Node, sign: &Sign, settings: &Settings) -> bool {
+pub fn is_up_for_eviction(now: Now, node: &Node, sign: &Liveness, settings: &Settings) -> bool {
     let conditions = conditions_of(node);
     let Some(ready) = condition(&conditions, "Ready").filter(|c| c.status != "True") else {
         return false;
@@ -149,7 +151,7 @@ pub fn plan(now: Now, node: &Node, observed: &Observed<'_>) -> Plan {
     let grace = observed.settings.node_grace;
     let health = Health::of(&observed.sign, grace);
     if health != Health::Silent {
-        plan.again_after(observed.sign.patience(grace).saturating_sub(observed.sign.silence));
+        plan.again_after(observed.sign.timeout(grace).saturating_sub(observed.sign.silence));
     }
     let old = conditions_of(node);
     let wanted = conditions::wanted(&health, &old, now.wall);
@@ -206,7 +208,7 @@ fn eviction(
             Eviction::NotYet
         }
         Permission::Amnesty => {
-            plan.again_after(LOOK_AGAIN);
+            plan.again_after(RECHECK_INTERVAL);
             Eviction::Withdrawn
         }
     }

@@ -5,6 +5,9 @@ use crate::settings::Settings;
 use k8s_openapi::api::core::v1::Node;
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub use crate::compat::zones::*;
+
 /// A partial disruption needs more unhealthy nodes than this.
 const FEW: usize = 2;
 
@@ -21,7 +24,7 @@ pub enum ZoneState {
 
 /// How fast the failed nodes of a zone are evicted.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Pace {
+pub enum EvictionRate {
     /// Nodes per second.
     Rate(f64),
     /// Not at all until the zone recovers.
@@ -61,17 +64,17 @@ pub fn count(nodes: impl Iterator<Item = (String, bool)>) -> Census {
 }
 
 /// The eviction rate in `zone`, given the census `zones`.
-pub fn pace(zone: &str, zones: &Census, settings: &Settings) -> Pace {
+pub fn eviction_rate(zone: &str, zones: &Census, settings: &Settings) -> EvictionRate {
     if zones.values().all(|(good, bad)| state(*good, *bad, settings) == ZoneState::FullDisruption) {
-        return Pace::Amnesty;
+        return EvictionRate::Amnesty;
     }
     let (good, bad) = zones.get(zone).copied().unwrap_or_default();
     match state(good, bad, settings) {
-        ZoneState::Normal | ZoneState::FullDisruption => Pace::Rate(settings.eviction_rate),
+        ZoneState::Normal | ZoneState::FullDisruption => EvictionRate::Rate(settings.eviction_rate),
         ZoneState::PartialDisruption if good + bad > settings.large_zone_threshold => {
-            Pace::Rate(settings.secondary_eviction_rate)
+            EvictionRate::Rate(settings.secondary_eviction_rate)
         }
-        ZoneState::PartialDisruption => Pace::Halt,
+        ZoneState::PartialDisruption => EvictionRate::Halt,
     }
 }
 
@@ -82,22 +85,22 @@ mod tests {
     #[test]
     fn many_bad_nodes_slow_evictions_down() {
         let settings = Settings::default();
-        let (normal, slow) = (Pace::Rate(0.1), Pace::Rate(0.01));
+        let (normal, slow) = (EvictionRate::Rate(0.1), EvictionRate::Rate(0.01));
         for (zones, expected, what) in [
             (vec![("a", 2, 1)], normal, "one of three"),
             (vec![("a", 1, 2)], normal, "two bad nodes are few"),
-            (vec![("a", 2, 3)], Pace::Halt, "60% of a small zone"),
+            (vec![("a", 2, 3)], EvictionRate::Halt, "60% of a small zone"),
             (vec![("a", 5, 4)], normal, "44%"),
             (vec![("a", 20, 40)], slow, "67% of a large zone"),
-            (vec![("a", 0, 1)], Pace::Amnesty, "the only node"),
-            (vec![("a", 0, 3), ("b", 0, 2)], Pace::Amnesty, "everything"),
+            (vec![("a", 0, 1)], EvictionRate::Amnesty, "the only node"),
+            (vec![("a", 0, 3), ("b", 0, 2)], EvictionRate::Amnesty, "everything"),
             (vec![("a", 0, 3), ("b", 2, 0)], normal, "one whole zone"),
         ] {
             let nodes = zones.iter().flat_map(|(zone, good, bad)| {
                 let of = |is_good| ((*zone).to_owned(), is_good);
                 std::iter::repeat_n(of(true), *good).chain(std::iter::repeat_n(of(false), *bad))
             });
-            assert_eq!(pace("a", &count(nodes), &settings), expected, "{what}");
+            assert_eq!(eviction_rate("a", &count(nodes), &settings), expected, "{what}");
         }
     }
 }

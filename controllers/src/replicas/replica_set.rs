@@ -27,7 +27,7 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    if pods::stands_as_before(change, |_, _| true) {
+    if pods::is_unchanged_for_owner(change, |_, _| true) {
         return Vec::new();
     }
     let mut keys = controller_key(&replica_set::ROW, change);

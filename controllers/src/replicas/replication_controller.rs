@@ -25,7 +25,7 @@ pub static CONTROLLER: Controller = Controller {
 };
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    if pods::stands_as_before(change, |_, _| true) {
+    if pods::is_unchanged_for_owner(change, |_, _| true) {
         return Vec::new();
     }
     let mut keys = controller_key(&replication_controller::ROW, change);

@@ -14,7 +14,7 @@ use crate::ownership::claim;
 use crate::plan::{Action, Failure, Live, Now, Plan, Severity, Step, Target};
 use crate::pod_steps::PodOwner;
 use crate::pods;
-use crate::revisions::{self, Keeper};
+use crate::revisions::{self, RevisionOwner};
 use claims::{Claims, Find};
 use identity::{NAME_LABEL, revision};
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet, StatefulSetStatus};
@@ -45,7 +45,7 @@ pub static CONTROLLER: Controller = Controller {
 
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
     // The next pod waits until the one before it runs.
-    if pods::stands_as_before(change, |before, after| pods::phase(before) == pods::phase(after)) {
+    if pods::is_unchanged_for_owner(change, |before, after| pods::phase(before) == pods::phase(after)) {
         return Vec::new();
     }
     let mut keys = controller_key(&stateful_set::ROW, change);
@@ -147,14 +147,15 @@ pub fn plan(now: Now, set: &StatefulSet, observed: Observed<'_>) -> Plan {
     let (Some(revisions), Some(pods)) = (revisions.map(revisions::sorted), pods) else {
         return plan;
     };
-    let keeper = Keeper {
+    let revision_owner = RevisionOwner {
         row: owner.row,
         metadata: owner.metadata,
         template: &spec.template,
         hash_label: REVISION_HASH_LABEL,
         collisions: set.status.as_ref().and_then(|s| s.collision_count).unwrap_or(0),
     };
-    let Some(newest) = revisions::present(&keeper, &revisions, observed.failure, observed.live, &mut plan) else {
+    let Some(newest) = revisions::present(&revision_owner, &revisions, observed.failure, observed.live, &mut plan)
+    else {
         return plan;
     };
     let started_from = set.status.as_ref().and_then(|s| s.current_revision.as_deref()).unwrap_or_default();

@@ -120,14 +120,14 @@ pub fn plan(claim: &PersistentVolumeClaim, observed: &Observed<'_>) -> Plan {
     if annotation(&claim.metadata, BIND_COMPLETED).is_some() {
         match named {
             Some(volume) if is_kept_for(volume, claim) => write_status(claim, bound(claim, volume), &mut plan),
-            Some(volume) if is_free(volume) => tie(claim, volume, &mut plan),
+            Some(volume) if is_free(volume) => bind(claim, volume, &mut plan),
             _ => lose(claim, wanted.is_some(), named.is_some(), &mut plan),
         }
         return plan;
     }
     let may_have = |v: &PersistentVolume| is_kept_for(v, claim) || is_free(v) && misfit(v, claim).is_none();
     match (wanted, named) {
-        (Some(_), Some(volume)) if may_have(volume) => tie(claim, volume, &mut plan),
+        (Some(_), Some(volume)) if may_have(volume) => bind(claim, volume, &mut plan),
         (Some(name), Some(volume)) => {
             let (reason, message) = match misfit(volume, claim).filter(|_| is_free(volume)) {
                 Some(why) => ("VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}")),
@@ -157,7 +157,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
     let waits = class.and_then(|c| c.volume_binding_mode.as_deref()) == Some("WaitForFirstConsumer");
     let selected = annotation(&claim.metadata, SELECTED_NODE);
     if let Some(volume) = find(claim, &observed.volumes, observed.node.as_deref(), waits && selected.is_none()) {
-        return tie(claim, &volume, plan);
+        return bind(claim, &volume, plan);
     }
     if let Some(default) = &observed.default_class {
         // There was no default class when the claim was created.
@@ -178,7 +178,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
                  registered.",
                 class.provisioner
             );
-            ask(claim, &class.provisioner, plan);
+            request_provisioning(claim, &class.provisioner, plan);
             (Severity::Normal, "ExternalProvisioning", message)
         }
         None if !class_of_claim(claim).is_empty() => {
@@ -194,7 +194,7 @@ fn seek(claim: &PersistentVolumeClaim, observed: &Observed<'_>, plan: &mut Plan)
 }
 
 /// Sets the annotations by which an external provisioner finds its claims.
-fn ask(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
+fn request_provisioning(claim: &PersistentVolumeClaim, provisioner: &str, plan: &mut Plan) {
     let keys = ["volume.beta.kubernetes.io/storage-provisioner", "volume.kubernetes.io/storage-provisioner"];
     if keys.iter().any(|key| annotation(&claim.metadata, key) != Some(provisioner)) {
         let patch = json!({"metadata": {"annotations": {keys[0]: provisioner, keys[1]: provisioner}}});
@@ -258,7 +258,7 @@ fn target(claim: &PersistentVolumeClaim) -> Target {
 }
 
 /// Binds both sides, the volume first, so that a claim that loses a race for it stays unchanged.
-fn tie(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
+fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume, plan: &mut Plan) {
     let metadata = &claim.metadata;
     let kept = volume.spec.as_ref().and_then(|s| s.claim_ref.as_ref());
     if kept.and_then(|k| k.uid.as_deref()) != Some(object::uid(metadata)) {

@@ -24,7 +24,7 @@ pub fn refusal(spec: &PersistentVolumeClaimSpec) -> Option<&'static str> {
 
 /// The volume for a claim on `node`; `None` if the node has not published its volume directory.
 pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Option<Action> {
-    let folder = super::annotation(&node.metadata, LOCAL_DIRECTORY)?.trim_end_matches('/');
+    let directory = super::annotation(&node.metadata, LOCAL_DIRECTORY)?.trim_end_matches('/');
     let (metadata, spec) = (&claim.metadata, claim.spec.clone().unwrap_or_default());
     let (namespace, claim_name, uid) = (object::namespace(metadata), object::name(metadata), object::uid(metadata));
     let name = format!("pvc-{uid}");
@@ -41,7 +41,7 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
             "persistentVolumeReclaimPolicy": class.reclaim_policy.as_deref().unwrap_or("Delete"),
             "claimRef": {"apiVersion": "v1", "kind": persistent_volume_claim::ROW.kind, "namespace": namespace,
                 "name": claim_name, "uid": uid, "resourceVersion": metadata.resource_version},
-            "hostPath": {"path": format!("{folder}/{namespace}_{claim_name}_{uid}"), "type": "DirectoryOrCreate"},
+            "hostPath": {"path": format!("{directory}/{namespace}_{claim_name}_{uid}"), "type": "DirectoryOrCreate"},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [
                 {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}]}},
         },

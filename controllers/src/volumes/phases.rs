@@ -84,7 +84,7 @@ pub fn plan(now: Now, volume: &PersistentVolume, observed: &Observed<'_>) -> Pla
         return plan;
     }
     if object::is_deleting(&volume.metadata) {
-        forget_lost_folder(volume, &observed.nodes, &mut plan);
+        release_lost_directory(volume, &observed.nodes, &mut plan);
         if !plan.steps.is_empty() {
             return plan;
         }
@@ -160,7 +160,7 @@ fn reclaim(now: Now, volume: &PersistentVolume, plan: &mut Plan) {
 }
 
 /// Removes the finalizer of a local volume whose node is gone and cannot remove the directory.
-fn forget_lost_folder(volume: &PersistentVolume, nodes: &[Arc<Node>], plan: &mut Plan) {
+fn release_lost_directory(volume: &PersistentVolume, nodes: &[Arc<Node>], plan: &mut Plan) {
     let all = volume.metadata.finalizers.clone().unwrap_or_default();
     if all.iter().any(|f| f == LOCAL_FINALIZER) && !nodes.iter().any(|node| reaches(volume, node)) {
         let left: Vec<_> = all.into_iter().filter(|f| f != LOCAL_FINALIZER).collect();

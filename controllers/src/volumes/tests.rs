@@ -208,14 +208,14 @@ fn a_local_volume_is_made_where_the_pod_goes_and_goes_with_its_claim() {
 
     cluster.delete(&persistent_volume_claim::ROW, "ns", "c", None);
     cluster.settle();
-    let going = cluster.get(&persistent_volume::ROW, "", &name).expect("its folder is still there");
+    let going = cluster.get(&persistent_volume::ROW, "", &name).expect("its directory is still there");
     assert_eq!(going["metadata"]["finalizers"], json!([LOCAL_FINALIZER]));
     cluster.delete(&node::ROW, "", "n1", None);
     cluster.settle();
-    assert!(cluster.get(&persistent_volume::ROW, "", &name).is_none(), "the folder went with its node");
+    assert!(cluster.get(&persistent_volume::ROW, "", &name).is_none(), "the directory went with its node");
 }
 
-/// A folder is no disk, and has no labels.
+/// A directory is no disk, and has no labels.
 #[test]
 fn no_volume_is_made_that_the_claim_could_not_have() {
     for wants in [json!({"volumeMode": "Block"}), json!({"selector": {"matchLabels": {"a": "b"}}})] {

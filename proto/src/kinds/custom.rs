@@ -1,5 +1,5 @@
-//! Kinds that are defined while the cluster runs: a row is made once for each definition and kept for ever, so that it
-//! can be handed around like the rows of the table. <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/custom-resources/>
+//! Rows for custom resources. Each definition is interned once and never freed, so that its row is `'static` like the
+//! built-in ones. <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/custom-resources/>
 
 use super::{ALL_VERBS, KindRow, SCALE, Subresource, Verb, cells, no_fields, no_scope, status};
 use crate::jsonpath::{Path, text_of};

@@ -256,7 +256,7 @@ mod tests {
                 vec!["all: pod has unbound immediate PersistentVolumeClaims"],
             ),
             (
-                // The free one does not matter where somebody has chosen another, whatever its class.
+                // The free one does not matter if another is reserved for the claim, whatever its class.
                 vec![
                     claim("data", "manual", json!({})),
                     volume("v", "manual", "1Gi", "n1"),

@@ -155,7 +155,7 @@ fn pods_that_keep_others_away_are_evicted() {
 }
 
 proptest! {
-    /// Whoever is evicted: with them gone the pod fits, with any one of them back it does not, and none is as important.
+    /// The victims are sufficient, minimal, and all of lower priority than the pod.
     #[test]
     fn an_eviction_helps_and_takes_no_more_than_needed(
         nodes in proptest::collection::vec((1..6u32, proptest::collection::vec((1..5u32, 0..4i32, 0..3u16, any::<bool>()), 0..6)), 1..5),

@@ -13,7 +13,7 @@ fn signer() -> Signer {
     Signer::new(&certificate.pem(), &key.serialize_pem()).expect("a signer")
 }
 
-/// A request by somebody who would like to be an authority.
+/// A request that asks to be a CA.
 fn request(
     signer: &str,
     name: &str,
