@@ -1,63 +1,63 @@
-//! Whether an object fits its schema: wrong types, unreadable values, and fields its types do not have.
+//! Checks an object against its schema for wrong types, unparsable values and unknown fields.
 
 use super::{Schema, Shape};
 use jiff::Timestamp;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Number, Value};
 
-/// A field that its type does not have.
+/// A field that is not in the schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownField {
-    /// Where it is, `spec.containers[0].imag`.
+    /// The field path, such as `spec.containers[0].imag`.
     pub path: String,
     /// The field that was probably meant.
     pub suggestion: Option<&'static str>,
 }
 
-/// A value that its field cannot hold; the text is what Kubernetes' decoder says.
+/// A value that cannot be decoded into its field. The messages match Kubernetes' decoder.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
     /// JSON of the wrong type.
     #[error("json: cannot unmarshal {found} into Go {place} of type {wanted}")]
     Type {
-        /// What is there, `string`.
+        /// The actual JSON type, such as `string`.
         found: String,
-        /// Which field, `struct field PodSpec.spec.containers`.
+        /// The field, such as `struct field PodSpec.spec.containers`.
         place: String,
-        /// What belongs there, `[]v1.Container`.
+        /// The expected Go type, such as `[]v1.Container`.
         wanted: String,
     },
-    /// Text or a number that is no quantity.
+    /// An invalid quantity.
     #[error("{error} (at {path})")]
     Quantity {
-        /// Why not.
+        /// The parse error.
         error: kubus_proto::quantity::QuantityError,
-        /// Where.
+        /// The field path.
         path: String,
     },
-    /// Text that is no RFC 3339 moment.
+    /// An invalid RFC 3339 timestamp.
     #[error("parsing time {text:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {text:?} as \"2006\" (at {path})")]
     Time {
-        /// What is there.
+        /// The input.
         text: String,
-        /// Where.
+        /// The field path.
         path: String,
     },
-    /// Text that is not base64.
+    /// Invalid base64.
     #[error("illegal base64 data at input byte {offset} (at {path})")]
     Base64 {
-        /// The first byte that is wrong.
+        /// Offset of the first invalid byte.
         offset: usize,
-        /// Where.
+        /// The field path.
         path: String,
     },
 }
 
-/// The most a word may differ from the field it is taken for, in parts of its length.
+/// A field is suggested if its edit distance is at most the key's length divided by this.
 const SUGGESTION_DISTANCE_PART: usize = 3;
 
-/// Checks `object` against `schema`: the fields it should not have, or the first value that cannot be read.
-/// `version` is the kind's, for the names of types in messages.
+/// Checks `object` against `schema`. Returns the unknown fields, or fails on the first value that cannot be decoded.
+/// `version` is the kind's API version, used for type names in messages.
 pub fn check(schema: &Schema, version: &str, object: &Value) -> Result<Vec<UnknownField>, Unreadable> {
     let mut walk = Walk { schema, version, unknown: Vec::new(), path: String::new(), fields: Vec::new() };
     walk.value(&Shape::Struct(schema.root), object, None)?;
@@ -68,9 +68,9 @@ struct Walk<'a> {
     schema: &'a Schema,
     version: &'a str,
     unknown: Vec<UnknownField>,
-    /// Where the walk is, with indices.
+    /// The current path, with indices.
     path: String,
-    /// Where the walk is, names only, as Go's decoder tells it.
+    /// The current path as Go's decoder reports it: field names only.
     fields: Vec<&'static str>,
 }
 
@@ -78,7 +78,7 @@ impl Walk<'_> {
     /// `holder` is the innermost struct type around `value`.
     fn value(&mut self, shape: &Shape, value: &Value, holder: Option<&'static str>) -> Result<(), Unreadable> {
         match (shape, value) {
-            // Null is "not given" for every type.
+            // Null means unset for every type.
             (_, Value::Null)
             | (Shape::Any, _)
             | (Shape::Text, Value::String(_))
@@ -118,17 +118,17 @@ impl Walk<'_> {
                 if fits(number, *bits) {
                     Ok(())
                 } else {
-                    Err(self.wrong(shape, value, holder))
+                    Err(self.type_error(shape, value, holder))
                 }
             }
             (Shape::IntOrString, Value::Number(number)) => {
                 if fits(number, 32) {
                     Ok(())
                 } else {
-                    Err(self.wrong(&Shape::Integer(32), value, None))
+                    Err(self.type_error(&Shape::Integer(32), value, None))
                 }
             }
-            (Shape::IntOrString, _) => Err(self.wrong(&Shape::Integer(32), value, None)),
+            (Shape::IntOrString, _) => Err(self.type_error(&Shape::Integer(32), value, None)),
             (Shape::Quantity, Value::String(text)) => self.quantity(text),
             (Shape::Quantity, Value::Number(number)) => self.quantity(&number.to_string()),
             (Shape::Quantity, other) => self.quantity(&other.to_string()),
@@ -136,12 +136,12 @@ impl Walk<'_> {
                 Ok(_) => Ok(()),
                 Err(_) => Err(Unreadable::Time { text: text.clone(), path: self.path.clone() }),
             },
-            (Shape::Time | Shape::MicroTime, _) => Err(self.wrong(&Shape::Text, value, None)),
+            (Shape::Time | Shape::MicroTime, _) => Err(self.type_error(&Shape::Text, value, None)),
             (Shape::Bytes, Value::String(text)) => match super::base64::decode(text) {
                 Ok(_) => Ok(()),
                 Err(error) => Err(Unreadable::Base64 { offset: offset(&error, text), path: self.path.clone() }),
             },
-            _ => Err(self.wrong(shape, value, holder)),
+            _ => Err(self.type_error(shape, value, holder)),
         }
     }
 
@@ -157,7 +157,7 @@ impl Walk<'_> {
         Quantity::parse(text).map(|_| ()).map_err(|error| Unreadable::Quantity { error, path: self.path.clone() })
     }
 
-    fn wrong(&self, shape: &Shape, value: &Value, holder: Option<&'static str>) -> Unreadable {
+    fn type_error(&self, shape: &Shape, value: &Value, holder: Option<&'static str>) -> Unreadable {
         let place = match holder {
             Some(name) => format!("struct field {name}.{}", self.fields.join(".")),
             None => "value".to_owned(),
@@ -199,7 +199,7 @@ fn fits(number: &Number, bits: u8) -> bool {
     }
 }
 
-/// What Go's decoder calls `value`; a number that only does not fit is named.
+/// The name that Go's decoder uses for the type of `value`. Includes the number if it does not fit an integer.
 fn found(shape: &Shape, value: &Value) -> String {
     match value {
         Value::Null => "null".to_owned(),

@@ -1,50 +1,50 @@
 //! Operations on objects of any kind that need only a schema: decoding checks, patches, managed fields and server-side
-//! apply. The schemas are learned from the Kubernetes types. This crate knows no particular kind and does no I/O.
+//! apply. The schemas are derived from the Kubernetes types. This crate knows no particular kind and does no I/O.
 
 mod base64;
 pub mod causes;
 mod check;
+mod introspect;
 pub mod managed_fields;
 mod merge_rules;
 mod normalize;
 pub mod patch;
-mod probe;
 
 pub use check::{UnknownField, Unreadable, check};
+pub use introspect::learn;
 pub use merge_rules::{ListRule, MergeRule, is_atomic, is_present, key_default, merge_rule, own_rule};
 pub use normalize::normalize;
-pub use probe::learn;
 
 use std::collections::BTreeMap;
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// A struct, by the name of its type.
     Struct(&'static str),
-    /// A list of one shape.
+    /// A list.
     List(Box<Shape>),
-    /// A map from text to one shape.
+    /// A map with string keys.
     Map(Box<Shape>),
-    /// Text.
+    /// A string.
     Text,
-    /// A whole number of so many bits.
+    /// An integer of this many bits.
     Integer(u8),
     /// Any number.
     Number,
-    /// True or false.
+    /// A boolean.
     Bool,
-    /// A whole number of 32 bits, or text.
+    /// A 32-bit integer or a string.
     IntOrString,
     /// A resource quantity.
     Quantity,
-    /// A moment in whole seconds, RFC 3339.
+    /// An RFC 3339 timestamp with second precision.
     Time,
-    /// A moment in microseconds, RFC 3339.
+    /// An RFC 3339 timestamp with microsecond precision.
     MicroTime,
     /// Base64.
     Bytes,
-    /// Whatever JSON can say.
+    /// Arbitrary JSON.
     Any,
 }
 
@@ -58,7 +58,7 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// The shape of a field of a struct type; None for a field that the type does not have.
+    /// Returns the type of a struct's field, or `None` for an unknown field.
     pub fn field(&self, type_name: &str, field: &str) -> Option<&Shape> {
         self.types.get(type_name)?.get(field)
     }

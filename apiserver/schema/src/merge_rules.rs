@@ -10,32 +10,32 @@ use std::sync::LazyLock;
 /// How one field merges in a strategic merge patch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MergeRule {
-    /// Whether a list is merged with the old one and not put in its place.
+    /// Whether a list is merged instead of replaced.
     pub merge: bool,
-    /// Whether a map is put in the place of the old one and not merged with it.
+    /// Whether a map is replaced instead of merged.
     pub replace: bool,
-    /// The field that tells the items of a merged list apart; None for a list of plain values.
+    /// The merge key of a list, or `None` for a list of scalars.
     pub key: Option<&'static str>,
 }
 
 /// How the items of a list are owned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ListRule {
-    /// All together.
+    /// As a whole.
     #[default]
     Atomic,
-    /// Each value by itself.
+    /// Per value.
     Set,
-    /// Each map by itself; these fields tell one from another.
+    /// Per item, identified by these key fields.
     Keyed(Vec<&'static str>),
 }
 
 /// How one field is owned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnRule {
-    /// For a list.
+    /// The list type.
     pub list: ListRule,
-    /// For a map that is not as its type says: whether it is owned as a whole.
+    /// Overrides whether the field's map or struct type is atomic.
     pub atomic_map: Option<bool>,
 }
 
@@ -69,8 +69,8 @@ static ATOMIC_TYPES: &[&str] = &[
     "Variable",
 ];
 
-/// Fields that an object has even where nothing was said about them, since Kubernetes' own types hold them by value. To
-/// fill one is no addition of the field itself, only of what is in it. The root's `metadata`, `spec` and `status` are such too.
+/// Fields that are always present because the Go types hold them by value. Setting one adds only its contents to a
+/// field set. The top-level `metadata`, `spec` and `status` are treated the same way.
 static PRESENT_FIELDS: &[(&str, &[&str])] = &[
     ("CronJobSpec", &["jobTemplate"]),
     ("CustomResourceDefinitionSpec", &["names", "versions"]),
@@ -101,7 +101,7 @@ static PRESENT_FIELDS: &[(&str, &[&str])] = &[
     ("VolumeAttachmentSpec", &["source"]),
 ];
 
-/// What a key field is taken to be in an item that does not have it.
+/// Defaults of list map keys.
 static KEY_DEFAULTS: &[(&str, &str)] = &[("protocol", "TCP")];
 
 #[derive(Default)]
@@ -128,14 +128,12 @@ static RULES: LazyLock<Rules> = LazyLock::new(|| {
     rules
 });
 
-/// How `field` of the struct type `type_name` merges; a field without a rule is a list that is replaced or a map that is
-/// merged.
+/// The patch strategy of a struct's field. By default, lists are replaced and maps are merged.
 pub fn merge_rule(type_name: &str, field: &str) -> MergeRule {
     RULES.merge.get(&(type_name, field)).copied().unwrap_or_default()
 }
 
-/// How `field` of the struct type `type_name` is owned; a field without a rule is a list that is owned as a whole, or a map
-/// as its type says.
+/// The ownership rule of a struct's field. By default, lists are atomic and maps follow their type.
 pub fn own_rule(type_name: &str, field: &str) -> OwnRule {
     RULES.own.get(&(type_name, field)).cloned().unwrap_or_default()
 }
@@ -145,13 +143,13 @@ pub fn is_atomic(type_name: &str) -> bool {
     ATOMIC_TYPES.contains(&type_name)
 }
 
-/// Whether objects of `type_name` have `field` even where nothing was said about it; `root` is the kind's own type.
+/// Whether `field` is always present in `type_name`. `root` is the kind's own type.
 pub fn is_present(root: &str, type_name: &str, field: &str) -> bool {
     (type_name == root && matches!(field, "metadata" | "spec" | "status"))
         || PRESENT_FIELDS.iter().any(|(name, fields)| *name == type_name && fields.contains(&field))
 }
 
-/// What the key field `key` of a list's items is taken to be where it is missing.
+/// The default of the list map key `key`.
 pub fn key_default(key: &str) -> Option<&'static str> {
     KEY_DEFAULTS.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
 }

@@ -1,12 +1,12 @@
-//! One way of writing each value: quantities and times canonical, nulls gone.
+//! Normalizes an object: canonical quantities and timestamps, and no null fields.
 
 use super::{Schema, Shape};
 use jiff::Timestamp;
 use kubus_proto::quantity::Quantity;
 use serde_json::{Value, json};
 
-/// Rewrites what `object` holds in canonical form: `0.5` becomes `500m`, a time becomes UTC, a null field goes.
-/// Values that do not fit the schema and fields it does not know stay as they are.
+/// Rewrites `object` in canonical form: `0.5` becomes `500m`, timestamps become UTC, and null fields are removed.
+/// Invalid values and unknown fields are left unchanged.
 pub fn normalize(schema: &Schema, object: &mut Value) {
     rewrite(schema, &Shape::Struct(schema.root), object);
 }
@@ -47,7 +47,7 @@ fn rewrite(schema: &Schema, shape: &Shape, value: &mut Value) {
     }
 }
 
-/// An entry of a list or a map cannot be left out: null is its type's zero.
+/// A null list item or map value becomes the zero value of its type.
 fn rewrite_item(schema: &Schema, shape: &Shape, value: &mut Value) {
     if value.is_null() {
         *value = match shape {
@@ -71,7 +71,7 @@ mod tests {
     use k8s_openapi::api::core::v1::Pod;
 
     #[test]
-    fn values_get_one_way_of_writing() {
+    fn values_are_normalized() {
         let schema = learn::<Pod>().expect("a schema");
         let mut pod = json!({
             "metadata": {"name": "a", "creationTimestamp": null, "deletionTimestamp": "2024-01-01T02:00:00.5+02:00",

@@ -1,4 +1,5 @@
-//! Server-side apply: an object with what its applier wants, without what it no longer wants, and who owns what afterwards.
+//! Server-side apply: merges the applied configuration, prunes fields that the manager no longer applies, and updates
+//! ownership.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
 use super::Writer;
@@ -13,32 +14,32 @@ use super::set::FieldSet;
 use super::types::{Type, Types};
 use serde_json::Value;
 
-/// The manager of what was there before anyone applied.
+/// The field manager of the fields that an untracked object had before its first apply.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
-/// Why something cannot be applied.
+/// Why an apply failed.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum ApplyError {
-    /// `metadata.managedFields` is the server's.
+    /// The configuration sets `metadata.managedFields`.
     #[error("metadata.managedFields must be nil")]
     ManagedFields,
-    /// It is not what its type says.
-    #[error("{}", told(.0))]
+    /// The configuration does not match the schema.
+    #[error("{}", format_errors(.0))]
     Misfit(Vec<String>),
-    /// Others own some of it.
+    /// Other managers own fields that the apply would change.
     #[error("{0}")]
     Conflicts(Conflicts),
 }
 
-/// One problem by itself, several as a list.
-fn told(problems: &[String]) -> String {
+/// Formats a single error as is, and several as a list.
+fn format_errors(problems: &[String]) -> String {
     match problems {
         [one] => one.clone(),
         many => format!("errors:\n  {}", many.join("\n  ")),
     }
 }
 
-/// What was applied.
+/// The result of an apply.
 #[derive(Debug)]
 pub struct Applied {
     /// The object, without managed fields.
@@ -47,8 +48,8 @@ pub struct Applied {
     pub managed: Option<Value>,
 }
 
-/// Applies `config` to `live` (an empty map for an object that is not there yet), whose managed fields are in `stored` and
-/// not in `live`.
+/// Applies `config` to `live`, which is an empty map if the object does not exist. Its managed fields are passed in
+/// `stored`, not in `live`.
 pub(super) fn applied(
     types: &Types,
     scope: Scope,
@@ -61,18 +62,18 @@ pub(super) fn applied(
         return Err(ApplyError::ManagedFields);
     }
     let root = types.root();
-    let misfits = check(root, config);
-    if !misfits.is_empty() {
-        return Err(ApplyError::Misfit(misfits));
+    let type_errors = check(root, config);
+    if !type_errors.is_empty() {
+        return Err(ApplyError::Misfit(type_errors));
     }
     let mut before = entry::trusted(stored.clone());
     if before.is_empty() && live.as_object().is_some_and(|fields| !fields.is_empty()) {
-        before.extend(unowned(root, scope, live, writer));
+        before.extend(before_first_apply(root, scope, live, writer));
     }
     let attempt = Attempt { root, scope, live, config, before: &before, writer };
     let (object, mut entries) = match attempt.run(force) {
         Err(conflicts) => {
-            // What kubectl applied on its client's side it may take over.
+            // kubectl may take over the fields that it set with client-side apply.
             let own = last_applied::owned(root, scope, live, writer.manager);
             let left = conflicts.without(&own);
             if !left.is_empty() {
@@ -82,7 +83,7 @@ pub(super) fn applied(
         }
         Ok(done) => done,
     };
-    // Only something that changed has a new time.
+    // A no-op apply keeps its timestamp.
     let same_sets = entries.len() == before.len()
         && entries.iter().all(|e| before.iter().any(|b| is_same_manager(e, b) && e.fields == b.fields));
     let mut object = object;
@@ -93,8 +94,8 @@ pub(super) fn applied(
     Ok(Applied { object, managed: (!entries.is_empty()).then(|| entry::write(entries)) })
 }
 
-/// The entry of an object that nobody owned so far.
-fn unowned(root: Type<'_>, scope: Scope, live: &Value, writer: &Writer<'_>) -> Option<Entry> {
+/// The entry for an object that has no managed fields yet.
+fn before_first_apply(root: Type<'_>, scope: Scope, live: &Value, writer: &Writer<'_>) -> Option<Entry> {
     let fields = super::compare::everything(root, scope, live);
     (!fields.is_empty()).then(|| Entry {
         manager: BEFORE_FIRST_APPLY.to_owned(),
@@ -114,7 +115,7 @@ fn is_same_manager(a: &Entry, b: &Entry) -> bool {
         && (!versioned || a.api_version == b.api_version)
 }
 
-/// An applier is the same whatever version it speaks.
+/// An applier's identity does not include its API version.
 fn is_writer(entry: &Entry, writer: &Writer<'_>) -> bool {
     entry.operation == Operation::Apply && entry.manager == writer.manager && entry.subresource == writer.subresource
 }
@@ -132,7 +133,7 @@ impl Attempt<'_> {
     fn run(&self, force: bool) -> Result<(Value, Vec<Entry>), Conflicts> {
         let Attempt { root, scope, live, config, before, writer } = *self;
         let mut entries: Vec<Entry> = before.to_vec();
-        // A type that has come to be owned as a whole since is owned so by whoever owned a part.
+        // If a type has become atomic, a manager that owned part of it now owns all of it.
         entries.iter_mut().for_each(|entry| entry.fields.fit(root));
         let at = entries.iter().position(|entry| is_writer(entry, writer));
         let last = at.map(|at| entries.remove(at));
@@ -166,24 +167,24 @@ impl Attempt<'_> {
         Ok((object, entries))
     }
 
-    /// `merged` without what the writer applied last time, does not apply now, and nobody else owns.
+    /// Removes from `merged` the fields that the writer applied last time, omits now, and shares with no other manager.
     fn prune(&self, merged: Value, others: &[Entry], mine: &Entry, last: FieldSet) -> Value {
         let (root, scope) = (self.root, self.scope);
-        let said = |object: &Value| describe(root, scope, object).with_named(root);
+        let fields_of = |object: &Value| describe(root, scope, object).with_named(root);
         let last = last.with_named(root);
         let mut owned = mine.fields.clone();
-        others.iter().for_each(|entry| owned.unite(&entry.fields));
+        others.iter().for_each(|entry| owned.union_with(&entry.fields));
         let owned = owned.with_named(root);
-        let all = said(&merged);
+        let all = fields_of(&merged);
         let stripped = remove(root, &merged, last.tree());
-        // Back comes what others own, or the writer still does.
+        // Add back the fields that any manager still owns.
         let mut unwanted = all.clone();
-        unwanted.subtract(&said(&stripped));
+        unwanted.subtract(&fields_of(&stripped));
         unwanted.subtract(&owned);
         let kept = remove(root, &merged, unwanted.tree());
-        // And what hung on what was taken away without ever being the writer's.
+        // Of the fields that disappeared, remove only those that the writer owned.
         let mut gone = all;
-        gone.subtract(&said(&kept));
+        gone.subtract(&fields_of(&kept));
         remove(root, &merged, gone.intersection(&last).tree())
     }
 }

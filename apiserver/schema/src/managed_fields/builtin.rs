@@ -1,4 +1,4 @@
-//! Kubernetes' own types in the form that structured merge needs.
+//! Converts the schema of a built-in kind to structured merge types.
 
 use super::types::{Field, Key, Node, Relation, Scalar, Struct, Types};
 use crate::{ListRule, Schema, Shape, is_atomic, is_present, key_default, own_rule};
@@ -6,7 +6,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 impl Types {
-    /// The types of a kind of Kubernetes.
+    /// The merge types of a built-in kind.
     pub fn of_schema(schema: &Schema) -> Self {
         let numbers: BTreeMap<&str, usize> = schema.types.keys().enumerate().map(|(i, name)| (*name, i)).collect();
         let structs = schema.types.iter().map(|(type_name, fields)| {
@@ -25,7 +25,7 @@ impl Types {
     }
 }
 
-/// `place` is the field of a struct that holds the value; what is said of a list or a map is said there.
+/// `place` is the struct type and field that hold the value. List and map markers are declared there.
 fn node(numbers: &BTreeMap<&str, usize>, shape: &Shape, place: Option<(&str, &str)>) -> Node {
     let rule = place.map(|(type_name, field)| own_rule(type_name, field)).unwrap_or_default();
     match shape {

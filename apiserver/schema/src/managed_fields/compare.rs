@@ -1,4 +1,4 @@
-//! What one object has that another has not, as sets of fields.
+//! Computes the difference between two objects as field sets.
 
 use super::scope::Scope;
 use super::set::{FieldSet, Mark};
@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 /// How two objects differ.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Difference {
-    /// What is in the second only, or other there than in the first.
+    /// Fields that were added or modified.
     pub changed: FieldSet,
-    /// What is in the first only.
+    /// Fields that were removed.
     pub removed: FieldSet,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn compare(root: Type<'_>, scope: Scope, old: &Value, new: &Value) ->
     Difference { changed: FieldSet::of(marks.changed), removed: FieldSet::of(marks.removed) }
 }
 
-/// Everything that a new object has. What its type has by itself is there already.
+/// All fields of a new object, except those that the zero value of its type already has.
 pub(super) fn everything(root: Type<'_>, scope: Scope, object: &Value) -> FieldSet {
     let mut mark = Mark::default();
     let Value::Object(fields) = object else { return FieldSet::default() };
@@ -67,17 +67,17 @@ pub(super) fn everything(root: Type<'_>, scope: Scope, object: &Value) -> FieldS
     FieldSet::of(mark)
 }
 
-/// What was there before a value that is new.
+/// What a newly added value is compared with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Base {
-    /// Nothing.
+    /// The field was absent.
     Nothing,
-    /// What the type has by itself: an empty text, zero, a struct without contents.
+    /// The Go zero value: an empty string, zero or an empty struct.
     Empty,
 }
 
 impl Base {
-    /// What was there before the field `name` of a struct that was there as `self` says.
+    /// The base of field `name` in a struct whose own base is `holder`.
     fn below(of: Type<'_>, name: &str, holder: Base) -> Self {
         match of.declared(name) {
             Some(field) if field.present && holder == Base::Empty => Base::Empty,
@@ -86,7 +86,7 @@ impl Base {
     }
 }
 
-/// Everything in a value that is in one of two objects only.
+/// Marks all fields of a value that only one of the two objects has.
 fn whole(of: Type<'_>, value: &Value, base: Base) -> Mark {
     let mut mark = Mark { member: base == Base::Nothing, children: Map::new() };
     match (of.view(value), value) {
@@ -105,7 +105,7 @@ fn whole(of: Type<'_>, value: &Value, base: Base) -> Mark {
             for (step, found) in by_key(keys, items) {
                 let inner = match found.as_slice() {
                     [item] => whole(item_type, item, Base::Nothing),
-                    // Items with the same keys have no owners of their own.
+                    // Items with duplicate keys are owned together.
                     _ => Mark::leaf(),
                 };
                 mark.put(|| step, inner);
@@ -127,7 +127,7 @@ fn is_zero(value: &Value) -> bool {
     }
 }
 
-/// Items by their keys, in the order of the keys; what has no keys is left out.
+/// Groups list items by key, in key order. Skips items without keys.
 fn by_key<'v>(keys: &[Key], items: &'v [Value]) -> BTreeMap<String, Vec<&'v Value>> {
     let mut found: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for item in items {
@@ -138,7 +138,7 @@ fn by_key<'v>(keys: &[Key], items: &'v [Value]) -> BTreeMap<String, Vec<&'v Valu
     found
 }
 
-/// Whether two plain values are the same: 1 and 1.0 are.
+/// Compares scalars, treating 1 and 1.0 as equal.
 fn is_same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => a == b || a.as_f64() == b.as_f64(),
@@ -159,12 +159,12 @@ fn values(of: Type<'_>, old: &Value, new: &Value) -> Marks {
     let mut marks = Marks::default();
     match (of.view(old), of.view(new)) {
         (View::Leaf, View::Leaf) => marks.changed.member = !is_same(old, new),
-        // The difference of nothing and empty counts.
+        // Null and empty are different.
         _ if is_empty(old) && is_empty(new) => marks.changed.member = old != new,
         (View::Map, View::Map) => maps(of, old, new, |_| true, &mut marks),
         (View::Set, View::Set) => sets(old, new, &mut marks),
         (View::Keyed(keys, item), View::Keyed(..)) => lists(keys, item, old, new, &mut marks),
-        // One of the two is not what it should be, or the type says nothing and they are of two kinds.
+        // One value has the wrong type, or the field is untyped and the two types differ.
         _ => {
             marks.changed = whole(of, new, Base::Nothing);
             marks.removed.children = whole(of, old, Base::Nothing).children;
@@ -219,7 +219,7 @@ fn lists(keys: &[Key], of: Type<'_>, old: &Value, new: &Value, marks: &mut Marks
                 }
             }
             (None, [after]) => marks.changed.put(at, whole(of, after, Base::Nothing)),
-            // Items with the same keys are looked at together.
+            // Items with duplicate keys are compared as a group.
             (Some([_, _, ..]), [after]) => {
                 marks.changed.put(at, whole(of, after, Base::Nothing));
                 marks.removed.put(at, Mark::leaf());

@@ -1,4 +1,4 @@
-//! Fields that an applier wants otherwise than those who own them, and how it is told so.
+//! Apply conflicts and their error messages.
 
 use super::entry::{Entry, Operation};
 use super::set::FieldSet;
@@ -6,7 +6,7 @@ use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Reason};
 use std::fmt;
 
-/// What one manager owns and the applier wants otherwise.
+/// The fields of one manager that the apply would change.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Conflict {
     /// The manager as messages name it: `"kubectl" using apps/v1`.
@@ -14,7 +14,7 @@ pub(super) struct Conflict {
     fields: FieldSet,
 }
 
-/// All that stands against an apply.
+/// All conflicts of an apply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Conflicts(pub(super) Vec<Conflict>);
 
@@ -36,7 +36,7 @@ impl Conflicts {
         self.0.is_empty()
     }
 
-    /// What stands against it beside fields that the applier may take.
+    /// Drops the conflicts on `own`, the fields that the applier may take over.
     pub(super) fn without(self, own: &FieldSet) -> Self {
         let left = self.0.into_iter().map(|mut conflict| {
             conflict.fields.subtract(own);
@@ -45,8 +45,8 @@ impl Conflicts {
         Self(left.filter(|conflict| !conflict.fields.is_empty()).collect())
     }
 
-    /// Every manager with every path, by manager.
-    fn told(&self) -> Vec<(&str, Vec<String>)> {
+    /// The conflicting paths of each manager, sorted by manager.
+    fn paths_by_manager(&self) -> Vec<(&str, Vec<String>)> {
         let mut all: Vec<(&str, Vec<String>)> =
             self.0.iter().map(|conflict| (conflict.manager.as_str(), conflict.fields.paths())).collect();
         all.sort();
@@ -56,12 +56,12 @@ impl Conflicts {
 
 impl fmt::Display for Conflicts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told = self.told();
-        let count: usize = told.iter().map(|(_, paths)| paths.len()).sum();
-        if let ([(manager, paths)], 1) = (told.as_slice(), count) {
+        let paths_by_manager = self.paths_by_manager();
+        let count: usize = paths_by_manager.iter().map(|(_, paths)| paths.len()).sum();
+        if let ([(manager, paths)], 1) = (paths_by_manager.as_slice(), count) {
             return write!(f, "Apply failed with 1 conflict: conflict with {manager}: {}", paths.concat());
         }
-        let lines: Vec<String> = told
+        let lines: Vec<String> = paths_by_manager
             .iter()
             .map(|(manager, paths)| format!("conflicts with {manager}:\n- {}", paths.join("\n- ")))
             .collect();
@@ -71,7 +71,7 @@ impl fmt::Display for Conflicts {
 
 impl From<Conflicts> for ApiError {
     fn from(conflicts: Conflicts) -> Self {
-        let causes = conflicts.told().into_iter().flat_map(|(manager, paths)| {
+        let causes = conflicts.paths_by_manager().into_iter().flat_map(|(manager, paths)| {
             paths.into_iter().map(move |field| Cause {
                 reason: "FieldManagerConflict".to_owned(),
                 message: format!("conflict with {manager}"),

@@ -1,4 +1,4 @@
-//! The schema of a custom kind (`openAPIV3Schema`) in the form that structured merge needs.
+//! Converts a CRD's `openAPIV3Schema` to structured merge types.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#custom-resources-and-server-side-apply>
 
 use super::types::{Field, Key, Node, Relation, Scalar, Struct, Types};
@@ -7,19 +7,19 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Map, Value};
 use std::sync::LazyLock;
 
-/// How deep a schema may be nested; what is deeper is taken as it comes.
+/// Maximum schema depth. Anything deeper is untyped.
 const DEPTH_LIMIT: usize = 128;
-/// The type of the metadata that every object has.
+/// The field that holds `ObjectMeta`.
 const METADATA: &str = "metadata";
 
-/// The types of a ConfigMap, for its metadata.
+/// ConfigMap's types, used only for `ObjectMeta`.
 static METADATA_SOURCE: LazyLock<Types> =
     LazyLock::new(|| Types::of_schema(&learn::<ConfigMap>().expect("a test learns every schema")));
 
 impl Types {
-    /// The types of a custom kind by its structural schema.
+    /// The merge types of a custom resource, from its structural schema.
     pub fn of_json_schema(schema: &Value) -> Self {
-        // Metadata is of one type in every kind; its structs come first, under the numbers they have there.
+        // Every kind shares `ObjectMeta`. Its structs come first so that their indices stay valid.
         let mut compiler = Compiler { structs: METADATA_SOURCE.structs.iter().map(copy).collect() };
         let root = compiler.embedded(schema, 0);
         Self { structs: compiler.structs, root }
@@ -97,7 +97,7 @@ impl Compiler {
         Node::Struct { number: self.structs.len() - 1, atomic }
     }
 
-    /// A whole object: with apiVersion, kind and metadata, whether the schema names them or not.
+    /// A root or embedded resource, which has `apiVersion`, `kind` and `metadata` even if the schema omits them.
     fn embedded(&mut self, schema: &Value, depth: usize) -> Node {
         let node = self.map(schema, depth);
         let number = match node {
@@ -107,16 +107,16 @@ impl Compiler {
                 self.structs.len() - 1
             }
         };
-        if let Some(made) = self.structs.get_mut(number) {
-            made.fields.retain(|field| !matches!(field.name.as_str(), "apiVersion" | "kind" | METADATA));
+        if let Some(object) = self.structs.get_mut(number) {
+            object.fields.retain(|field| !matches!(field.name.as_str(), "apiVersion" | "kind" | METADATA));
             for (name, node) in [
                 ("apiVersion", Node::Scalar(Scalar::Text)),
                 ("kind", Node::Scalar(Scalar::Text)),
                 (METADATA, metadata_node()),
             ] {
-                made.fields.push(Field { name: name.to_owned(), node, present: name == METADATA });
+                object.fields.push(Field { name: name.to_owned(), node, present: name == METADATA });
             }
-            made.fields.sort_by(|a, b| a.name.cmp(&b.name));
+            object.fields.sort_by(|a, b| a.name.cmp(&b.name));
         }
         Node::Struct { number, atomic: false }
     }

@@ -1,4 +1,4 @@
-//! What an object says: the set of the fields it holds, and whether it holds what its type allows.
+//! Extracts the field set of an applied configuration, and checks it against its type.
 
 use super::scope::Scope;
 use super::set::{FieldSet, Mark};
@@ -7,7 +7,7 @@ use super::types::{Key, Node, Relation, Scalar, Type, View};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
-/// How deep an object that is applied may be nested.
+/// Maximum depth of an applied configuration.
 const DEPTH_LIMIT: usize = 128;
 
 /// The fields that `object` holds.
@@ -28,7 +28,7 @@ pub(super) fn describe(root: Type<'_>, scope: Scope, object: &Value) -> FieldSet
 
 fn field(of: Type<'_>, name: &str, value: &Value) -> Mark {
     let mut mark = value_of(of.field_or_any(name), value);
-    // Nothing and the empty map are said by naming the field; and so is a field that the type does not know by itself.
+    // Null, an empty map and an undeclared field are members of the set themselves.
     mark.member |= value.is_null() || value.as_object().is_some_and(Map::is_empty) || of.declared(name).is_none();
     mark
 }
@@ -60,23 +60,24 @@ fn value_of(of: Type<'_>, value: &Value) -> Mark {
     mark
 }
 
-/// What is wrong with an object that is applied, each with its path: `.spec.replicas: expected numeric (int or float), got string`.
+/// Returns the type errors of an applied configuration, such as `.spec.replicas: expected numeric (int or float), got
+/// string`.
 pub(super) fn check(root: Type<'_>, object: &Value) -> Vec<String> {
-    let mut check = Check { path: String::new(), depth: 0, wrong: Vec::new() };
+    let mut check = Check { path: String::new(), depth: 0, errors: Vec::new() };
     check.value(root, object);
-    check.wrong
+    check.errors
 }
 
 struct Check {
     path: String,
     depth: usize,
-    wrong: Vec<String>,
+    errors: Vec<String>,
 }
 
 impl Check {
-    fn say(&mut self, text: impl std::fmt::Display) {
+    fn report(&mut self, text: impl std::fmt::Display) {
         let path = &self.path;
-        self.wrong.push(if path.is_empty() { text.to_string() } else { format!("{path}: {text}") });
+        self.errors.push(if path.is_empty() { text.to_string() } else { format!("{path}: {text}") });
     }
 
     fn at(&mut self, step: &str, inner: impl FnOnce(&mut Self)) {
@@ -84,7 +85,7 @@ impl Check {
         self.path.push_str(step);
         self.depth += 1;
         if self.depth > DEPTH_LIMIT {
-            self.say("the object is nested too deeply");
+            self.report("the object is nested too deeply");
         } else {
             inner(self);
         }
@@ -96,21 +97,21 @@ impl Check {
         match (of.node(), value) {
             (_, Value::Null) | (Node::Any, _) => {}
             (Node::Scalar(scalar), value) => {
-                if let Some(wanted) = misfit(*scalar, value) {
-                    self.say(wanted);
+                if let Some(wanted) = type_error(*scalar, value) {
+                    self.report(wanted);
                 }
             }
             (Node::Struct { .. } | Node::Map { .. }, Value::Object(fields)) => {
                 for (name, value) in fields {
                     self.at(&format!(".{name}"), |check| match of.field(name) {
                         Some(inner) => check.value(inner, value),
-                        None => check.say("field not declared in schema"),
+                        None => check.report("field not declared in schema"),
                     });
                 }
             }
-            (Node::Struct { .. } | Node::Map { .. }, other) => self.say(format_args!("expected map, got {other}")),
+            (Node::Struct { .. } | Node::Map { .. }, other) => self.report(format_args!("expected map, got {other}")),
             (Node::List { relation, .. }, Value::Array(items)) => self.items(of, relation, items),
-            (Node::List { .. }, other) => self.say(format_args!("expected list, got {other}")),
+            (Node::List { .. }, other) => self.report(format_args!("expected list, got {other}")),
         }
     }
 
@@ -126,12 +127,12 @@ impl Check {
                 Relation::Keyed(keys) => keyed(keys, item),
             };
             match step {
-                Err(error) => self.say(format_args!("element {i}: {error}")),
+                Err(error) => self.report(format_args!("element {i}: {error}")),
                 Ok(step) => {
                     let shown = Step::parse(&step).map(|step| step.to_string()).unwrap_or_default();
                     self.at(&shown, |check| check.value(of.item(), item));
                     if !seen.insert(step) {
-                        self.say(format_args!("duplicate entries for key {shown}"));
+                        self.report(format_args!("duplicate entries for key {shown}"));
                     }
                 }
             }
@@ -143,7 +144,7 @@ fn keyed(keys: &[Key], item: &Value) -> Result<String, step::StepError> {
     step::of_keys(keys, item)
 }
 
-fn misfit(scalar: Scalar, value: &Value) -> Option<String> {
+fn type_error(scalar: Scalar, value: &Value) -> Option<String> {
     let kind = match value {
         Value::Null => return None,
         Value::Bool(_) => "bool",

@@ -1,10 +1,10 @@
-//! `metadata.managedFields`: who owns which fields since when, read and written.
+//! Decodes and encodes the entries of `metadata.managedFields`.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>
 
 use super::set::{FieldSet, SetError};
 use serde_json::{Map, Value, json};
 
-/// The only way of writing a set of fields there is.
+/// The only supported `fieldsType`.
 const FIELDS_TYPE: &str = "FieldsV1";
 
 /// How a manager came to own its fields.
@@ -12,7 +12,7 @@ const FIELDS_TYPE: &str = "FieldsV1";
 pub(super) enum Operation {
     /// By server-side apply.
     Apply,
-    /// By anything else.
+    /// By any other write.
     Update,
 }
 
@@ -25,21 +25,21 @@ impl Operation {
     }
 }
 
-/// One manager with what it owns.
+/// A field manager and the fields that it owns.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     pub manager: String,
     pub operation: Operation,
-    /// The version the set is written in.
+    /// The API version that the field set refers to.
     pub api_version: String,
     /// The subresource it was written through, empty for the object itself.
     pub subresource: String,
-    /// When it was last written, RFC 3339; empty where that is not known.
+    /// Time of the last change, in RFC 3339. Empty if unknown.
     pub time: String,
     pub fields: FieldSet,
 }
 
-/// Managed fields that are none.
+/// Why `managedFields` is malformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum EntryError {
     #[error("metadata.managedFields is not a list of maps")]
@@ -56,7 +56,7 @@ pub(super) enum EntryError {
     Fields { error: SetError, place: usize },
 }
 
-/// Whether a client asks that nobody owns anything: with an empty list, or one empty entry.
+/// Whether the client asks to clear the managed fields, by sending an empty list or one empty entry.
 pub(super) fn is_reset(sent: &Value) -> bool {
     match sent.as_array().map(Vec::as_slice) {
         Some([]) => true,
@@ -65,7 +65,7 @@ pub(super) fn is_reset(sent: &Value) -> bool {
     }
 }
 
-/// Reads what a client sent.
+/// Decodes and validates the entries that a client sent.
 pub(super) fn read(sent: &Value) -> Result<Vec<Entry>, EntryError> {
     let list = match sent {
         Value::Null => return Ok(Vec::new()),
@@ -102,7 +102,7 @@ fn read_one(place: usize, entry: &Value) -> Result<Entry, EntryError> {
     Ok(Entry { manager, operation, api_version, subresource, time, fields })
 }
 
-/// Takes what this server stored apart, without looking twice.
+/// Decodes stored entries without validating them.
 pub(super) fn trusted(stored: Value) -> Vec<Entry> {
     let Value::Array(list) = stored else { return Vec::new() };
     list.into_iter()
@@ -120,15 +120,15 @@ pub(super) fn trusted(stored: Value) -> Vec<Entry> {
         .collect()
 }
 
-/// The entries as they are stored: appliers first, then by time.
+/// Encodes entries in storage order: Apply before Update, then by time.
 pub(super) fn write(mut entries: Vec<Entry>) -> Value {
     entries
         .sort_by(|a, b| (a.operation, &a.time).cmp(&(b.operation, &b.time)).then_with(|| by_name(a).cmp(&by_name(b))));
     entries.into_iter().map(written).collect()
 }
 
-/// Whether two lists of entries say the same of everybody, whenever it came about.
-pub(super) fn same_but_for_times(a: &Value, b: &Value) -> bool {
+/// Whether two lists of entries differ only in their timestamps and order.
+pub(super) fn equal_ignoring_times(a: &Value, b: &Value) -> bool {
     let (Some(a), Some(b)) = (a.as_array(), b.as_array()) else { return a == b };
     let timeless = |list: &[Value]| -> Vec<Entry> {
         let mut entries = trusted(Value::Array(list.to_vec()));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_entries_are_named() {
+    fn invalid_entries_are_rejected() {
         for (extra, error) in [
             (json!({"operation": "Sing"}), EntryError::Operation),
             (json!({"apiVersion": null}), EntryError::ApiVersion),

@@ -1,5 +1,6 @@
-//! From client-side to server-side apply: kubectl may take over what it applied itself, and the annotation it compares with
-//! stays true. <https://kubernetes.io/docs/reference/using-api/server-side-apply/#upgrading-from-client-side-apply-to-server-side-apply>
+//! Upgrade from client-side to server-side apply: kubectl takes over the fields that it applied, and the last-applied
+//! annotation is kept up to date.
+//! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#upgrading-from-client-side-apply-to-server-side-apply>
 
 use super::compare::compare;
 use super::describe::describe;
@@ -8,14 +9,14 @@ use super::set::FieldSet;
 use super::types::Type;
 use serde_json::{Value, json};
 
-/// Where client-side apply keeps what it applied.
+/// The annotation in which client-side apply records its configuration.
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
-/// The field manager of kubectl's server-side apply; only for it the annotation counts.
+/// The field manager of kubectl's server-side apply. The annotation is ignored for other managers.
 const KUBECTL: &str = "kubectl";
-/// The longest annotation that is kept in bytes, as all annotations of an object together may be.
+/// A longer annotation is dropped. This is also the limit for all annotations of an object.
 const ANNOTATION_LIMIT_BYTES: usize = 256 * 1024;
 
-/// What `manager` owns by the annotation: what was applied and still is so.
+/// The fields that `manager` owns according to the annotation: those that still have their last applied value.
 pub(super) fn owned(root: Type<'_>, scope: Scope, live: &Value, manager: &str) -> FieldSet {
     if manager != KUBECTL {
         return FieldSet::default();
@@ -29,7 +30,7 @@ pub(super) fn owned(root: Type<'_>, scope: Scope, live: &Value, manager: &str) -
     owned
 }
 
-/// Brings the annotation of an object that has one up to date with what kubectl applied now.
+/// Updates the annotation, if the object has one, to the configuration that kubectl applied.
 pub(super) fn renew(object: &mut Value, config: &Value, manager: &str) {
     if manager != KUBECTL || object["metadata"]["annotations"][ANNOTATION].as_str().is_none_or(str::is_empty) {
         return;

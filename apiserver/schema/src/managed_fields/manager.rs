@@ -1,15 +1,15 @@
-//! The name under which a writer owns fields.
+//! Field manager names.
 
 use kubus_proto::status::Cause;
 
 use crate::causes;
 
-/// The longest name of a manager in bytes.
+/// Maximum length of a field manager name.
 pub const MANAGER_LIMIT_BYTES: usize = 128;
-/// The manager of a writer that does not say who it is.
+/// The field manager of a request with neither `fieldManager` nor a user agent.
 const UNKNOWN: &str = "unknown";
 
-/// The manager of a request: the one it names, else what stands before the slash in its user agent.
+/// Returns the request's `fieldManager`, or else the part of its user agent before the slash.
 pub fn manager_of(named: &str, user_agent: &str) -> String {
     if !named.is_empty() {
         return named.to_owned();
@@ -28,18 +28,18 @@ fn is_printable(letter: char) -> bool {
     letter == ' ' || !(letter.is_control() || letter.is_whitespace())
 }
 
-/// What is wrong with a manager that a request names.
+/// Validates the `fieldManager` parameter.
 pub fn wrong_manager(manager: &str) -> Vec<Cause> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     if manager.len() > MANAGER_LIMIT_BYTES {
-        wrong.push(causes::too_long("fieldManager", MANAGER_LIMIT_BYTES));
+        errors.push(causes::too_long("fieldManager", MANAGER_LIMIT_BYTES));
     }
     for (at, letter) in manager.char_indices().filter(|(_, letter)| !is_printable(*letter)) {
         let detail =
             format!("should only contain printable characters: found U+{:04X}? (U+{at:04X})", u32::from(letter));
-        wrong.push(causes::invalid("fieldManager", manager, detail));
+        errors.push(causes::invalid("fieldManager", manager, detail));
     }
-    wrong
+    errors
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! An object with what is applied to it, and an object without what was applied before.
+//! Structured merge: merges a configuration into an object, and removes a field set from an object.
 
 use super::set::{Tree, at};
 use super::step;
@@ -6,12 +6,12 @@ use super::types::{Key, Type, View};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, VecDeque};
 
-/// `live` with all that `config` says.
+/// Merges `config` into `live`.
 pub(super) fn merge(root: Type<'_>, live: &Value, config: &Value) -> Value {
     values(root, Some(live), Some(config)).unwrap_or(Value::Null)
 }
 
-/// Where `config` first says something about a list or map that changes only as a whole.
+/// Returns the path of the first atomic list or map that `config` sets.
 pub(super) fn whole(of: Type<'_>, config: &Value, path: String) -> Option<String> {
     match (of.view(config), config) {
         (View::Leaf, Value::Array(_) | Value::Object(_)) => Some(path),
@@ -37,7 +37,7 @@ fn values(of: Type<'_>, live: Option<&Value>, config: Option<&Value>) -> Option<
     if is_empty(live) && is_empty(config) {
         return either();
     }
-    // What is said last says what kind of value it is; nothing says nothing about it.
+    // The configuration decides the type of the value, unless it is null.
     let looked_at = config.filter(|config| !config.is_null()).or(live)?;
     match of.view(looked_at) {
         View::Leaf => either(),
@@ -56,15 +56,14 @@ fn maps(of: Type<'_>, live: Option<&Value>, config: Option<&Value>) -> Value {
     let fields = |value: Option<&'_ Value>| value.and_then(Value::as_object).cloned();
     let config = config.and_then(Value::as_object).unwrap_or(&nothing);
     let mut merged = fields(live).unwrap_or_default();
-    for (name, said) in config {
-        let inner = values(of.field_or_any(name), merged.get(name), Some(said));
+    for (name, applied_value) in config {
+        let inner = values(of.field_or_any(name), merged.get(name), Some(applied_value));
         merged.insert(name.clone(), inner.unwrap_or(Value::Null));
     }
     Value::Object(merged)
 }
 
-/// Merges the items of two lists. The applied ones stand in the order in which they are applied; the others keep their
-/// places among those they had around them.
+/// Merges two lists. Applied items follow the order of the configuration, and the others keep their relative positions.
 fn lists(
     of: Type<'_>,
     step_of: &dyn Fn(&Value) -> Option<String>,
@@ -78,7 +77,7 @@ fn lists(
     let (live, config) = (steps(live), steps(config));
     let mut before: BTreeMap<&str, Option<&Value>> = BTreeMap::new();
     for (step, item) in &live {
-        // Of items that cannot be told apart none is taken for the one that is applied.
+        // Live items with duplicate keys are not merged with the applied item.
         before.entry(step).and_modify(|known| *known = None).or_insert(Some(item));
     }
     let applied: BTreeMap<&str, &Value> = config.iter().map(|(step, item)| (step.as_str(), item)).collect();
@@ -98,7 +97,7 @@ fn lists(
                 continue;
             }
             if applied.contains_key(step.as_str()) && next.is_some_and(|next| next != step) {
-                // It is applied, but further on.
+                // The configuration has this item later.
                 l += 1;
                 continue;
             }
@@ -130,7 +129,7 @@ pub(super) fn remove(root: Type<'_>, object: &Value, set: &Tree) -> Value {
     without(root, object, set).unwrap_or_else(|| Value::Object(Map::new()))
 }
 
-/// None where nothing is left of a value that had something in it.
+/// Returns `None` if the removal empties a non-empty value.
 fn without(of: Type<'_>, value: &Value, set: &Tree) -> Option<Value> {
     match (of.view(value), value) {
         (View::Map, Value::Object(fields)) if !fields.is_empty() => {

@@ -1,8 +1,8 @@
-//! Who manages which field of an object (`metadata.managedFields`), and server-side apply, which works by it.
+//! Field management (`metadata.managedFields`) and server-side apply.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 //!
-//! Types come from [`types`] in one form, whether they are Kubernetes' own or a custom kind's; sets of fields are kept in
-//! the form in which they are stored, see [`set`]. All of it is pure: the time is an argument.
+//! Built-in kinds and custom resources share one type representation, [`Types`]. Field sets stay in their stored
+//! `FieldsV1` form. Everything is pure: the current time is an argument.
 
 mod apply;
 mod builtin;
@@ -28,20 +28,20 @@ pub use types::Types;
 
 use serde_json::Value;
 
-/// Who writes, through what, and when.
+/// The field manager, subresource and time of a write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
     /// The field manager.
     pub manager: &'a str,
-    /// The version the writer speaks.
+    /// The API version of the request.
     pub api_version: &'a str,
     /// The subresource it writes through, empty for the object itself.
     pub subresource: &'a str,
-    /// Now, RFC 3339 in whole seconds.
+    /// The current time, in RFC 3339 with second precision.
     pub time: &'a str,
 }
 
-/// Takes the managed fields out of an object; null where there are none.
+/// Removes and returns an object's managed fields, or null if it has none.
 pub fn take(object: &mut Value) -> Value {
     object
         .get_mut("metadata")
@@ -50,7 +50,7 @@ pub fn take(object: &mut Value) -> Value {
         .unwrap_or_default()
 }
 
-/// Puts managed fields into an object.
+/// Sets or clears an object's managed fields.
 pub fn put(object: &mut Value, managed: Option<Value>) {
     let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) else { return };
     match managed {
@@ -59,7 +59,7 @@ pub fn put(object: &mut Value, managed: Option<Value>) {
     };
 }
 
-/// The managed fields of a new object, which does not hold any; `sent` are those that its writer sent.
+/// Computes the managed fields of a new object. `object` must not contain any; `sent` are those from the request.
 pub fn created(types: &Types, scope: Scope, object: &Value, sent: &Value, writer: &Writer<'_>) -> Option<Value> {
     update::created(types, scope, object, sent, writer)
 }
@@ -67,16 +67,16 @@ pub fn created(types: &Types, scope: Scope, object: &Value, sent: &Value, writer
 /// The managed fields of an object after a write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Managed {
-    /// What is to be stored; none where nobody owns anything.
+    /// The value to store, or `None` if there are no entries.
     pub fields: Option<Value>,
-    /// Whether they are other than before.
+    /// Whether they differ from the stored ones.
     pub changed: bool,
 }
 
 impl Managed {
-    /// What an apply leaves of `stored`. New times alone are no change.
+    /// Compares the result of an apply with `stored`. New timestamps alone are not a change.
     pub fn after(fields: Option<Value>, stored: Value) -> Self {
-        if fields.as_ref().is_none_or(|fields| entry::same_but_for_times(fields, &stored)) {
+        if fields.as_ref().is_none_or(|fields| entry::equal_ignoring_times(fields, &stored)) {
             let changed = fields.is_none() && !stored.is_null();
             return Self { fields: Some(stored).filter(|_| !changed), changed };
         }
@@ -84,8 +84,8 @@ impl Managed {
     }
 }
 
-/// The managed fields of a changed object: of the old one and the new one, of which neither holds any. `stored` are those
-/// of the old object; `sent` are those that came with the new one, none where the writer may not write them.
+/// Computes the managed fields after an update. `objects` are the old and the new object, both without managed fields.
+/// `stored` are the old object's, and `sent` are those from the request, or `None` if the request may not set them.
 pub fn updated(
     types: &Types,
     scope: Scope,
@@ -97,8 +97,8 @@ pub fn updated(
     update::updated(types, scope, objects, stored, sent, writer)
 }
 
-/// What becomes of an object to which `config` is applied: `live` does not hold its managed fields, they are in `stored`.
-/// Of an object that is not there `live` is an empty map.
+/// Applies `config`. `live` is the object without its managed fields (an empty map if it does not exist), paired with
+/// its stored managed fields.
 pub fn applied(
     types: &Types,
     scope: Scope,
@@ -110,8 +110,7 @@ pub fn applied(
     apply::applied(types, scope, live, config, force, writer)
 }
 
-/// `live` with all that a policy's `config` says; an error where it says something about a part of what only changes as a
-/// whole.
+/// Merges an admission policy's apply configuration into `live`. Fails if `config` sets an atomic list, map or struct.
 pub fn merged(types: &Types, live: &Value, config: &Value) -> Result<Value, String> {
     match merge::whole(types.root(), config, String::new()) {
         Some(path) => Err(format!("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {path}")),

@@ -1,4 +1,4 @@
-//! What must hold of every object and every applier, tried on many.
+//! Property tests of server-side apply.
 
 use super::*;
 use proptest::prelude::*;
@@ -54,7 +54,7 @@ fn some_items() -> impl Strategy<Value = Value> {
         })
 }
 
-/// What one applier says.
+/// The configuration of one applier.
 fn some_config() -> impl Strategy<Value = Value> {
     let words = || prop::collection::btree_set("[xyz]", 1..=3).prop_map(|words| json!(words));
     let field = prop_oneof![
@@ -125,7 +125,7 @@ fn leaves(config: &Value) -> Vec<(Vec<String>, Value)> {
     found
 }
 
-/// Whether `object` has everything that `config` says.
+/// Whether `object` has every value in `config`.
 fn holds(object: &Value, config: &Value) -> bool {
     let has = leaves(object);
     config["spec"].is_null() || leaves(config).iter().all(|leaf| has.contains(leaf))
@@ -135,7 +135,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn to_apply_again_is_no_change(moves in prop::collection::vec(some_move(), 0..5), config in some_config()) {
+    fn apply_is_idempotent(moves in prop::collection::vec(some_move(), 0..5), config in some_config()) {
         let (live, stored) = played(&moves);
         let once = apply(&live, &stored, &config, true, "alice", 0).expect("forced");
         prop_assert!(holds(&once.object, &config), "{}", once.object);
@@ -155,7 +155,7 @@ proptest! {
         let first = apply(&live, &stored, &mine, true, "alice", 0).expect("forced");
         let (mut live, mut stored) = (first.object, first.managed.unwrap_or_default());
         for config in &theirs {
-            // Without force nothing of what alice said can change, whatever bob says, and however little he says next.
+            // Without force, bob can neither change nor prune the fields that alice applied.
             if let Ok(done) = apply(&live, &stored, config, false, "bob", 1) {
                 prop_assert!(holds(&done.object, config), "{} lacks {}", done.object, config);
                 (live, stored) = (done.object, done.managed.unwrap_or_default());
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn who_applies_alone_gets_what_it_says(configs in prop::collection::vec(some_config(), 1..4)) {
+    fn a_sole_applier_gets_its_configuration(configs in prop::collection::vec(some_config(), 1..4)) {
         let (mut live, mut stored) = (json!({}), Value::Null);
         for config in &configs {
             let done = apply(&live, &stored, config, false, "alice", 0).expect("nobody else is there");
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn nobody_owns_what_is_not_there(moves in prop::collection::vec(some_move(), 0..8)) {
+    fn absent_fields_have_no_manager(moves in prop::collection::vec(some_move(), 0..8)) {
         let (live, stored) = played(&moves);
         let there = super::compare::everything(TYPES.root(), Scope::NotStatus, &live);
         for entry in super::entry::trusted(stored) {

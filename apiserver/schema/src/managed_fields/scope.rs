@@ -1,9 +1,9 @@
-//! Which fields nobody owns: those that say which object it is, those that only the server writes, and those that the
-//! request's resource does not write.
+//! Fields that are never owned: the object's identity, server-set metadata, and whatever the request's subresource
+//! cannot write.
 
-/// Fields of the root that nobody owns.
+/// Top-level fields that are never owned.
 const OF_ROOT: [&str; 2] = ["apiVersion", "kind"];
-/// Fields of `metadata` that nobody owns.
+/// Fields of `metadata` that are never owned.
 const OF_METADATA: [&str; 9] = [
     "clusterName",
     "creationTimestamp",
@@ -19,10 +19,10 @@ const OF_METADATA: [&str; 9] = [
 /// The part of an object whose fields a request may come to own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// All of it: of a kind whose status is written with the rest, or where what may not be written is put back before
-    /// ownership is looked at.
+    /// The whole object: the kind has no status subresource, or read-only fields are reset before ownership is
+    /// computed.
     All,
-    /// All but the status, which has a resource of its own.
+    /// Everything but the status, which is a subresource.
     NotStatus,
     /// The status only.
     Status,

@@ -1,37 +1,38 @@
-//! A set of fields, kept in the form in which it is stored (`FieldsV1`), so that nothing is turned over between the two.
+//! A field set, kept in its stored `FieldsV1` form to avoid conversions.
 //!
-//! It is a tree. `f:` leads to a field, `k:` to an item of a list by its keys, `v:` to an item by its value. A node without
-//! children is in the set; one with children is in it if it holds a dot. The root never is.
+//! The set is a tree of path elements: `f:` selects a field, `k:` a list item by its keys, and `v:` a list item by
+//! value. A leaf is a member of the set, and an inner node is a member if it has a `.` entry. The root is never a
+//! member.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#field-management>
 
 use super::step::Step;
 use super::types::{Node, Type};
 use serde_json::{Map, Value};
 
-/// Says that a node with children is in the set itself.
+/// Marks an inner node as a member.
 const SELF: &str = ".";
 /// How deep a set may be nested.
 const DEPTH_LIMIT: usize = 256;
 
-/// One node with what is below it.
+/// A node and its subtree.
 pub(super) type Tree = Map<String, Value>;
 
 /// A set of fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FieldSet(Tree);
 
-/// A set that is no set.
+/// Why a field set is malformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SetError {
-    #[error("a node of a set of fields is not a map")]
+    #[error("a field set node is not a map")]
     NotAMap,
-    #[error("a set of fields is nested too deeply")]
+    #[error("the field set is nested too deeply")]
     TooDeep,
-    #[error("{0:?} leads nowhere in a set of fields")]
+    #[error("invalid path element {0:?} in a field set")]
     Step(String),
 }
 
-/// A node that is being made: whether it is in the set, and what is below it.
+/// A node under construction: its membership and its children.
 #[derive(Debug, Default)]
 pub(super) struct Mark {
     pub member: bool,
@@ -39,19 +40,19 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// A node in the set, with nothing below it.
+    /// A member without children.
     pub fn leaf() -> Self {
         Self { member: true, children: Tree::new() }
     }
 
-    /// Puts a node below this one, if there is anything to it.
+    /// Adds a child, unless it is empty.
     pub fn put(&mut self, step: impl FnOnce() -> String, mark: Mark) {
         if let Some(node) = mark.seal() {
             self.children.insert(step(), node);
         }
     }
 
-    /// The node as it stands in a tree; none where it holds nothing.
+    /// Encodes the node, or returns `None` if it is empty.
     fn seal(mut self) -> Option<Value> {
         match (self.member, self.children.is_empty()) {
             (false, true) => return None,
@@ -72,7 +73,7 @@ fn is_member(node: &Tree) -> bool {
     node.is_empty() || node.contains_key(SELF)
 }
 
-/// What is below a node.
+/// Iterates over a node's children.
 fn children(node: &Tree) -> impl Iterator<Item = (&String, &Tree)> {
     node.iter().filter(|(step, _)| *step != SELF).filter_map(|(step, child)| Some((step, child.as_object()?)))
 }
@@ -87,7 +88,7 @@ impl FieldSet {
         Self(root.children)
     }
 
-    /// Reads a set that a client wrote, in whatever way it wrote it.
+    /// Decodes a client's field set and normalizes its path elements.
     pub fn read(value: &Value) -> Result<Self, SetError> {
         let Value::Object(tree) = value else { return Err(SetError::NotAMap) };
         let mut set = canonical(tree, 0)?;
@@ -95,7 +96,7 @@ impl FieldSet {
         Ok(Self(set))
     }
 
-    /// A set as this server wrote it.
+    /// Wraps a stored field set without validating it.
     pub fn trusted(value: Value) -> Self {
         match value {
             Value::Object(tree) => Self(tree),
@@ -103,7 +104,7 @@ impl FieldSet {
         }
     }
 
-    /// As it is stored.
+    /// Returns the `FieldsV1` value.
     pub fn into_value(self) -> Value {
         Value::Object(self.0)
     }
@@ -117,28 +118,28 @@ impl FieldSet {
     }
 
     /// Adds all of `other`.
-    pub fn unite(&mut self, other: &FieldSet) {
-        unite_children(&mut self.0, &other.0);
+    pub fn union_with(&mut self, other: &FieldSet) {
+        union_children(&mut self.0, &other.0);
     }
 
-    /// Takes out all of `other`.
+    /// Removes all members of `other`.
     pub fn subtract(&mut self, other: &FieldSet) {
         subtract_children(&mut self.0, &other.0);
     }
 
-    /// What is in both.
+    /// Returns the members of both sets.
     pub fn intersection(&self, other: &FieldSet) -> FieldSet {
         Self(common_children(&self.0, &other.0))
     }
 
-    /// With every declared field that has something in the set below it: to own a part of a struct is to own the struct.
-    /// `metadata` is no such field: who owns a label does not own the name.
+    /// Adds every declared field that has a member below it, so that owning part of a struct owns the struct. The
+    /// top-level `metadata` is exempt: owning a label must not own the name.
     pub fn with_named(mut self, root: Type<'_>) -> Self {
         name_children(&mut self.0, root, true);
         self
     }
 
-    /// Where in the set is what `typed` owns as a whole, the whole takes the place of its parts.
+    /// Reconciles the set with the schema: members below an atomic field are replaced by that field.
     pub fn fit(&mut self, root: Type<'_>) {
         fit_children(&mut self.0, root);
     }
@@ -151,7 +152,7 @@ impl FieldSet {
     }
 }
 
-/// Below a node, what `step` leads to: whether it is in the set itself, and what is below it.
+/// Looks up the child at `step`. Returns its membership and its subtree.
 pub(super) fn at<'a>(node: &'a Tree, step: &str) -> Option<(bool, &'a Tree)> {
     let child = node.get(step)?.as_object()?;
     Some((is_member(child), child))
@@ -161,35 +162,35 @@ fn canonical(node: &Tree, depth: usize) -> Result<Tree, SetError> {
     if depth > DEPTH_LIMIT {
         return Err(SetError::TooDeep);
     }
-    let mut made = Tree::new();
+    let mut normalized = Tree::new();
     for (step, child) in node {
         let Value::Object(child) = child else { return Err(SetError::NotAMap) };
         if step == SELF {
-            made.insert(step.clone(), leaf());
+            normalized.insert(step.clone(), leaf());
             continue;
         }
         let step = Step::parse(step).ok_or_else(|| SetError::Step(step.clone()))?.canonical();
-        made.insert(step, Value::Object(canonical(child, depth + 1)?));
+        normalized.insert(step, Value::Object(canonical(child, depth + 1)?));
     }
-    if !has_children(&made) {
-        made.remove(SELF);
+    if !has_children(&normalized) {
+        normalized.remove(SELF);
     }
-    Ok(made)
+    Ok(normalized)
 }
 
-fn unite_nodes(node: &mut Tree, other: &Tree) {
+fn union_nodes(node: &mut Tree, other: &Tree) {
     if node.is_empty() && !other.is_empty() {
         node.insert(SELF.to_owned(), leaf());
     } else if other.is_empty() && !node.is_empty() {
         node.entry(SELF).or_insert_with(leaf);
     }
-    unite_children(node, other);
+    union_children(node, other);
 }
 
-fn unite_children(node: &mut Tree, other: &Tree) {
+fn union_children(node: &mut Tree, other: &Tree) {
     for (step, theirs) in other {
         match (node.get_mut(step), theirs) {
-            (Some(Value::Object(mine)), Value::Object(theirs)) => unite_nodes(mine, theirs),
+            (Some(Value::Object(mine)), Value::Object(theirs)) => union_nodes(mine, theirs),
             (Some(_), _) => {}
             (None, theirs) => {
                 node.insert(step.clone(), theirs.clone());
@@ -198,7 +199,7 @@ fn unite_children(node: &mut Tree, other: &Tree) {
     }
 }
 
-/// Gives whether anything is left of the node.
+/// Returns whether the node is still non-empty.
 fn subtract_nodes(node: &mut Tree, other: &Tree) -> bool {
     let member = is_member(node) && !is_member(other);
     subtract_children(node, other);
@@ -282,7 +283,7 @@ fn is_whole(node: &Node) -> bool {
     }
 }
 
-/// What is in the set on one level comes before what is deeper, as Kubernetes tells it.
+/// Lists a level's members before deeper ones, as Kubernetes does.
 fn collect(node: &Tree, path: &mut String, all: &mut Vec<String>) {
     let length = path.len();
     for wanted_members in [true, false] {
@@ -328,7 +329,7 @@ mod tests {
         let mut set = FieldSet::default();
         for path in paths {
             let node = path.iter().rev().fold(leaf(), |below, step| json!({step.as_str(): below}));
-            set.unite(&FieldSet::trusted(node));
+            set.union_with(&FieldSet::trusted(node));
         }
         set
     }
@@ -339,18 +340,18 @@ mod tests {
         prop::collection::btree_set(path, 0..8)
     }
 
-    /// Whether every node says what it means in the one way there is.
+    /// Whether every node is in canonical form.
     fn is_canonical(set: &FieldSet) -> bool {
         FieldSet::read(&set.clone().into_value()).as_ref() == Ok(set)
     }
 
     proptest! {
         #[test]
-        fn sets_are_what_plain_sets_of_paths_are(a in any_paths(), b in any_paths()) {
+        fn set_operations_match_a_set_of_paths(a in any_paths(), b in any_paths()) {
             let (left, right) = (built(&a), built(&b));
             prop_assert_eq!(&plain(&left), &a);
             let (mut united, mut less) = (left.clone(), left.clone());
-            united.unite(&right);
+            united.union_with(&right);
             less.subtract(&right);
             let common = left.intersection(&right);
             prop_assert_eq!(plain(&united), a.union(&b).cloned().collect::<Plain>());
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_of_clients_are_brought_into_form() {
+    fn client_field_sets_are_normalized() {
         let sent = json!({"f:spec": {"f:ports": {"k:{ \"protocol\":\"TCP\", \"port\": 80 }": {".": {}}}}});
         let read = FieldSet::read(&sent).expect("a set");
         assert_eq!(read.into_value(), json!({"f:spec": {"f:ports": {"k:{\"port\":80,\"protocol\":\"TCP\"}": {}}}}));

@@ -1,10 +1,10 @@
-//! One step of a path through an object, as sets of fields write it and as messages do.
+//! Path elements, in their `FieldsV1` encoding and as error messages show them.
 
 use super::types::Key;
 use serde_json::{Map, Value};
 use std::fmt;
 
-/// A step from a value to a part of it.
+/// One element of a field path.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step<'a> {
     /// A field of a map.
@@ -13,11 +13,11 @@ pub(super) enum Step<'a> {
     Key(Map<String, Value>),
     /// The item of a list that is this value.
     Value(Value),
-    /// The item of a list at this place.
+    /// The list item at this index.
     Index(i64),
 }
 
-/// Why an item of a list cannot be told from the others.
+/// Why a list item has no path element.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum StepError {
     #[error("associative list with keys may not have non-map elements")]
@@ -32,7 +32,7 @@ pub(super) enum StepError {
 }
 
 impl<'a> Step<'a> {
-    /// Reads a step as sets of fields write it.
+    /// Parses a `FieldsV1` path element.
     pub fn parse(text: &'a str) -> Option<Self> {
         let (kind, rest) = text.split_once(':')?;
         match kind {
@@ -44,7 +44,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// As this server writes it in sets of fields.
+    /// The canonical `FieldsV1` encoding.
     pub fn canonical(&self) -> String {
         match self {
             Step::Field(name) => field(name),
@@ -69,12 +69,12 @@ impl fmt::Display for Step<'_> {
     }
 }
 
-/// The step to a field.
+/// The path element of a field.
 pub(super) fn field(name: &str) -> String {
     ["f:", name].concat()
 }
 
-/// The step to an item that is a plain value.
+/// The path element of a scalar item in a set.
 pub(super) fn of_value(item: &Value) -> Result<String, StepError> {
     if item.is_object() || item.is_array() {
         return Err(StepError::NotPlain);
@@ -82,13 +82,13 @@ pub(super) fn of_value(item: &Value) -> Result<String, StepError> {
     Ok(format!("v:{item}"))
 }
 
-/// The step to an item by its keys. Keys that may be missing are left out; an item without any cannot be told apart.
+/// The path element of an item in a keyed list. Missing keys are omitted, but at least one is required.
 pub(super) fn of_keys(keys: &[Key], item: &Value) -> Result<String, StepError> {
     let Value::Object(fields) = item else { return Err(StepError::NotAMap) };
     if let [key] = keys
         && let Some(Value::String(text)) = fields.get(&key.name)
     {
-        // By far the most of all items: one key, which is text.
+        // Fast path for the common case of one string key.
         return Ok(format!("k:{{\"{}\":{}}}", key.name, Value::from(text.as_str())));
     }
     let values: Map<String, Value> = keys
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_told_apart_by_their_keys() {
+    fn items_are_identified_by_their_keys() {
         let name = [key("name", None)];
         let port = [key("containerPort", None), key("protocol", Some(json!("TCP")))];
         for (keys, item, expected) in [

@@ -1,4 +1,4 @@
-//! Ownership as a Kubernetes apiserver keeps it, on objects of its own types and of custom kinds.
+//! Tests that field ownership matches kube-apiserver, for built-in kinds and custom resources.
 
 use super::*;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -182,7 +182,7 @@ fn config(spec: Value) -> Value {
 }
 
 #[test]
-fn appliers_conflict_share_and_let_go() {
+fn appliers_conflict_share_and_release_fields() {
     let types = types::<Deployment>();
     let live = web();
     let stored =
@@ -241,7 +241,7 @@ fn items_of_lists_are_applied_one_by_one() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_with_its_place() {
+fn type_errors_name_their_path() {
     let types = types::<Deployment>();
     let live = web();
     for (config, expected) in [
@@ -271,7 +271,7 @@ fn what_does_not_fit_is_refused_with_its_place() {
 }
 
 #[test]
-fn kubectl_takes_over_what_it_applied_on_its_side() {
+fn kubectl_upgrades_from_client_side_apply() {
     let types = types::<Deployment>();
     let mut live = web();
     let last = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web", "labels": {"app": "web"}},
@@ -296,7 +296,7 @@ fn kubectl_takes_over_what_it_applied_on_its_side() {
 }
 
 #[test]
-fn custom_kinds_are_owned_as_their_schemas_say() {
+fn custom_resource_ownership_follows_the_schema() {
     let schema = json!({"type": "object", "properties": {"spec": {"type": "object", "properties": {
         "size": {"type": "integer"},
         "tags": {"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}},

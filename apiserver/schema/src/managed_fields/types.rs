@@ -1,5 +1,5 @@
-//! Types as structured merge sees them: which values are owned as a whole, and which field by field or item by item.
-//! Kubernetes' own types and the schemas of custom kinds are brought into this one form.
+//! The type model of structured merge: which values are atomic, and which are owned per field or per item. Built-in
+//! kinds and CRD schemas are both converted to it.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>
 
 use serde_json::Value;
@@ -7,7 +7,7 @@ use serde_json::Value;
 /// A kind's type and every type it is made of.
 #[derive(Debug)]
 pub struct Types {
-    /// The structs, by number.
+    /// The structs, indexed by `Node::Struct::number`.
     pub(super) structs: Vec<Struct>,
     /// The type of whole objects.
     pub(super) root: Node,
@@ -16,9 +16,9 @@ pub struct Types {
 /// A map whose fields are declared.
 #[derive(Debug, Default)]
 pub(super) struct Struct {
-    /// By name.
+    /// Sorted by name.
     pub fields: Vec<Field>,
-    /// What fields that are not declared hold; none where there may be no such fields.
+    /// The type of undeclared fields, or `None` if they are not allowed.
     pub others: Option<Node>,
 }
 
@@ -27,22 +27,22 @@ pub(super) struct Struct {
 pub(super) struct Field {
     pub name: String,
     pub node: Node,
-    /// Whether an object has the field even where nothing was said about it.
+    /// Whether the zero value of the Go struct has this field.
     pub present: bool,
 }
 
 /// One type.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
-    /// A plain value.
+    /// A scalar.
     Scalar(Scalar),
     /// A map whose fields are declared, by the number of the struct.
     Struct { number: usize, atomic: bool },
-    /// A map from any text to one type.
+    /// A map with string keys.
     Map { item: Box<Node>, atomic: bool },
     /// A list.
     List { item: Box<Node>, relation: Relation },
-    /// Nothing is known: maps are owned field by field, lists as a whole.
+    /// Untyped: maps are granular and lists are atomic.
     Any,
 }
 
@@ -54,15 +54,15 @@ pub(super) enum Relation {
     Keyed(Vec<Key>),
 }
 
-/// A field that tells the items of a list apart.
+/// A key field of a keyed list.
 #[derive(Clone, Debug)]
 pub(super) struct Key {
     pub name: String,
-    /// What it is taken to be in an item that does not have it.
+    /// The value used for an item that lacks the key.
     pub default: Option<Value>,
 }
 
-/// What plain values a type has.
+/// The type of a scalar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scalar {
     Text,
@@ -78,22 +78,22 @@ pub(super) struct Type<'t> {
     node: &'t Node,
 }
 
-/// How a value is to be looked at.
+/// How a value is owned.
 pub(super) enum View<'t> {
-    /// It is owned as a whole.
+    /// Atomically.
     Leaf,
-    /// Its fields are owned.
+    /// Per field.
     Map,
-    /// Its items are owned; they are plain values.
+    /// Per item, identified by its scalar value.
     Set,
-    /// Its items are owned and told apart by these fields; they are of this type.
+    /// Per item, identified by these keys. Also holds the item type.
     Keyed(&'t [Key], Type<'t>),
 }
 
 static ANY: Node = Node::Any;
 
 impl Types {
-    /// Objects that nothing is known of but that they have metadata.
+    /// The types of an object without a schema.
     pub fn untyped() -> Self {
         Self { structs: Vec::new(), root: Node::Any }
     }
@@ -114,7 +114,7 @@ impl<'t> Type<'t> {
         self.node
     }
 
-    /// How to look at `value`.
+    /// Returns how `value` is owned.
     pub fn view(self, value: &Value) -> View<'t> {
         match self.node {
             Node::Scalar(_) => View::Leaf,
@@ -140,7 +140,7 @@ impl<'t> Type<'t> {
         fields.get(at)
     }
 
-    /// What a field of a map holds; none for one that may not be there.
+    /// The type of a field, or `None` if the field is not allowed.
     pub fn field(self, name: &str) -> Option<Type<'t>> {
         let node = match self.node {
             Node::Struct { number, .. } => match self.declared(name) {
@@ -153,12 +153,12 @@ impl<'t> Type<'t> {
         Some(self.with(node))
     }
 
-    /// What a field of a map holds; anything where nothing is known.
+    /// The type of a field. Unknown fields are untyped.
     pub fn field_or_any(self, name: &str) -> Type<'t> {
         self.field(name).unwrap_or(self.with(&ANY))
     }
 
-    /// What the items of a list are.
+    /// The item type of a list.
     pub fn item(self) -> Type<'t> {
         match self.node {
             Node::List { item, .. } => self.with(item),

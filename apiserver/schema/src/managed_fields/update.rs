@@ -1,5 +1,5 @@
-//! Who owns what after an object was written by anything but server-side apply: the writer owns what it changed, and nobody
-//! owns what is gone.
+//! Updates field ownership for writes other than apply: the writer takes the fields that it changed, and removed fields
+//! lose their managers.
 
 use super::compare::{compare, everything};
 use super::entry::{self, Entry, Operation};
@@ -10,12 +10,12 @@ use super::{Managed, Writer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Most entries of managers that do not apply; the oldest are put together beyond it.
+/// Maximum number of Update entries. Beyond it, the oldest are merged.
 const UPDATERS_LIMIT: usize = 10;
-/// The manager under whose name they are.
+/// The field manager of the merged entries.
 const ANCIENT: &str = "ancient-changes";
 
-/// The managed fields of a new object, which is not in `metadata` yet; `sent` is what the client sent as such.
+/// Computes the managed fields of a new object. `sent` are those from the request.
 pub(super) fn created(types: &Types, scope: Scope, object: &Value, sent: &Value, writer: &Writer<'_>) -> Option<Value> {
     let mut entries = if entry::is_reset(sent) { Vec::new() } else { entry::read(sent).unwrap_or_default() };
     let mine = everything(types.root(), scope, object);
@@ -24,8 +24,7 @@ pub(super) fn created(types: &Types, scope: Scope, object: &Value, sent: &Value,
     (!entries.is_empty()).then(|| finish(entries))
 }
 
-/// The managed fields of a changed object. Neither `old` nor `new` hold any; `stored` are those of the old object, `sent`
-/// are those that came with the new one, none where the client may not write them.
+/// Computes the managed fields after an update. See [`super::updated`] for the arguments.
 pub(super) fn updated(
     types: &Types,
     scope: Scope,
@@ -36,12 +35,12 @@ pub(super) fn updated(
 ) -> Managed {
     let rewritten = match sent.filter(|sent| *sent != stored) {
         Some(sent) if entry::is_reset(&sent) => Some(Vec::new()),
-        // Who does not understand managed fields does not lose them.
+        // Keep the stored entries if the client drops or mangles them.
         Some(sent) => entry::read(&sent).ok().filter(|entries| !entries.is_empty()),
         None => None,
     };
     let is_rewritten = rewritten.is_some();
-    // What nobody ever owned goes on like that, until it is applied.
+    // An untracked object stays untracked until its first apply.
     let tracked =
         rewritten.as_ref().map_or_else(|| stored.as_array().is_some_and(|s| !s.is_empty()), |e| !e.is_empty());
     let difference = if tracked { compare(types.root(), scope, old, new) } else { Default::default() };
@@ -54,7 +53,7 @@ pub(super) fn updated(
     Managed { fields: (!entries.is_empty()).then(|| finish(entries)), changed: true }
 }
 
-/// Takes from everybody what was changed or is gone.
+/// Removes changed and deleted fields from all managers.
 fn take_over(entries: &mut Vec<Entry>, changed: &FieldSet, removed: &FieldSet) {
     entries.retain_mut(|entry| {
         entry.fields.subtract(changed);
@@ -63,7 +62,7 @@ fn take_over(entries: &mut Vec<Entry>, changed: &FieldSet, removed: &FieldSet) {
     });
 }
 
-/// Gives the writer what it changed, with the time of it.
+/// Adds the changed fields to the writer's entry and updates its timestamp.
 fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
     if changed.is_empty() {
         return;
@@ -76,7 +75,7 @@ fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
     };
     match entries.iter_mut().find(is_writer) {
         Some(entry) => {
-            entry.fields.unite(&changed);
+            entry.fields.union_with(&changed);
             entry.time = writer.time.to_owned();
         }
         None => entries.push(Entry {
@@ -91,12 +90,12 @@ fn add(entries: &mut Vec<Entry>, changed: FieldSet, writer: &Writer<'_>) {
 }
 
 fn finish(mut entries: Vec<Entry>) -> Value {
-    put_together(&mut entries);
+    cap_update_managers(&mut entries);
     entry::write(entries)
 }
 
-/// Puts the oldest updaters together, those of each version under one name, until there are few enough.
-fn put_together(entries: &mut Vec<Entry>) {
+/// Merges the oldest Update entries, per API version, until they are within the limit.
+fn cap_update_managers(entries: &mut Vec<Entry>) {
     let updaters = |entries: &[Entry]| entries.iter().filter(|e| e.operation == Operation::Update).count();
     let mut surplus = updaters(entries).saturating_sub(UPDATERS_LIMIT);
     if surplus == 0 {
@@ -112,14 +111,14 @@ fn put_together(entries: &mut Vec<Entry>) {
         }
         match buckets.get_mut(&entry.api_version) {
             Some(bucket) if surplus > 0 => {
-                bucket.fields.unite(&entry.fields);
+                bucket.fields.union_with(&entry.fields);
                 bucket.manager = ANCIENT.to_owned();
                 bucket.subresource = String::new();
                 bucket.time = entry.time;
                 surplus -= 1;
             }
             Some(_) => kept.push(entry),
-            // The first of its version alone is no gain; it waits for a second.
+            // The first entry of a version saves nothing until a second is merged into it.
             None => {
                 buckets.insert(entry.api_version.clone(), entry);
             }
@@ -135,7 +134,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_oldest_updaters_are_put_together() {
+    fn the_oldest_update_entries_are_merged() {
         let entry = |i: usize, version: &str| Entry {
             manager: format!("m{i:02}"),
             operation: Operation::Update,
@@ -145,10 +144,10 @@ mod tests {
             fields: FieldSet::trusted(json!({"f:data": {format!("f:{i}"): {}}})),
         };
         let mut few: Vec<Entry> = (0..UPDATERS_LIMIT).map(|i| entry(i, "v1")).collect();
-        put_together(&mut few);
+        cap_update_managers(&mut few);
         assert_eq!(few.len(), UPDATERS_LIMIT);
         let mut many: Vec<Entry> = (0..13).map(|i| entry(i, if i == 1 { "v1beta1" } else { "v1" })).collect();
-        put_together(&mut many);
+        cap_update_managers(&mut many);
         assert_eq!(many.len(), UPDATERS_LIMIT);
         let ancient = many.iter().find(|e| e.manager == ANCIENT).expect("a bucket");
         assert_eq!(

@@ -1,19 +1,19 @@
-//! JSON patch (RFC 6902), with its failures told as Kubernetes tells them.
+//! JSON patch (RFC 6902), with Kubernetes' error messages.
 
-use super::unfit;
+use super::unprocessable;
 use json_patch::PatchOperation;
 use kubus_proto::codec::OBJECT_DEPTH_LIMIT;
 use kubus_proto::{ApiError, Reason};
 use serde_json::Value;
 
-/// Most operations of one patch, as in Kubernetes.
+/// Maximum operations per patch, as in Kubernetes.
 const OPERATIONS_LIMIT: usize = 10_000;
-/// Most bytes of JSON that all `copy` operations of one patch may add, as in Kubernetes: each can double the object.
+/// Maximum bytes that the `copy` operations of a patch may add, as in Kubernetes. Each can double the object.
 const COPIED_LIMIT_BYTES: usize = 3 * 1024 * 1024;
-/// How often the depth of an object is measured for one patch.
-const MEASURES_LIMIT: usize = 100;
+/// Maximum number of full depth scans per patch.
+const DEPTH_SCANS_LIMIT: usize = 100;
 
-/// `original` with every operation of `patch` applied in order, or none.
+/// Applies all operations of `patch` in order, atomically.
 pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
     let Value::Array(items) = patch else {
         let message = "json: cannot unmarshal object into Go value of type jsonpatch.Patch";
@@ -28,7 +28,7 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
     for item in items {
         match item["op"].as_str() {
             Some("add" | "remove" | "replace" | "move" | "copy" | "test") => {}
-            kind => return Err(unfit(format!("Unexpected kind: {}", kind.unwrap_or("unknown")))),
+            kind => return Err(unprocessable(format!("Unexpected kind: {}", kind.unwrap_or("unknown")))),
         }
         let operation: PatchOperation = serde_json::from_value(item.clone()).map_err(|error| {
             ApiError::new(Reason::BadRequest, format!("invalid JSON patch operation {item}: {error}"))
@@ -36,12 +36,12 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
         operations.push(operation);
     }
     let (mut object, mut copied, mut depth) =
-        (original.clone(), 0, Depth { most: measured(original), measures: MEASURES_LIMIT });
+        (original.clone(), 0, Depth { most: depth_of(original), scans_left: DEPTH_SCANS_LIMIT });
     for operation in &operations {
         if let PatchOperation::Copy(copy) = operation {
             copied += object.pointer(copy.from.as_str()).map_or(0, |value| value.to_string().len());
             if copied > COPIED_LIMIT_BYTES {
-                return Err(unfit(format!(
+                return Err(unprocessable(format!(
                     "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit \
                      {COPIED_LIMIT_BYTES}"
                 )));
@@ -51,51 +51,51 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
             continue;
         }
         json_patch::patch_unsafe(&mut object, std::slice::from_ref(operation))
-            .map_err(|error| unfit(explain(&object, operation, &error)))?;
+            .map_err(|error| unprocessable(explain(&object, operation, &error)))?;
         depth.after(operation, &object)?;
     }
     Ok(object)
 }
 
-/// How deep an object is at most. Operations can put one part of it into another until nobody can read it.
+/// An upper bound on the object's depth. Without it, `copy` and `move` could nest an object too deeply to decode.
 struct Depth {
     most: usize,
-    /// How often it may still be measured, which takes a look at all of the object.
-    measures: usize,
+    /// Remaining exact measurements. Each traverses the whole object.
+    scans_left: usize,
 }
 
 impl Depth {
-    /// After an operation, which made `object`.
+    /// Updates the bound after `operation` produced `object`.
     fn after(&mut self, operation: &PatchOperation, object: &Value) -> Result<(), ApiError> {
         let steps = |pointer: &str| pointer.matches('/').count();
         let inner = match operation {
-            PatchOperation::Add(add) => measured(&add.value),
-            PatchOperation::Replace(replace) => measured(&replace.value),
+            PatchOperation::Add(add) => depth_of(&add.value),
+            PatchOperation::Replace(replace) => depth_of(&replace.value),
             PatchOperation::Move(moved) => self.most.saturating_sub(steps(moved.from.as_str())),
             PatchOperation::Copy(copy) => self.most.saturating_sub(steps(copy.from.as_str())),
             PatchOperation::Remove(_) | PatchOperation::Test(_) => return Ok(()),
         };
         self.most = self.most.max(steps(operation.path().as_str()) + inner);
-        if self.most > OBJECT_DEPTH_LIMIT && self.measures > 0 {
-            (self.most, self.measures) = (measured(object), self.measures - 1);
+        if self.most > OBJECT_DEPTH_LIMIT && self.scans_left > 0 {
+            (self.most, self.scans_left) = (depth_of(object), self.scans_left - 1);
         }
         if self.most > OBJECT_DEPTH_LIMIT {
-            return Err(unfit(format!("the object would nest deeper than {OBJECT_DEPTH_LIMIT} levels")));
+            return Err(unprocessable(format!("the object would nest deeper than {OBJECT_DEPTH_LIMIT} levels")));
         }
         Ok(())
     }
 }
 
-fn measured(value: &Value) -> usize {
+fn depth_of(value: &Value) -> usize {
     match value {
-        Value::Array(items) => 1 + items.iter().map(measured).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(measured).max().unwrap_or(0),
+        Value::Array(items) => 1 + items.iter().map(depth_of).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth_of).max().unwrap_or(0),
         _ => 0,
     }
 }
 
-/// Whether it is tested that a field is null which is not there. That holds for Kubernetes, and client libraries make sure
-/// in this way that an object has no finalizers before they add the first.
+/// Whether `operation` tests an absent field for null. That passes in Kubernetes, and client libraries use it to check
+/// that an object has no finalizers before adding the first.
 fn is_absent_as_tested(object: &Value, operation: &PatchOperation) -> bool {
     let PatchOperation::Test(test) = operation else { return false };
     let Some((parent, _)) = test.path.as_str().rsplit_once('/') else { return false };
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_told_as_kubernetes_tells_them() {
+    fn errors_match_kubernetes() {
         let original = json!({"spec": {"replicas": 1}});
         let rejected = "the server rejected our request due to an error in our request: ";
         for (patch, expected) in [

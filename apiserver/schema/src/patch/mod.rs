@@ -10,7 +10,7 @@ pub use strategic::apply as apply_strategic;
 use kubus_proto::{ApiError, Reason};
 use serde_json::Value;
 
-/// How a patch is written.
+/// The patch type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchKind {
     /// RFC 6902, `application/json-patch+json`.
@@ -31,8 +31,8 @@ pub fn apply_merge(original: &Value, patch: &Value) -> Result<Value, ApiError> {
     Ok(object)
 }
 
-/// 422 for a patch that does not fit: Kubernetes says no more than that the request was rejected; why is added.
-fn unfit(why: impl std::fmt::Display) -> ApiError {
+/// A 422 for a patch that cannot be applied: Kubernetes' generic message, followed by the cause.
+fn unprocessable(why: impl std::fmt::Display) -> ApiError {
     let message = format!("the server rejected our request due to an error in our request: {why}");
     ApiError::new(Reason::Invalid, message)
 }

@@ -1,6 +1,6 @@
-//! Merging one list into another by a key, and the order of what comes out.
+//! Merges lists by merge key and orders the result.
 
-use super::{Misfit, PATCH, merge_map, plain};
+use super::{PATCH, StrategicPatchError, merge_map, plain};
 use crate::{MergeRule, Schema, Shape};
 use serde_json::Value;
 
@@ -13,55 +13,55 @@ pub struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// `patch` merged into `original`; items of the patch stand in the patch's order.
-    pub fn merge(&self, original: &[Value], patch: &[Value]) -> Result<Vec<Value>, Misfit> {
+    /// Merges `patch` into `original`. Patched items follow the order of the patch.
+    pub fn merge(&self, original: &[Value], patch: &[Value]) -> Result<Vec<Value>, StrategicPatchError> {
         let (original, patch) = match self.directives(original, patch)? {
             Directed::Replaced(items) => return Ok(items),
             Directed::Left { original, patch } => (original, patch),
         };
-        let merged = self.together(original.clone(), &patch)?;
+        let merged = self.merge_items(original.clone(), &patch)?;
         self.arrange(merged, &patch, &original)
     }
 
-    /// As [`Merge::merge`], but items named in `order` stand in that order, and `removed` values of a plain list are gone.
-    /// None if there is no such list before or after.
+    /// Like [`Merge::merge`], with `$setElementOrder` (`order`) and `$deleteFromPrimitiveList` (`removed`). Returns
+    /// `None` if neither side has the list, or the patch deletes it.
     pub fn in_order(
         &self,
         original: Option<&Value>,
         patch: Option<&Value>,
         removed: &[Value],
         order: &[Value],
-    ) -> Result<Option<Vec<Value>>, Misfit> {
+    ) -> Result<Option<Vec<Value>>, StrategicPatchError> {
         let none = Vec::new();
         let old = original.and_then(Value::as_array);
         let new = match patch {
             None => None,
             Some(Value::Array(items)) => Some(items),
             Some(Value::Null) => return Ok(None),
-            Some(_) => return Err(Misfit::SetElementOrder),
+            Some(_) => return Err(StrategicPatchError::SetElementOrder),
         };
         if old.is_none() && new.is_none() {
             return Ok(None);
         }
         let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
-        // Every item the patch sets must have its place in the order.
+        // Every patched item must appear in `$setElementOrder`.
         let deletes = |item: &Value| item[PATCH].as_str() == Some("delete");
         for item in new.iter().filter(|item| !deletes(item) && item.get(PATCH).is_none()) {
             if self.index(order, item)?.is_none() {
-                return Err(Misfit::SetElementOrder);
+                return Err(StrategicPatchError::SetElementOrder);
             }
         }
         let (before, patch) = match self.directives(old, new)? {
             Directed::Replaced(items) => (items, Vec::new()),
             Directed::Left { original, patch } => (original, patch),
         };
-        let mut merged = self.together(before, &patch)?;
+        let mut merged = self.merge_items(before, &patch)?;
         merged.retain(|item| !removed.contains(item));
         self.arrange(merged, order, old).map(Some)
     }
 
-    /// Carries out `$patch` items: deletions leave the original, a replacement puts the patch in its place.
-    fn directives(&self, original: &[Value], patch: &[Value]) -> Result<Directed, Misfit> {
+    /// Applies the `$patch: delete` and `$patch: replace` items.
+    fn directives(&self, original: &[Value], patch: &[Value]) -> Result<Directed, StrategicPatchError> {
         let (mut original, mut rest, mut replaced) = (original.to_vec(), Vec::new(), false);
         for item in patch {
             let Some(directive) = item.get(PATCH) else {
@@ -89,7 +89,7 @@ impl Merge<'_> {
                         }
                     }
                 }
-                _ => return Err(Misfit::PatchType(directive.to_string())),
+                _ => return Err(StrategicPatchError::PatchType(directive.to_string())),
             }
         }
         if replaced {
@@ -98,13 +98,13 @@ impl Merge<'_> {
         Ok(Directed::Left { original, patch: rest })
     }
 
-    /// The original with each item of the patch merged into its like, or added at the end.
-    fn together(&self, mut merged: Vec<Value>, patch: &[Value]) -> Result<Vec<Value>, Misfit> {
+    /// Merges each patch item into the item with the same key, or appends it.
+    fn merge_items(&self, mut merged: Vec<Value>, patch: &[Value]) -> Result<Vec<Value>, StrategicPatchError> {
         let any = Shape::Any;
         let item_shape = if let Shape::List(item) = self.shape { item.as_ref() } else { &any };
         for item in patch {
             if item.is_array() {
-                return Err(Misfit::ListOfLists);
+                return Err(StrategicPatchError::ListOfLists);
             }
             match (self.index(&merged, item)?, item) {
                 (None, item) => merged.push(plain(item)),
@@ -118,8 +118,13 @@ impl Merge<'_> {
         Ok(merged)
     }
 
-    /// Items named in `order` stand in that order; the others keep the place they had in `server` as well as can be.
-    fn arrange(&self, merged: Vec<Value>, order: &[Value], server: &[Value]) -> Result<Vec<Value>, Misfit> {
+    /// Sorts the items that `order` names. The others keep their position in `server` where possible.
+    fn arrange(
+        &self,
+        merged: Vec<Value>,
+        order: &[Value],
+        server: &[Value],
+    ) -> Result<Vec<Value>, StrategicPatchError> {
         let (mut named, mut others) = (Vec::new(), Vec::new());
         for item in merged {
             let server_place = self.index(server, &item)?;
@@ -137,15 +142,15 @@ impl Merge<'_> {
                 (None, None) => return Ok(result),
                 (Some(_), None) => true,
                 (None, Some(_)) => false,
-                // Only two items that the server both had can be compared.
+                // Two items can be ordered only if the server's list had both.
                 (Some((other, _)), Some((_, named, _))) => matches!((other, named), (Some(o), Some(n)) if o < n),
             };
             result.extend(if other_first { others.next().map(|o| o.1) } else { named.next().map(|n| n.2) });
         }
     }
 
-    /// Where the like of `item` is.
-    fn index(&self, items: &[Value], item: &Value) -> Result<Option<usize>, Misfit> {
+    /// Finds the item with the same key as `item`.
+    fn index(&self, items: &[Value], item: &Value) -> Result<Option<usize>, StrategicPatchError> {
         let key = self.key_of(item)?;
         for (i, other) in items.iter().enumerate() {
             if self.key_of(other)? == key {
@@ -155,18 +160,20 @@ impl Merge<'_> {
         Ok(None)
     }
 
-    /// What tells an item from the others: its merge key, or all of a plain value.
-    fn key_of<'v>(&self, item: &'v Value) -> Result<&'v Value, Misfit> {
+    /// An item's identity: its merge key, or the value of a scalar.
+    fn key_of<'v>(&self, item: &'v Value) -> Result<&'v Value, StrategicPatchError> {
         match (self.rule.key, item) {
-            (Some(key), Value::Object(map)) => map.get(key).ok_or_else(|| Misfit::NoMergeKey(item.to_string(), key)),
+            (Some(key), Value::Object(map)) => {
+                map.get(key).ok_or_else(|| StrategicPatchError::NoMergeKey(item.to_string(), key))
+            }
             _ => Ok(item),
         }
     }
 }
 
 enum Directed {
-    /// The list is this now.
+    /// The list was replaced.
     Replaced(Vec<Value>),
-    /// What is left to merge.
+    /// The items that remain to be merged.
     Left { original: Vec<Value>, patch: Vec<Value> },
 }

@@ -1,25 +1,25 @@
-//! Strategic merge patch: a merge patch that knows which lists merge by which key, with directives for what a plain merge
-//! cannot say. <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md>
+//! Strategic merge patch: a merge patch that merges lists by merge key and supports directives.
+//! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-api-machinery/strategic-merge-patch.md>
 
 mod lists;
 
-use super::unfit;
+use super::unprocessable;
 use crate::{MergeRule, Schema, Shape, merge_rule};
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Map, Value};
 
 /// `$patch: replace | delete | merge` in a map.
 const PATCH: &str = "$patch";
-/// Fields of the original that stay; the others go.
+/// Lists the fields to keep. All others are removed.
 const RETAIN_KEYS: &str = "$retainKeys";
 /// `$setElementOrder/<field>`: the order of a merged list.
 const SET_ELEMENT_ORDER: &str = "$setElementOrder/";
-/// `$deleteFromPrimitiveList/<field>`: values that leave a merged list.
+/// `$deleteFromPrimitiveList/<field>`: values to remove from a merged list.
 const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
 
 /// Why a strategic merge patch cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum Misfit {
+enum StrategicPatchError {
     #[error("json: cannot unmarshal {0} into Go value of type map[string]interface {{}}")]
     NotAMap(&'static str),
     #[error("invalid patch format of primitive list")]
@@ -38,15 +38,17 @@ enum Misfit {
     NoMergeKey(String, &'static str),
 }
 
-impl From<Misfit> for ApiError {
-    fn from(misfit: Misfit) -> Self {
-        match misfit {
-            Misfit::NotAMap(_) | Misfit::PrimitiveList | Misfit::RetainKeys | Misfit::SetElementOrder => {
-                ApiError::new(Reason::BadRequest, misfit.to_string())
-            }
-            Misfit::RetainKeysContent | Misfit::ListOfLists | Misfit::PatchType(_) | Misfit::NoMergeKey(..) => {
-                unfit(misfit)
-            }
+impl From<StrategicPatchError> for ApiError {
+    fn from(patch_error: StrategicPatchError) -> Self {
+        match patch_error {
+            StrategicPatchError::NotAMap(_)
+            | StrategicPatchError::PrimitiveList
+            | StrategicPatchError::RetainKeys
+            | StrategicPatchError::SetElementOrder => ApiError::new(Reason::BadRequest, patch_error.to_string()),
+            StrategicPatchError::RetainKeysContent
+            | StrategicPatchError::ListOfLists
+            | StrategicPatchError::PatchType(_)
+            | StrategicPatchError::NoMergeKey(..) => unprocessable(patch_error),
         }
     }
 }
@@ -54,13 +56,13 @@ impl From<Misfit> for ApiError {
 /// `original` with `patch` merged into it by the rules of the kind's types.
 pub fn apply(schema: &Schema, original: &Value, patch: &Value) -> Result<Value, ApiError> {
     let (Value::Object(original), Value::Object(patch)) = (original, patch) else {
-        return Err(Misfit::NotAMap(if patch.is_array() { "array" } else { "string" }).into());
+        return Err(StrategicPatchError::NotAMap(if patch.is_array() { "array" } else { "string" }).into());
     };
     let merged = merge_map(schema, &Shape::Struct(schema.root), original.clone(), patch)?;
     Ok(Value::Object(merged))
 }
 
-/// What a field of a map holds and how it merges.
+/// The type and patch strategy of a field.
 fn field_of(schema: &Schema, shape: &Shape, field: &str) -> (Shape, MergeRule) {
     match shape {
         Shape::Struct(name) => (schema.field(name, field).cloned().unwrap_or(Shape::Any), merge_rule(name, field)),
@@ -74,18 +76,18 @@ fn merge_map(
     shape: &Shape,
     mut original: Map<String, Value>,
     patch: &Map<String, Value>,
-) -> Result<Map<String, Value>, Misfit> {
+) -> Result<Map<String, Value>, StrategicPatchError> {
     match patch.get(PATCH).map(|directive| directive.as_str().unwrap_or_default()) {
         None | Some("merge") => {}
         Some("replace") => return Ok(plain_map(patch)),
         Some("delete") => return Ok(Map::new()),
-        Some(other) => return Err(Misfit::PatchType(other.to_owned())),
+        Some(other) => return Err(StrategicPatchError::PatchType(other.to_owned())),
     }
     retain_keys(&mut original, patch)?;
     let mut ordered = Vec::new();
     for (key, order) in patch {
         let Some(field) = key.strip_prefix(SET_ELEMENT_ORDER) else { continue };
-        let order = order.as_array().ok_or(Misfit::SetElementOrder)?;
+        let order = order.as_array().ok_or(StrategicPatchError::SetElementOrder)?;
         let (list, rule) = field_of(schema, shape, field);
         let merge = lists::Merge { schema, shape: &list, rule };
         let removed = delete_list(patch, field)?;
@@ -99,7 +101,7 @@ fn merge_map(
             continue;
         }
         if let Some(field) = key.strip_prefix(DELETE_FROM_LIST) {
-            let removed = value.as_array().ok_or(Misfit::PrimitiveList)?;
+            let removed = value.as_array().ok_or(StrategicPatchError::PrimitiveList)?;
             if let (false, Some(Value::Array(items))) = (ordered.contains(&field), original.get_mut(field)) {
                 items.retain(|item| !removed.contains(item));
             }
@@ -121,37 +123,37 @@ fn merge_map(
     Ok(original)
 }
 
-fn delete_list<'a>(patch: &'a Map<String, Value>, field: &str) -> Result<&'a [Value], Misfit> {
+fn delete_list<'a>(patch: &'a Map<String, Value>, field: &str) -> Result<&'a [Value], StrategicPatchError> {
     match patch.get(&format!("{DELETE_FROM_LIST}{field}")) {
         None => Ok(&[]),
-        Some(list) => list.as_array().map(Vec::as_slice).ok_or(Misfit::PrimitiveList),
+        Some(list) => list.as_array().map(Vec::as_slice).ok_or(StrategicPatchError::PrimitiveList),
     }
 }
 
-/// `$retainKeys` must name every field the patch sets; what it does not name leaves the original.
-fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), Misfit> {
+/// Removes the fields that `$retainKeys` does not list. It must list every field that the patch sets.
+fn retain_keys(original: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), StrategicPatchError> {
     let Some(retained) = patch.get(RETAIN_KEYS) else { return Ok(()) };
-    let retained = retained.as_array().ok_or(Misfit::RetainKeys)?;
+    let retained = retained.as_array().ok_or(StrategicPatchError::RetainKeys)?;
     let names: Vec<&str> = retained.iter().filter_map(Value::as_str).collect();
     if names.len() != retained.len() {
-        return Err(Misfit::RetainKeys);
+        return Err(StrategicPatchError::RetainKeys);
     }
     let stray =
         |(key, value): (&String, &Value)| !value.is_null() && !key.starts_with('$') && !names.contains(&key.as_str());
     if patch.iter().any(stray) {
-        return Err(Misfit::RetainKeysContent);
+        return Err(StrategicPatchError::RetainKeysContent);
     }
     original.retain(|key, _| names.contains(&key.as_str()));
     Ok(())
 }
 
-/// A value of the patch that nothing is merged with: without directives and nulls.
+/// Strips directives and nulls from a patch value that has nothing to merge with.
 fn plain(value: &Value) -> Value {
     match value {
         Value::Object(map) => Value::Object(plain_map(map)),
         Value::Array(items) => {
             let deleted = |item: &&Value| matches!(item[PATCH].as_str(), Some("delete"));
-            // An item that is only a directive says how the list merges; it is no item.
+            // An item that holds only a directive is not data.
             let directive = |item: &&Value| item.as_object().is_some_and(|m| m.len() == 1 && m.contains_key(PATCH));
             items.iter().filter(|item| !deleted(item) && !directive(item)).map(plain).collect()
         }

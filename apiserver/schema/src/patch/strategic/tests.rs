@@ -1,4 +1,4 @@
-//! Directives one by one, and random edits told as patches.
+//! Tests of each directive, and property tests with generated patches.
 
 use super::*;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 static POD: LazyLock<Schema> = LazyLock::new(|| crate::learn::<Pod>().expect("schema"));
 
 #[test]
-fn directives_do_what_they_say() {
+fn directives_are_applied() {
     let container = |name: &str, image: &str| json!({"name": name, "image": image});
     let pod = |spec: Value| json!({"spec": spec});
     let two = || pod(json!({"containers": [container("a", "x"), container("b", "y")]}));
@@ -128,7 +128,7 @@ fn rules_hold_through_templates_and_for_other_kinds() {
 }
 
 #[test]
-fn wrong_patches_are_refused() {
+fn invalid_patches_are_rejected() {
     let original = json!({"metadata": {}, "spec": {"containers": [{"name": "a"}], "volumes": [{"name": "v"}]}});
     for (patch, reason, text) in [
         (json!([]), Reason::BadRequest, "json: cannot unmarshal array into Go value of type map[string]interface {}"),

@@ -1,4 +1,5 @@
-//! A deserializer that gives every type what it asks for and writes down what that was.
+//! Derives a schema from a type's `Deserialize` implementation, with a deserializer that supplies dummy values and
+//! records which types were requested.
 
 use super::{Schema, Shape};
 use serde::de::value::{Error, StrDeserializer};
@@ -8,29 +9,29 @@ use serde::de::{
 };
 use std::collections::BTreeMap;
 
-/// A moment that every time type can read.
+/// A timestamp that every time type accepts.
 const SOME_TIME: &str = "1970-01-01T00:00:00Z";
 
-/// Kinds that stand inside of others, with the apiVersion they read back.
+/// Kinds that are embedded in others, with the `apiVersion` that their deserializers require.
 const EMBEDDED: [(&str, &str); 1] = [("PersistentVolumeClaim", "v1")];
 
-/// Learns the schema of `K` from its `Deserialize` implementation. Fails only if that implementation asks for something
-/// no Kubernetes type asks for, which the test over all kinds would show.
+/// Derives the schema of `K` from its `Deserialize` implementation. Fails only if that requests a serde type that no
+/// Kubernetes type uses, which the test over all kinds would catch.
 pub fn learn<K: k8s_openapi::Resource + DeserializeOwned>() -> Result<Schema, Error> {
-    let mut notes = Notes { types: BTreeMap::new(), api_version: K::API_VERSION, kind: K::KIND };
+    let mut builder = SchemaBuilder { types: BTreeMap::new(), api_version: K::API_VERSION, kind: K::KIND };
     let mut shape = Shape::Any;
-    K::deserialize(Probe { notes: &mut notes, shape: &mut shape, text: "" })?;
-    Ok(Schema { root: K::KIND, types: notes.types })
+    K::deserialize(Recorder { builder: &mut builder, shape: &mut shape, text: "" })?;
+    Ok(Schema { root: K::KIND, types: builder.types })
 }
 
-struct Notes {
+struct SchemaBuilder {
     types: BTreeMap<&'static str, BTreeMap<&'static str, Shape>>,
     api_version: &'static str,
     kind: &'static str,
 }
 
 // The deserializer's methods are instantiated for some 500 types, so their logic lives in non-generic functions.
-impl Notes {
+impl SchemaBuilder {
     /// Registers a struct type and returns the fields to walk.
     fn enter(&mut self, name: &'static str, fields: &'static [&'static str]) -> Result<&'static [&'static str], Error> {
         // A type seen before, perhaps one we are inside of, is not walked again: all its fields have defaults.
@@ -45,10 +46,10 @@ impl Notes {
     }
 }
 
-struct Probe<'a> {
-    notes: &'a mut Notes,
+struct Recorder<'a> {
+    builder: &'a mut SchemaBuilder,
     shape: &'a mut Shape,
-    /// What to answer when text is asked for: the root type reads its own apiVersion and kind back.
+    /// The dummy string. A resource's deserializer checks its own `apiVersion` and `kind`.
     text: &'static str,
 }
 
@@ -73,7 +74,7 @@ macro_rules! never {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Probe<'_> {
+impl<'de> Deserializer<'de> for Recorder<'_> {
     type Error = Error;
 
     leaf! {
@@ -108,7 +109,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
             return visitor.visit_i32(0);
         }
         *self.shape = Shape::Any;
-        visitor.visit_map(Fields { notes: self.notes, type_name: "", fields: &[] })
+        visitor.visit_map(Fields { builder: self.builder, type_name: "", fields: &[] })
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -137,14 +138,14 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut item = Shape::Any;
-        let value = visitor.visit_seq(Once { notes: self.notes, shape: &mut item, done: false })?;
+        let value = visitor.visit_seq(SingleEntry { builder: self.builder, shape: &mut item, done: false })?;
         *self.shape = Shape::List(Box::new(item));
         Ok(value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut item = Shape::Any;
-        let value = visitor.visit_map(Once { notes: self.notes, shape: &mut item, done: false })?;
+        let value = visitor.visit_map(SingleEntry { builder: self.builder, shape: &mut item, done: false })?;
         *self.shape = Shape::Map(Box::new(item));
         Ok(value)
     }
@@ -156,30 +157,30 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         *self.shape = Shape::Struct(name);
-        let fields = self.notes.enter(name, fields)?;
-        visitor.visit_map(Fields { notes: self.notes, type_name: name, fields })
+        let fields = self.builder.enter(name, fields)?;
+        visitor.visit_map(Fields { builder: self.builder, type_name: name, fields })
     }
 }
 
 /// A list or a map of one entry.
-struct Once<'a> {
-    notes: &'a mut Notes,
+struct SingleEntry<'a> {
+    builder: &'a mut SchemaBuilder,
     shape: &'a mut Shape,
     done: bool,
 }
 
-impl<'de> SeqAccess<'de> for Once<'_> {
+impl<'de> SeqAccess<'de> for SingleEntry<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
         if std::mem::replace(&mut self.done, true) {
             return Ok(None);
         }
-        seed.deserialize(Probe { notes: self.notes, shape: self.shape, text: "" }).map(Some)
+        seed.deserialize(Recorder { builder: self.builder, shape: self.shape, text: "" }).map(Some)
     }
 }
 
-impl<'de> MapAccess<'de> for Once<'_> {
+impl<'de> MapAccess<'de> for SingleEntry<'_> {
     type Error = Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
@@ -190,13 +191,13 @@ impl<'de> MapAccess<'de> for Once<'_> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(Probe { notes: self.notes, shape: self.shape, text: "" })
+        seed.deserialize(Recorder { builder: self.builder, shape: self.shape, text: "" })
     }
 }
 
-/// Every field of a struct once.
+/// Yields each field of a struct once.
 struct Fields<'a> {
-    notes: &'a mut Notes,
+    builder: &'a mut SchemaBuilder,
     type_name: &'static str,
     fields: &'static [&'static str],
 }
@@ -207,8 +208,8 @@ impl Fields<'_> {
         let (field, rest) = self.fields.split_first().ok_or_else(|| Error::custom("a value without a key"))?;
         self.fields = rest;
         let text = match *field {
-            "apiVersion" if self.type_name == self.notes.kind => self.notes.api_version,
-            "kind" if self.type_name == self.notes.kind => self.notes.kind,
+            "apiVersion" if self.type_name == self.builder.kind => self.builder.api_version,
+            "kind" if self.type_name == self.builder.kind => self.builder.kind,
             "apiVersion" | "kind" => match EMBEDDED.iter().find(|(kind, _)| *kind == self.type_name) {
                 Some((_, version)) if *field == "apiVersion" => version,
                 Some((kind, _)) => kind,
@@ -220,7 +221,7 @@ impl Fields<'_> {
     }
 
     fn record(&mut self, field: &'static str, shape: Shape) {
-        if let Some(known) = self.notes.types.get_mut(self.type_name) {
+        if let Some(known) = self.builder.types.get_mut(self.type_name) {
             known.insert(field, shape);
         }
     }
@@ -236,7 +237,7 @@ impl<'de> MapAccess<'de> for Fields<'_> {
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         let (field, text) = self.advance()?;
         let mut shape = Shape::Any;
-        let value = seed.deserialize(Probe { notes: self.notes, shape: &mut shape, text })?;
+        let value = seed.deserialize(Recorder { builder: self.builder, shape: &mut shape, text })?;
         self.record(field, shape);
         Ok(value)
     }
@@ -250,7 +251,7 @@ mod tests {
     use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 
     #[test]
-    fn types_are_learnt_whole() {
+    fn nested_types_are_derived() {
         let pod = learn::<Pod>().expect("a schema");
         let list = |shape| Some(Shape::List(Box::new(shape)));
         for (type_name, field, shape) in [
