@@ -3,7 +3,7 @@
 use kubus_proto::user::UserInfo;
 use std::sync::Arc;
 
-/// What a request wants, in the words of authorization.
+/// The attributes of a request that authorization decides on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Attributes<'a> {
     /// `get`, `list`, `create`, …
@@ -14,31 +14,31 @@ pub struct Attributes<'a> {
     pub resource: &'a str,
     /// Subresource, empty for the object itself.
     pub subresource: &'a str,
-    /// Namespace, empty for cluster-wide objects and over all namespaces.
+    /// Namespace, empty for cluster-scoped objects and requests across all namespaces.
     pub namespace: &'a str,
     /// Name in the path, empty for collections.
     pub name: &'a str,
-    /// Name in the body, of an object that is to be created. Rules about names do not see it, as in Kubernetes.
+    /// The name in the body of a create request. `resourceNames` rules ignore it, as in Kubernetes.
     pub new_name: Option<&'a str>,
-    /// What a list's or watch's field selector demands of `spec.nodeName`.
+    /// The `spec.nodeName` in the field selector of a list or watch.
     pub selected_node: Option<&'a str>,
-    /// What a list's or watch's field selector demands of `metadata.name`.
+    /// The `metadata.name` in the field selector of a list or watch.
     pub selected_name: Option<&'a str>,
 }
 
 impl Attributes<'_> {
-    /// The one object that a request is about, empty where it is about several or a new one.
+    /// The name of the requested object. Empty for a collection or a create.
     pub fn name(&self) -> &str {
         if self.name.is_empty() { self.selected_name.unwrap_or_default() } else { self.name }
     }
 }
 
-/// Whether something may be done, and why.
+/// An authorization decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether.
+    /// Whether the request is allowed.
     pub allowed: bool,
-    /// Why, or why not; often empty.
+    /// The reason, often empty.
     pub reason: String,
 }
 

@@ -11,17 +11,17 @@ use kubus_schema::managed_fields::Types;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Strategy of a kind.
+/// The strategy of a built-in or custom resource.
 #[derive(Clone, Copy)]
 pub enum ResourceStrategy<'a> {
-    /// Of one of the table.
+    /// A built-in kind.
     BuiltIn(&'static Strategy),
-    /// Of one that a definition describes.
+    /// A custom resource.
     Custom(&'a Custom),
 }
 
 impl ResourceStrategy<'_> {
-    /// Reads an object that was sent to `path`; gives the warnings.
+    /// Decodes an object that was sent to `path`. Returns the warnings.
     pub fn decode(
         self,
         path: &ResourcePath,
@@ -43,7 +43,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Fills in what was left out.
+    /// Sets defaults.
     pub fn default(self, object: &mut Value) {
         match self {
             ResourceStrategy::BuiltIn(strategy) => {
@@ -55,7 +55,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Gives an object of a built-in kind the one spelling in which objects are compared and stored.
+    /// Canonicalizes an object of a built-in kind for comparison and storage.
     pub fn canonicalize(self, object: &mut Value) {
         if let ResourceStrategy::BuiltIn(strategy) = self {
             go_types::canonicalize(message(strategy), object);
@@ -78,7 +78,7 @@ impl ResourceStrategy<'_> {
         })
     }
 
-    /// Sets what only the server may set in a new object.
+    /// Sets the server-owned fields of a new object.
     pub fn prepare_create(self, object: &mut Value) {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.prepare_create)(object),
@@ -86,7 +86,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Takes over what an update of the object may not touch.
+    /// Restores the fields that an update of the main resource may not change.
     pub fn prepare_update(self, new: &mut Value, old: &Value) {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.prepare_update)(new, old),
@@ -94,7 +94,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Takes over everything but the status.
+    /// Restores the fields that a status update may not change.
     pub fn prepare_status(self, new: &mut Value, old: &Value) {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.prepare_status)(new, old),
@@ -102,7 +102,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Whether an update changes what generations count.
+    /// Whether an update increments `metadata.generation`.
     pub fn spec_changed(self, new: &Value, old: &Value) -> bool {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.spec_changed)(new, old),
@@ -110,7 +110,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// What is wrong with a new object.
+    /// Validates a new object.
     pub fn validate(self, object: &Value) -> Vec<Cause> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => strategy.validate(object),
@@ -118,7 +118,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// What is wrong with an update.
+    /// Validates an update.
     pub fn validate_update(self, new: &Value, old: &Value) -> Vec<Cause> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => strategy.validate_update(new, old),
@@ -126,7 +126,7 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// What is wrong with an update of the status.
+    /// Validates a status update.
     pub fn validate_status(self, new: &Value, old: &Value) -> Vec<Cause> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => strategy.validate_status(new, old),
@@ -134,14 +134,14 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// What is wrong with an object beside its metadata, for parts of built-in kinds that have no rules of their own.
+    /// Runs a built-in kind's `rules`, for subresources that have no validation of their own.
     pub fn rules(self, object: &Value, causes: &mut Vec<Cause>) {
         if let ResourceStrategy::BuiltIn(strategy) = self {
             (strategy.rules)(object, causes);
         }
     }
 
-    /// What its writers should know about a good object.
+    /// Returns the warnings for a valid object.
     pub fn warnings(self, object: &Value) -> Vec<String> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.warnings)(object),

@@ -1,9 +1,8 @@
-//! Which of several classes is the one for objects that name none. Of several defaults the newest counts, of equally old ones
-//! the first by name.
+//! Picks the default StorageClass or IngressClass. If several are marked, the newest wins, and then the first by name.
 
 use serde_json::Value;
 
-/// Name of the default among `classes`; any of the `annotations` marks one.
+/// Returns the name of the default class. Any of `annotations` marks a class as default.
 pub fn newest(classes: &[Value], annotations: &[&str]) -> Option<String> {
     let is_default = |class: &&Value| annotations.iter().any(|key| class["metadata"]["annotations"][*key] == "true");
     let text = |class: &Value, key: &str| class["metadata"][key].as_str().unwrap_or_default().to_owned();

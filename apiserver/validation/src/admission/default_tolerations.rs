@@ -3,12 +3,12 @@
 use super::{list, spec};
 use serde_json::{Value, json};
 
-/// How long a pod stays on a node that is not ready or cannot be reached, in seconds.
+/// How long a pod tolerates a not-ready or unreachable node.
 const DEFAULT_TOLERATION_SECONDS: u64 = 300;
 /// Taints of such a node.
 const NODE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
-/// DefaultTolerationSeconds: a pod outlives a short failure of its node.
+/// Adds the default tolerations, so that a pod survives a brief node outage.
 pub fn fill(pod: &mut Value) {
     let Some(tolerations) = spec(pod).and_then(|spec| list(spec, "tolerations")) else { return };
     for taint in NODE_TAINTS {

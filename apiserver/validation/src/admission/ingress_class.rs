@@ -5,7 +5,7 @@ use super::default_class;
 use kubus_proto::ingress::{CLASS, CLASS_ANNOTATION, DEFAULT_ANNOTATION, OWN_CLASS};
 use serde_json::{Value, json};
 
-/// Names the class in an Ingress.
+/// Sets `spec.ingressClassName` if the Ingress names no class.
 pub fn fill(ingress: &mut Value, classes: &[Value]) {
     let is_named = !ingress["spec"]["ingressClassName"].is_null()
         || !ingress["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_names_no_class_gets_the_default() {
+    fn an_explicit_class_is_not_defaulted() {
         let class = json!({"metadata": {"name": "c", "annotations": {DEFAULT_ANNOTATION: "true"}}});
         for (mut ingress, expected) in [
             (json!({"spec": {}}), json!("c")),

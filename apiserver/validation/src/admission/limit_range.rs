@@ -1,4 +1,4 @@
-//! LimitRanger: fills in requests and limits, and refuses what is outside of a namespace's ranges.
+//! The LimitRanger admission plugin: defaults requests and limits, and enforces a namespace's LimitRanges.
 //! <https://kubernetes.io/docs/concepts/policy/limit-range/>
 
 use super::{Amounts, amounts, items, pod_amounts};
@@ -6,10 +6,10 @@ use kubus_proto::quantity::Quantity;
 use kubus_proto::{ApiError, KindRow};
 use serde_json::{Map, Value, json};
 
-/// Says on a pod which values were filled in.
+/// The pod annotation that records which values were defaulted.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 
-/// Fills in a new pod's requests and limits from the ranges of its namespace.
+/// Defaults a new pod's requests and limits from its namespace's LimitRanges.
 pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
     if (row.group, row.plural) != ("", "pods") {
         return;
@@ -27,7 +27,7 @@ pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
         if !notes.is_empty() {
             let name = range["metadata"]["name"].as_str().unwrap_or_default();
             let text = format!("LimitRanger plugin set: {}", notes.join("; "));
-            tracing::debug!(range = name, text, "limits filled in");
+            tracing::debug!(range = name, text, "applied LimitRange defaults");
             object["metadata"]["annotations"][ANNOTATION] = json!(text);
         }
     }
@@ -36,7 +36,7 @@ pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
 fn fill_container(container: &mut Value, label: &str, limit: &Value) -> Vec<String> {
     let name = container["name"].as_str().unwrap_or_default().to_owned();
     let mut notes = Vec::new();
-    // A request that is left out is the container's own limit before it is the range's default.
+    // A missing request defaults to the container's own limit first, and only then to `defaultRequest`.
     let own_limits = container["resources"]["limits"].clone();
     for (field, source) in [("requests", "defaultRequest"), ("limits", "default")] {
         let defaults = limit[source].as_object().cloned().unwrap_or_default();
@@ -63,9 +63,9 @@ fn own_amounts<'a>(container: &'a mut Value, field: &str) -> Option<&'a mut Map<
     resources.entry(field).or_insert_with(|| json!({})).as_object_mut()
 }
 
-/// Refuses an object that is outside of the ranges of its namespace; every violation is named.
+/// Rejects an object that violates a LimitRange, listing every violation.
 pub fn check(row: &KindRow, object: &Value, ranges: &[Value]) -> Result<(), ApiError> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for limit in ranges.iter().flat_map(|range| items(&range["spec"], "limits")) {
         match (row.group, row.plural, limit["type"].as_str().unwrap_or_default()) {
             ("", "pods", "Container") => {
@@ -73,66 +73,66 @@ pub fn check(row: &KindRow, object: &Value, ranges: &[Value]) -> Result<(), ApiE
                     for container in items(&object["spec"], list) {
                         let resources = &container["resources"];
                         let own = (amounts(&resources["requests"]), amounts(&resources["limits"]));
-                        violations("Container", limit, &own.0, &own.1, &mut wrong);
+                        violations("Container", limit, &own.0, &own.1, &mut errors);
                     }
                 }
             }
             ("", "pods", "Pod") => {
                 let of = |which| pod_amounts::of_pod(&object["spec"], which);
-                violations("Pod", limit, &of("requests"), &of("limits"), &mut wrong);
+                violations("Pod", limit, &of("requests"), &of("limits"), &mut errors);
             }
             ("", "persistentvolumeclaims", "PersistentVolumeClaim") => {
                 let requests = amounts(&object["spec"]["resources"]["requests"]);
-                violations("PersistentVolumeClaim", limit, &requests, &requests, &mut wrong);
+                violations("PersistentVolumeClaim", limit, &requests, &requests, &mut errors);
             }
             _ => {}
         }
     }
-    if wrong.is_empty() {
+    if errors.is_empty() {
         return Ok(());
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    let why = if wrong.len() == 1 { wrong.remove(0) } else { format!("[{}]", wrong.join(", ")) };
+    let why = if errors.len() == 1 { errors.remove(0) } else { format!("[{}]", errors.join(", ")) };
     Err(ApiError::forbidden(row.group, row.plural, name, &why))
 }
 
-fn violations(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, wrong: &mut Vec<String>) {
+fn violations(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, errors: &mut Vec<String>) {
     for (name, least) in amounts(&limit["min"]) {
         match (requests.get(&name), limits.get(&name)) {
             (None, _) => {
-                wrong.push(format!("minimum {name} usage per {kind} is {least}.  No request is specified"));
+                errors.push(format!("minimum {name} usage per {kind} is {least}.  No request is specified"));
             }
             (Some(request), _) if *request < least => {
-                wrong.push(format!("minimum {name} usage per {kind} is {least}, but request is {request}"));
+                errors.push(format!("minimum {name} usage per {kind} is {least}, but request is {request}"));
             }
             (_, Some(limited)) if *limited < least => {
-                wrong.push(format!("minimum {name} usage per {kind} is {least}, but limit is {limited}"));
+                errors.push(format!("minimum {name} usage per {kind} is {least}, but limit is {limited}"));
             }
             _ => {}
         }
     }
     for (name, most) in amounts(&limit["max"]) {
         match (requests.get(&name), limits.get(&name)) {
-            (_, None) => wrong.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified")),
+            (_, None) => errors.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified")),
             (_, Some(limited)) if *limited > most => {
-                wrong.push(format!("maximum {name} usage per {kind} is {most}, but limit is {limited}"));
+                errors.push(format!("maximum {name} usage per {kind} is {most}, but limit is {limited}"));
             }
             (Some(request), _) if *request > most => {
-                wrong.push(format!("maximum {name} usage per {kind} is {most}, but request is {request}"));
+                errors.push(format!("maximum {name} usage per {kind} is {most}, but request is {request}"));
             }
             _ => {}
         }
     }
     for (name, ratio) in amounts(&limit["maxLimitRequestRatio"]) {
         let (Some(request), Some(limited)) = (requests.get(&name), limits.get(&name)) else {
-            wrong.push(format!(
+            errors.push(format!(
                 "{name} max limit to request ratio per {kind} is {ratio}, but no request is specified or request is 0"
             ));
             continue;
         };
         if exceeds(*limited, *request, ratio) {
             let is = limited.milli_value() as f64 / request.milli_value().max(1) as f64;
-            wrong.push(format!(
+            errors.push(format!(
                 "{name} max limit to request ratio per {kind} is {ratio}, but provided ratio is {is:.6}"
             ));
         }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_filled_in() {
+    fn missing_values_are_defaulted() {
         let ranges = range(json!({"type": "Container", "default": {"cpu": "500m", "memory": "1Gi"},
             "defaultRequest": {"cpu": "200m"}}));
         for (given, expected) in [
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_outside_is_refused() {
+    fn limit_range_violations_are_rejected() {
         let limits = json!({"type": "Container", "min": {"cpu": "100m"}, "max": {"cpu": "1"},
             "maxLimitRequestRatio": {"cpu": "2"}});
         for (given, message) in [

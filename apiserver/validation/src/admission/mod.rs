@@ -1,4 +1,4 @@
-//! Built-in admission that looks at other objects: limits, quotas, pod security, classes. One file a plug-in, all pure.
+//! The logic of the built-in admission plugins, one module per plugin. The caller supplies the objects that they read.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>
 
 mod default_class;
@@ -18,20 +18,20 @@ use kubus_proto::quantity::Quantity;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// Amounts of resources by name.
+/// Resource quantities by name, like a `ResourceList`.
 pub type Amounts = BTreeMap<String, Quantity>;
 
-/// Items of a list in an object, none where there is no list.
+/// The items of the list at `key`. Empty if it is missing.
 fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
     value[key].as_array().into_iter().flatten()
 }
 
-/// `spec` of an object, made where there is none.
+/// Returns an object's `spec`, creating it if necessary.
 fn spec(object: &mut Value) -> Option<&mut Map<String, Value>> {
     object.as_object_mut()?.entry("spec").or_insert_with(|| json!({})).as_object_mut()
 }
 
-/// A list in a map, made where there is none.
+/// Returns the list at `key`, creating it if necessary.
 fn list<'a>(map: &'a mut Map<String, Value>, key: &str) -> Option<&'a mut Vec<Value>> {
     let slot = map.entry(key).or_insert_with(|| json!([]));
     if slot.is_null() {

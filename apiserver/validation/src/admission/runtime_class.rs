@@ -1,4 +1,4 @@
-//! RuntimeClass: what a pod's runtime costs beside its containers, and which nodes have it.
+//! The RuntimeClass admission plugin: applies a class's pod overhead and scheduling constraints.
 //! <https://kubernetes.io/docs/concepts/containers/runtime-class/>
 
 use super::{amounts, items};
@@ -11,34 +11,33 @@ pub fn named(pod: &Value) -> Option<&str> {
     pod["spec"]["runtimeClassName"].as_str().filter(|name| !name.is_empty())
 }
 
-/// Takes over what the class of a new pod says, or refuses a pod that says otherwise. Where there is none, `class` is
-/// null.
+/// Applies a RuntimeClass to a new pod, and rejects a pod that conflicts with it. `class` is null if there is none.
 pub fn fill(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     if !pod["spec"].is_object() {
         return Ok(());
     }
     if let Some(name) = named(pod).filter(|_| class.is_null()) {
-        return Err(refusal(pod, &format!("pod rejected: RuntimeClass {name:?} not found")));
+        return Err(forbidden_error(pod, &format!("pod rejected: RuntimeClass {name:?} not found")));
     }
-    charge(pod, class)?;
-    place(pod, class)
+    set_overhead(pod, class)?;
+    set_scheduling(pod, class)
 }
 
-fn refusal(pod: &Value, why: &str) -> ApiError {
+fn forbidden_error(pod: &Value, why: &str) -> ApiError {
     ApiError::forbidden("", "pods", pod["metadata"]["name"].as_str().unwrap_or_default(), why)
 }
 
-/// The class alone says what its runtime costs.
-fn charge(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
+/// Only the RuntimeClass may set the overhead.
+fn set_overhead(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     let own = amounts(&pod["spec"]["overhead"]);
     if class["overhead"].is_null() {
         let why = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead";
-        return if own.is_empty() { Ok(()) } else { Err(refusal(pod, why)) };
+        return if own.is_empty() { Ok(()) } else { Err(forbidden_error(pod, why)) };
     }
     let fixed = &class["overhead"]["podFixed"];
-    // Compared and not tested for equality: an amount may be written in several ways.
+    // Compare by value, because equal quantities can have different formats.
     if !own.is_empty() && own.partial_cmp(&amounts(fixed)) != Some(Ordering::Equal) {
-        return Err(refusal(pod, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"));
+        return Err(forbidden_error(pod, "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead"));
     }
     if !fixed.is_null() {
         pod["spec"]["overhead"] = fixed.clone();
@@ -46,8 +45,8 @@ fn charge(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Leads the pod to the nodes that have its runtime.
-fn place(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
+/// Merges the class's node selector and tolerations into the pod.
+fn set_scheduling(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     let scheduling = &class["scheduling"];
     if scheduling.is_null() {
         return Ok(());
@@ -60,7 +59,7 @@ fn place(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
                 value.as_str().unwrap_or_default(),
                 own.as_str().unwrap_or_default()
             );
-            return Err(refusal(pod, &why));
+            return Err(forbidden_error(pod, &why));
         }
     }
     if !selector.is_empty() {
@@ -74,7 +73,7 @@ fn place(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The tolerations that no other covers; of those that say the same, the first.
+/// Drops tolerations that another one covers, keeping the first of any duplicates.
 fn merged(all: &[&Value]) -> Vec<Value> {
     let is_covered = |at: usize, one: &Value| {
         let mut others = all.iter().enumerate();
@@ -113,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_takes_over_what_its_class_says() {
+    fn a_pod_inherits_runtime_class_settings() {
         let (none, bare) = (json!(null), json!({"handler": "runc"}));
         let class = json!({"handler": "runsc", "overhead": {"podFixed": {"cpu": "250m", "memory": "1Gi"}},
             "scheduling": {"nodeSelector": {"sandbox": "yes"},

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 const TOKEN_MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Prefix of the volume that holds the token.
 const TOKEN_VOLUME_PREFIX: &str = "kube-api-access-";
-/// Lifetime of the token in seconds: an hour and a little, which marks tokens that the server added by itself.
+/// The token lifetime. The odd value marks tokens that admission added.
 const TOKEN_SECONDS: u64 = 3_607;
-/// The account of pods that name none. Each namespace gets its own from a controller, a moment after it is made.
+/// The default ServiceAccount. A controller creates it shortly after each namespace.
 pub const DEFAULT_ACCOUNT: &str = "default";
 
-/// Name of the ServiceAccount that a pod runs as. A pod that its node runs out of a file has none.
+/// The name of a pod's ServiceAccount. Mirror pods have none.
 pub fn account_of(pod: &Value) -> Option<&str> {
     if is_mirror(pod) {
         return None;
@@ -23,8 +23,7 @@ pub fn account_of(pod: &Value) -> Option<&str> {
     Some(names.into_iter().find(|name| !name.is_empty()).unwrap_or(DEFAULT_ACCOUNT))
 }
 
-/// ServiceAccount: names the account, takes over the Secrets that it pulls images with, and mounts its token unless the
-/// pod or the account does not want it.
+/// Sets the ServiceAccount name, copies its image pull secrets, and mounts its token unless automounting is disabled.
 pub fn fill(pod: &mut Value, seed: u64, account: &Value) {
     let Some(name) = account_of(pod).map(str::to_owned) else { return };
     let Some(spec) = spec(pod) else { return };
@@ -37,9 +36,9 @@ pub fn fill(pod: &mut Value, seed: u64, account: &Value) {
         let names: Vec<Value> = secrets.iter().map(|secret| json!({"name": secret["name"]})).collect();
         spec.insert("imagePullSecrets".to_owned(), json!(names));
     }
-    // What the pod says counts before what its account says.
-    let wishes = [spec.get("automountServiceAccountToken"), account.get("automountServiceAccountToken")];
-    if wishes.into_iter().flatten().find_map(Value::as_bool) == Some(false) {
+    // The pod's setting overrides the ServiceAccount's.
+    let settings = [spec.get("automountServiceAccountToken"), account.get("automountServiceAccountToken")];
+    if settings.into_iter().flatten().find_map(Value::as_bool) == Some(false) {
         return;
     }
     let volumes = list(spec, "volumes").map(|v| &*v).cloned().unwrap_or_default();
@@ -86,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_gets_what_its_account_says() {
+    fn a_pod_inherits_service_account_settings() {
         let account = |pod: Value, account: Value| {
             let mut pod = json!({"metadata": {"name": "p"}, "spec": pod});
             pod["spec"]["containers"] = json!([{"name": "c"}]);
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pod_says_itself_stays() {
+    fn pod_settings_take_precedence() {
         for (given, key, expected) in [
             (json!({"serviceAccountName": "robot"}), "serviceAccount", json!("robot")),
             (json!({"serviceAccount": "robot"}), "serviceAccountName", json!("robot")),

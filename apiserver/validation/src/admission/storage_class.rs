@@ -6,11 +6,11 @@ use kubus_proto::KindRow;
 use kubus_proto::storage::CLASS_ANNOTATION;
 use serde_json::{Value, json};
 
-/// Marks the default; the second is its old name.
+/// Annotations that mark the default class. The second is the beta name.
 const ANNOTATIONS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
-/// Names the class in a claim.
+/// Sets `spec.storageClassName` if the claim names no class.
 pub fn fill(row: &KindRow, object: &mut Value, classes: &[Value]) {
     let named = object["spec"].get("storageClassName").is_some_and(|name| !name.is_null())
         || object["metadata"]["annotations"][CLASS_ANNOTATION].is_string();

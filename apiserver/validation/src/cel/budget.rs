@@ -1,7 +1,8 @@
-//! What an evaluation may cost. Expressions end by themselves, but `a.map(x, a.map(y, …))` can take ages and `s + s`,
-//! repeated, all memory; so loops and whatever makes large values are charged for before they are carried out.
+//! CEL runtime cost limits. Expressions always terminate, but `a.map(x, a.map(y, …))` can run for very long and a
+//! repeated `s + s` can exhaust memory. Comprehensions and functions that build large values are therefore charged
+//! before they run.
 
-use super::{EvaluationError, made, value};
+use super::{EvaluationError, struct_literals, value};
 use cel::ExecutionError;
 use cel::common::ast::{CallExpr, Expr, IdedEntryExpr, IdedExpr, LiteralValue, operators};
 use cel::common::types::{CelBool, CelInt, CelString, DYN_TYPE, INT_TYPE, LIST_TYPE, STRING_TYPE};
@@ -9,13 +10,13 @@ use cel::common::value::{CowVal, Val};
 use cel::{DeclarationError, Env};
 use std::cell::Cell;
 
-/// Most units one expression may cost: a unit is about one step of an evaluation, or ten bytes copied.
+/// Cost limit per expression. A unit is about one evaluation step, or ten bytes copied.
 pub const EXPRESSION_LIMIT: u64 = 1_000_000;
-/// Most units all expressions of one definition or policy may cost for one request.
+/// Cost limit per request for all expressions of one CRD or policy.
 pub const REQUEST_LIMIT: u64 = 10_000_000;
 /// Bytes of text that cost one unit.
 const BYTES_A_UNIT: u64 = 10;
-/// What is said when a limit is reached, as Kubernetes says it.
+/// Kubernetes' message for an exceeded cost limit.
 pub const EXCEEDED: &str = "operation cancelled: actual cost limit exceeded";
 
 const RANGE: &str = "@range";
@@ -29,7 +30,7 @@ thread_local! {
     static LEFT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// What is left for the expressions of one request.
+/// The remaining cost budget of one request.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget(u64);
 
@@ -55,7 +56,7 @@ impl Budget {
     }
 }
 
-/// Takes from what is left for the evaluation that runs on this thread.
+/// Charges the evaluation that runs on this thread.
 pub(super) fn charge(units: u64) -> Result<(), ExecutionError> {
     match LEFT.get().checked_sub(units) {
         Some(left) => {
@@ -69,7 +70,7 @@ pub(super) fn charge(units: u64) -> Result<(), ExecutionError> {
     }
 }
 
-/// Pays for reading a text.
+/// Charges for scanning a string.
 pub(super) fn charge_text(text: &str) -> Result<(), ExecutionError> {
     charge(text.len() as u64 / BYTES_A_UNIT)
 }
@@ -83,7 +84,7 @@ fn weight(value: &dyn Val) -> u64 {
     u64::try_from(size.unwrap_or(0)).unwrap_or(0).saturating_mul(BYTES_A_UNIT)
 }
 
-/// Adds what [`charged`] expressions call to an environment.
+/// Registers the functions that [`charged`] inserts.
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_overload(RANGE, "@range(dyn,int)", vec![DYN_TYPE, INT_TYPE], range)?;
     env.add_overload(ADD, "@add(dyn,dyn)", vec![DYN_TYPE, DYN_TYPE], add)?;
@@ -96,11 +97,11 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     env.add_overload(JOIN, "@join(list,string)", vec![LIST_TYPE, STRING_TYPE], join)
 }
 
-/// Nodes of an expression, with every loop and everything that makes large values charged for.
+/// Instruments comprehensions and costly calls so that they charge the budget. Returns the number of AST nodes.
 pub(super) fn charged(expression: &mut IdedExpr, has_variables: bool) -> u64 {
     let charged = |inner: &mut IdedExpr| charged(inner, has_variables);
     let entry = |inner: &mut IdedEntryExpr| entry(inner, &charged);
-    made::as_map(expression);
+    struct_literals::as_map(expression);
     value::select_plainly(expression);
     if has_variables {
         super::variables::flatten(expression);
@@ -124,7 +125,7 @@ pub(super) fn charged(expression: &mut IdedExpr, has_variables: bool) -> u64 {
         }
         Expr::List(list) => list.elements.iter_mut().map(charged).sum(),
         Expr::Map(map) => map.entries.iter_mut().map(entry).sum(),
-        Expr::Struct(made) => made.entries.iter_mut().map(entry).sum(),
+        Expr::Struct(object) => object.entries.iter_mut().map(entry).sum(),
         Expr::Select(select) => charged(&mut select.operand),
         Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => 0,
     };
@@ -142,7 +143,8 @@ fn entry(entry: &mut IdedEntryExpr, charged: &dyn Fn(&mut IdedExpr) -> u64) -> u
 fn replace_call(call: &mut CallExpr) {
     let charged = match (call.func_name.as_str(), call.args.len(), call.target.is_some()) {
         (operators::ADD, 2, false) => {
-            // `accumulator + [item]` is how loops collect: paid for with the loop, and quick only as it stands.
+            // Comprehensions collect with `accumulator + [item]`. The loop is already charged, and only this form is
+            // fast.
             let collects = matches!((&call.args[0].expr, &call.args[1].expr), (Expr::Ident(name), Expr::List(_)) if name.starts_with('@'));
             if collects {
                 return;
@@ -160,7 +162,7 @@ fn replace_call(call: &mut CallExpr) {
     }
 }
 
-/// The list or map a loop runs over, paid for: each turn costs as many units as the loop has nodes.
+/// Charges for a comprehension and returns its range. Each iteration costs the number of nodes in the loop.
 fn range<'b, 'v>(mut arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
     let size = arguments[0].as_sizer().map_or(1, |sizer| *sizer.size().inner());
     let weight = arguments[1].downcast_ref::<CelInt>().map_or(1, |weight| *weight.inner());

@@ -1,18 +1,18 @@
-//! What can be said of an expression before it runs: names that nobody declared, fields that a schema does not have,
-//! operators between types that never fit. Whatever it cannot tell is taken for good.
+//! A partial CEL type checker: finds undeclared names, fields that are not in the schema, and operators without a
+//! matching overload. It accepts whatever it cannot infer.
 
 use super::library::FUNCTIONS;
 use super::value::{escape, plain};
-use super::{CompileError, made};
+use super::{CompileError, struct_literals};
 use crate::custom::schema::{Additional, Structural, Type};
 use cel::Program;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, IdedExpr, LiteralValue, SourceInfo, operators};
 
-/// What kind of value an expression gives, as far as is known.
+/// The inferred type of an expression.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(missing_docs)]
 pub enum Kind<'s> {
-    /// Nobody knows.
+    /// Unknown until run time.
     Dyn,
     Bool,
     Int,
@@ -23,16 +23,16 @@ pub enum Kind<'s> {
     Time,
     Duration,
     List(Box<Kind<'s>>),
-    /// With text for keys.
+    /// A map with string keys.
     Map(Box<Kind<'s>>),
-    /// An object of a shape; whether it is whole, with metadata.
+    /// An object with a schema, and whether it is a root or embedded resource.
     Object(&'s Structural, bool),
-    /// There or not.
+    /// An optional value.
     Optional(Box<Kind<'s>>),
 }
 
 impl<'s> Kind<'s> {
-    /// The kind of values of a shape; `whole` where it has apiVersion, kind and metadata.
+    /// The CEL type of a schema. `whole` is true for a resource root, which has `apiVersion`, `kind` and `metadata`.
     pub fn of(shape: &'s Structural, whole: bool) -> Self {
         if shape.int_or_string || shape.nullable {
             return Kind::Dyn;
@@ -99,7 +99,7 @@ pub(super) fn depth(expression: &IdedExpr) -> usize {
     deepest + 1
 }
 
-/// Fields that an expression selects directly of a variable.
+/// Collects the fields that an expression selects directly from the variable `holder`.
 pub(super) fn selections(expression: &IdedExpr, holder: &str, found: &mut Vec<String>) {
     if let Expr::Select(select) = &expression.expr
         && matches!(&select.operand.expr, Expr::Ident(name) if name == holder)
@@ -120,7 +120,7 @@ fn children<'e>(expression: &'e IdedExpr, visit: &mut dyn FnMut(&'e IdedExpr)) {
         }
         Expr::List(list) => list.elements.iter().for_each(visit),
         Expr::Map(map) => map.entries.iter().for_each(|entry| of_entry(&entry.expr, visit)),
-        Expr::Struct(made) => made.entries.iter().for_each(|entry| of_entry(&entry.expr, visit)),
+        Expr::Struct(object) => object.entries.iter().for_each(|entry| of_entry(&entry.expr, visit)),
         Expr::Select(select) => visit(&select.operand),
         Expr::Ident(_) | Expr::Literal(_) | Expr::Unspecified => {}
     }
@@ -133,7 +133,7 @@ fn of_entry<'e>(entry: &'e EntryExpr, visit: &mut dyn FnMut(&'e IdedExpr)) {
     }
 }
 
-/// A problem with its place, as CEL's own compiler prints it. Lines count from 1, columns too.
+/// Formats an error with its source location, like cel-go. Lines and columns start at 1.
 pub(super) fn located(source: &str, (line, column): (isize, isize), message: &str) -> String {
     let index = usize::try_from(line - 1).unwrap_or(0);
     let text = source.lines().nth(index).unwrap_or_default();
@@ -141,7 +141,7 @@ pub(super) fn located(source: &str, (line, column): (isize, isize), message: &st
     format!("ERROR: <input>:{line}:{column}: {message}\n | {text}\n | {dots}^")
 }
 
-/// Checks a program over variables of known kinds.
+/// Type-checks a program against the declared variables.
 pub(super) fn check(
     source: &str,
     program: &Program,
@@ -169,7 +169,7 @@ struct Checker<'c, 's> {
 }
 
 impl<'s> Checker<'_, 's> {
-    fn say(&mut self, at: &IdedExpr, message: &str) {
+    fn report(&mut self, at: &IdedExpr, message: &str) {
         let offset = self.info.offset_for(at.id).map_or(0, |(start, _)| start as usize);
         let before = self.source.get(..offset).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
@@ -218,8 +218,8 @@ impl<'s> Checker<'_, 's> {
                 Kind::Map(Box::new(Kind::Dyn))
             }
             Expr::Struct(of) => {
-                if !made::is_known(&of.type_name) {
-                    self.say(expression, &format!("undeclared reference to '{}' (in container '')", of.type_name));
+                if !struct_literals::is_known(&of.type_name) {
+                    self.report(expression, &format!("undeclared reference to '{}' (in container '')", of.type_name));
                 }
                 let mut inner = Vec::new();
                 of.entries.iter().for_each(|entry| of_entry(&entry.expr, &mut |child| inner.push(child)));
@@ -257,7 +257,7 @@ impl<'s> Checker<'_, 's> {
         let holds_more =
             self.scope.iter().any(|(known, _)| known.split_once('.').is_some_and(|(head, _)| head == name));
         if !TYPES.contains(&name) && !holds_more {
-            self.say(at, &format!("undeclared reference to '{name}' (in container '')"));
+            self.report(at, &format!("undeclared reference to '{name}' (in container '')"));
         }
         Kind::Dyn
     }
@@ -273,7 +273,7 @@ impl<'s> Checker<'_, 's> {
                 match shape.properties.iter().find(|(known, _)| escape(known) == plain(name)) {
                     Some((_, inner)) => Kind::of(inner, false),
                     None => {
-                        self.say(at, &format!("undefined field '{name}'"));
+                        self.report(at, &format!("undefined field '{name}'"));
                         Kind::Dyn
                     }
                 }
@@ -281,7 +281,7 @@ impl<'s> Checker<'_, 's> {
             Kind::Map(inner) => *inner,
             Kind::Optional(inner) => Kind::Optional(Box::new(self.field(at, *inner, name))),
             kind if kind.is_plain() || matches!(kind, Kind::List(_)) => {
-                self.say(at, &format!("type '{}' does not support field selection", kind.name()));
+                self.report(at, &format!("type '{}' does not support field selection", kind.name()));
                 Kind::Dyn
             }
             _ => Kind::Dyn,
@@ -294,12 +294,13 @@ impl<'s> Checker<'_, 's> {
             Some(Expr::Ident(space)) if self.find(space).is_none() => Some(format!("{space}.{}", call.func_name)),
             _ => None,
         };
-        let known = |name: &str| FUNCTIONS.iter().find(|(function, _)| *function == name).map(|(_, gives)| *gives);
-        if let Some(gives) = qualified.as_deref().and_then(known) {
+        let known =
+            |name: &str| FUNCTIONS.iter().find(|(function, _)| *function == name).map(|(_, return_type)| *return_type);
+        if let Some(return_type) = qualified.as_deref().and_then(known) {
             call.args.iter().for_each(|argument| {
                 self.infer(argument);
             });
-            return gives();
+            return return_type();
         }
         if let Some(target) = call.target.as_deref() {
             self.infer(target);
@@ -309,16 +310,16 @@ impl<'s> Checker<'_, 's> {
             return kind;
         }
         match known(&call.func_name) {
-            Some(gives) => gives(),
+            Some(return_type) => return_type(),
             None if call.func_name.contains('@') || call.func_name.starts_with(['_', '!', '-']) => Kind::Dyn,
             None => {
-                self.say(at, &format!("undeclared reference to '{}' (in container '')", call.func_name));
+                self.report(at, &format!("undeclared reference to '{}' (in container '')", call.func_name));
                 Kind::Dyn
             }
         }
     }
 
-    /// The kind an operator gives; none where it is no operator.
+    /// The result type of an operator, or `None` if `name` is not one.
     fn operator(&mut self, at: &IdedExpr, name: &str, arguments: &[Kind<'s>]) -> Option<Kind<'s>> {
         let (result, fits) = match (name, arguments) {
             (operators::LOGICAL_AND | operators::LOGICAL_OR, [left, right]) => {
@@ -362,7 +363,7 @@ impl<'s> Checker<'_, 's> {
         };
         if !fits {
             let kinds: Vec<String> = arguments.iter().map(Kind::name).collect();
-            self.say(at, &format!("found no matching overload for '{name}' applied to '({})'", kinds.join(", ")));
+            self.report(at, &format!("found no matching overload for '{name}' applied to '({})'", kinds.join(", ")));
         }
         Some(result)
     }
@@ -371,7 +372,7 @@ impl<'s> Checker<'_, 's> {
         let range = self.infer(&of.iter_range);
         let start = self.infer(&of.accu_init);
         let before = self.scope.len();
-        // `cel.bind` is a loop over nothing: its variable is the accumulator.
+        // `cel.bind` is a comprehension over an empty list, and its variable is the accumulator.
         let is_binding = matches!(&of.iter_range.expr, Expr::List(list) if list.elements.is_empty());
         self.scope.push((of.accu_var.clone(), if is_binding { start.clone() } else { Kind::Dyn }));
         self.scope.push((of.iter_var.clone(), range.element()));

@@ -1,10 +1,10 @@
-//! CEL as Kubernetes has it: rules of custom kinds, conditions of webhooks, admission policies.
+//! Kubernetes' CEL environment, for CRD validation rules, webhook match conditions and admission policies.
 //! <https://kubernetes.io/docs/reference/using-api/cel/>
 
 mod budget;
 mod check;
 mod library;
-mod made;
+mod struct_literals;
 mod value;
 pub mod variables;
 
@@ -23,14 +23,14 @@ use std::sync::{Arc, LazyLock};
 
 /// Longest expression, in bytes.
 pub const SOURCE_LIMIT_BYTES: usize = 64 * 1024;
-/// How deep an expression may nest: reading and evaluating take stack for each level.
+/// Maximum nesting depth. Parsing and evaluation recurse once per level.
 const DEPTH_LIMIT: usize = 500;
-/// Deepest expression that is evaluated on the thread that asks.
+/// Expressions up to this depth are evaluated on the calling thread.
 const SHALLOW_LIMIT: usize = 24;
-/// Stack of the threads that read expressions and evaluate deep ones, in bytes.
+/// Stack size of the threads that parse expressions and evaluate deep ones.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// An expression cannot be read, or makes no sense; worded as Kubernetes words it.
+/// Why an expression does not compile. The messages match Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
     /// It is too long.
@@ -39,24 +39,24 @@ pub enum CompileError {
     /// It nests too deep.
     #[error("compilation failed: ERROR: <input>:1:1: expression nests deeper than {DEPTH_LIMIT} levels")]
     TooDeep,
-    /// It is no CEL.
+    /// A syntax or type error.
     #[error("compilation failed: {0}")]
     Syntax(String),
-    /// The parser gave up.
+    /// The parser thread panicked or could not start.
     #[error("compilation failed: internal error: {0}")]
     Parser(String),
-    /// It gives something else than is wanted.
+    /// The result has the wrong type.
     #[error("{0}")]
     Result(String),
 }
 
-/// An evaluation failed; worded as Kubernetes words it.
+/// Why an evaluation failed. The messages match Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
-    /// It cost too much.
+    /// The cost limit was exceeded.
     #[error("{}", budget::EXCEEDED)]
     Budget,
-    /// An operator or function does not take such values.
+    /// No overload matches the arguments.
     #[error("no such overload")]
     Overload,
     /// Anything else.
@@ -102,7 +102,7 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, String>
     })
 }
 
-/// An expression that was read and checked.
+/// A parsed and type-checked expression.
 #[derive(Debug)]
 pub struct Expression {
     tree: IdedExpr,
@@ -112,13 +112,13 @@ pub struct Expression {
 }
 
 impl Expression {
-    /// Reads an expression over variables of known kinds, whose result must be of one of `wanted` (of any kind where that
-    /// is empty).
+    /// Compiles an expression over the declared variables. Its result type must be one of `wanted`, unless that is
+    /// empty.
     pub fn compile(source: &str, variables: &[(&str, Kind<'_>)], wanted: &[Kind<'_>]) -> Result<Self, CompileError> {
         if source.len() > SOURCE_LIMIT_BYTES {
             return Err(CompileError::TooLong(source.len()));
         }
-        // The parser's stack grows with every bracket, and whatever it does ends with its thread.
+        // The parser recurses for every bracket. Its own thread gives it a large stack and contains a panic.
         on_large_stack(|| Self::compile_here(source, variables, wanted))
             .unwrap_or_else(|why| Err(CompileError::Parser(why)))
     }
@@ -126,9 +126,9 @@ impl Expression {
     fn compile_here(source: &str, variables: &[(&str, Kind<'_>)], wanted: &[Kind<'_>]) -> Result<Self, CompileError> {
         let environment = &*ENVIRONMENT;
         let program = environment.compile(source).map_err(|errors| {
-            let told: Vec<String> =
+            let messages: Vec<String> =
                 errors.errors.iter().map(|error| check::located(source, error.pos, &error.msg)).collect();
-            CompileError::Syntax(told.join("\n"))
+            CompileError::Syntax(messages.join("\n"))
         })?;
         let depth = check::depth(program.expression());
         if depth > DEPTH_LIMIT {
@@ -145,19 +145,19 @@ impl Expression {
         Ok(Self { tree, nodes, names, is_deep: depth > SHALLOW_LIMIT })
     }
 
-    /// Whether it looks at a variable.
+    /// Whether the expression references the variable `name`.
     pub fn uses(&self, name: &str) -> bool {
         self.names.iter().any(|known| known == name)
     }
 
-    /// What it looks at below `variables`, if anything.
+    /// The fields that the expression selects from the variable `holder`.
     pub fn selected_of(&self, holder: &str) -> Vec<String> {
         let mut found = Vec::new();
         check::selections(&self.tree, holder, &mut found);
         found
     }
 
-    /// What it comes to over the variables of `scope`.
+    /// Evaluates the expression.
     pub fn evaluate(&self, scope: &Scope<'_>, budget: &mut Budget) -> Result<Value, EvaluationError> {
         let mut evaluate = || budget.spend(self.nodes, || Value::resolve(&self.tree, &scope.0));
         if self.is_deep {
@@ -166,7 +166,7 @@ impl Expression {
         evaluate()
     }
 
-    /// Whether it holds.
+    /// Evaluates the expression to a bool.
     pub fn holds(&self, scope: &Scope<'_>, budget: &mut Budget) -> Result<bool, EvaluationError> {
         match self.evaluate(scope, budget)? {
             Value::Bool(holds) => Ok(holds),
@@ -174,7 +174,7 @@ impl Expression {
         }
     }
 
-    /// The text it gives.
+    /// Evaluates the expression to a string. Returns `None` for any other type.
     pub fn text(&self, scope: &Scope<'_>, budget: &mut Budget) -> Result<Option<String>, EvaluationError> {
         match self.evaluate(scope, budget)? {
             Value::String(text) => Ok(Some(text.to_string())),
@@ -198,7 +198,7 @@ impl<'v> Scope<'v> {
         self.0.add_variable_as_val(name, value);
     }
 
-    /// Sets a variable to what another evaluation came to.
+    /// Sets a variable to the result of another evaluation.
     pub fn set_result(&mut self, name: &str, value: Value) -> Result<(), EvaluationError> {
         let value: Box<dyn Val> = value.try_into().map_err(EvaluationError::from)?;
         self.set(name, value);

@@ -1,4 +1,4 @@
-//! Expressions as users write them, over values as objects have them.
+//! Tests of CEL compilation, evaluation and cost limits.
 
 use super::*;
 use crate::custom::schema::Structural;
@@ -95,7 +95,7 @@ fn failures_are_worded_as_kubernetes_words_them() {
         ("quantity('x').sign() == 1", "quantities must match"),
         ("[].max() == 1", "max called on empty list"),
         ("[1, 2].transformMapEntry(i, v, {'a': v}) == {}", "insert failed: a key already exists"),
-        ("semver('1') == semver('1')", "\"1\" is no semantic version such as 1.2.3"),
+        ("semver('1') == semver('1')", "\"1\" is not a semantic version such as 1.2.3"),
     ] {
         let error = evaluate(source, &object).expect_err(source);
         assert!(error.starts_with(message), "{source}: {error}");
@@ -103,7 +103,7 @@ fn failures_are_worded_as_kubernetes_words_them() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_it_runs() {
+fn invalid_expressions_do_not_compile() {
     let shape = Structural::parse(&json!({"type": "object", "properties": {
         "replicas": {"type": "integer"}, "name": {"type": "string"}, "when": {"type": "string", "format": "date-time"},
         "labels": {"type": "object", "additionalProperties": {"type": "string"}},

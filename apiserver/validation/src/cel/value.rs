@@ -1,4 +1,4 @@
-//! JSON as CEL sees it: with the types its schema gives it, or with those JSON itself has.
+//! Converts JSON to CEL values, typed by a schema if there is one.
 
 use crate::custom::schema::{Additional, Structural, Type};
 use base64::Engine;
@@ -13,7 +13,7 @@ use serde_json::{Number, Value};
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-/// A value of CEL that borrows from JSON.
+/// A CEL value that borrows from JSON.
 pub type JsonValue<'v> = Box<dyn Val + 'v>;
 
 /// A value without a schema.
@@ -44,7 +44,7 @@ fn map<'v>(entries: impl Iterator<Item = (CelMapKey<'v>, JsonValue<'v>)>) -> Jso
     Box::new(CelMap::from(entries.collect::<HashMap<_, _>>()))
 }
 
-/// A value of a custom kind. What its schema does not name cannot be seen; names that are no identifiers are escaped.
+/// Converts a value of a custom resource. Fields outside the schema are hidden, and field names are escaped.
 pub fn shaped<'v>(shape: &Structural, value: &'v Value, whole: bool) -> JsonValue<'v> {
     match value {
         Value::Number(found) if shape.kind == Some(Type::Number) => {
@@ -81,14 +81,14 @@ pub fn shaped<'v>(shape: &Structural, value: &'v Value, whole: bool) -> JsonValu
     }
 }
 
-/// What rules see of `metadata`.
+/// Rules see only `name` and `generateName` in `metadata`.
 fn names(metadata: &Value) -> JsonValue<'_> {
     let fields = metadata.as_object().into_iter().flatten();
     let seen = fields.filter(|(key, _)| matches!(key.as_str(), "name" | "generateName"));
     map(seen.map(|(key, value)| (CelMapKey::from(key.as_str()), dynamic(value))))
 }
 
-/// Text of a format that CEL has a type for; text that is not of its format stays text.
+/// Converts a string whose format has a CEL type. A malformed one stays a string.
 fn formatted<'v>(format: &str, text: &'v str) -> JsonValue<'v> {
     let special = match format {
         "date-time" | "datetime" => TIMESTAMP.of(text),
@@ -119,7 +119,7 @@ impl Conversion {
     }
 }
 
-/// Words of CEL. As names of fields they may be written as they are, or as `__namespace__`.
+/// CEL's reserved words. As field names, they may be written as is or escaped, as in `__namespace__`.
 const RESERVED: [&str; 21] = [
     "true",
     "false",
@@ -143,17 +143,17 @@ const RESERVED: [&str; 21] = [
     "void",
     "while",
 ];
-/// What stands for characters that identifiers do not have.
+/// Escapes for characters that are not allowed in identifiers.
 const ESCAPES: [(&str, &str); 5] =
     [("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__"), ("$", "__dollar__")];
 
-/// The name of a field that an expression selects, which is plain where it is a word of CEL.
+/// Unescapes a field name that is a reserved word.
 pub fn plain(name: &str) -> &str {
     let inside = name.strip_prefix("__").and_then(|rest| rest.strip_suffix("__"));
     inside.filter(|word| RESERVED.contains(word)).unwrap_or(name)
 }
 
-/// Makes an expression select a field by its plain name, since objects have no other.
+/// Unescapes reserved words in a field selection, because objects store only the plain name.
 pub(super) fn select_plainly(expression: &mut IdedExpr) {
     match &mut expression.expr {
         Expr::Select(select) => select.field = plain(&select.field).to_owned(),
@@ -166,7 +166,7 @@ pub(super) fn select_plainly(expression: &mut IdedExpr) {
     }
 }
 
-/// A field's name as expressions write it, but for words of CEL.
+/// Escapes a field name for use in expressions. Reserved words are left as is.
 pub fn escape(name: &str) -> String {
     if name.bytes().all(|b| b.is_ascii_alphanumeric()) {
         return name.to_owned();

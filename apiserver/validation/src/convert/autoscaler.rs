@@ -1,10 +1,10 @@
-//! What HorizontalPodAutoscalers of `autoscaling/v1` look like.
+//! The schema of `autoscaling/v1` HorizontalPodAutoscaler.
 
-use super::Border;
+use super::VersionRules;
 use crate::strategy::schema_of;
 use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
 
-pub(super) static BORDER: Border = Border {
+pub(super) static RULES: VersionRules = VersionRules {
     group: "autoscaling",
     version: "v1",
     kind: "HorizontalPodAutoscaler",

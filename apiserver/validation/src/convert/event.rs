@@ -1,15 +1,15 @@
-//! What Events of `events.k8s.io/v1` must hold, which those of the core group need not.
+//! The additional validation of `events.k8s.io/v1` Events, which core Events do not have.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>
 
-use super::Border;
+use super::VersionRules;
 use crate::strategy::schema_of;
 use k8s_openapi::api::events::v1::Event;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required};
 use serde_json::Value;
 
-pub(super) static BORDER: Border =
-    Border { group: "events.k8s.io", version: "v1", kind: "Event", schema: schema_of!(Event), create_rules };
+pub(super) static RULES: VersionRules =
+    VersionRules { group: "events.k8s.io", version: "v1", kind: "Event", schema: schema_of!(Event), create_rules };
 
 /// Fields that only Events of the core group may set, by their stored names.
 const UNSET: [&str; 3] = ["firstTimestamp", "lastTimestamp", "count"];

@@ -1,5 +1,5 @@
-//! Requests in another version than the stored one: what is sent becomes what is stored, and answers what was asked for.
-//! The conversions themselves are in `kubus_proto::convert`; here is what only the server does about a version.
+//! Converts requests to the storage version, and responses to the requested version. The conversions themselves are in
+//! `kubus_proto::convert`; this module adds the server's decoding, validation and warnings.
 
 mod autoscaler;
 mod event;
@@ -12,26 +12,26 @@ use kubus_proto::{ApiError, ApiResponse, Verb, codec};
 use kubus_schema::Schema;
 use serde_json::{Value, json};
 
-/// What a version checks by itself, before its objects are converted.
-struct Border {
+/// The checks specific to one served version.
+struct VersionRules {
     group: &'static str,
     version: &'static str,
     kind: &'static str,
-    /// The shape of its objects, where Kubernetes still has its type.
+    /// The version's own schema, checked before conversion.
     schema: fn() -> &'static Schema,
-    /// What is wrong with a new object, told of the stored form.
+    /// Validates a new object, after conversion to the storage version.
     create_rules: fn(&Value, &mut Vec<Cause>),
 }
 
-/// Versions that are checked against types of their own; the others are checked after their conversion.
-static BORDERS: &[&Border] = &[&autoscaler::BORDER, &event::BORDER];
+/// Versions that have their own types. The others are checked only after conversion.
+static VERSION_RULES: &[&VersionRules] = &[&autoscaler::RULES, &event::RULES];
 
-fn border(served: &ServedVersion) -> Option<&'static Border> {
-    let mine = |b: &&&Border| b.group == served.group && b.version == served.version && b.kind == served.row.kind;
-    BORDERS.iter().find(mine).copied()
+fn version_rules(served: &ServedVersion) -> Option<&'static VersionRules> {
+    let mine = |b: &&&VersionRules| b.group == served.group && b.version == served.version && b.kind == served.row.kind;
+    VERSION_RULES.iter().find(mine).copied()
 }
 
-/// Checks the fields of an object that was sent to `path`, and makes a stored one of it. Gives the warnings.
+/// Decodes an object that was sent to `path` and converts it to the storage version. Returns the warnings.
 pub fn receive(
     path: &ResourcePath,
     verb: Verb,
@@ -40,16 +40,16 @@ pub fn receive(
 ) -> Result<Vec<String>, ApiError> {
     let (row, Some(served)) = (path.row, path.served) else { return decode(path.row, object, validation) };
     let schema = (crate::strategy::of(row).schema)();
-    let Some(border) = border(served) else {
+    let Some(version_rules) = version_rules(served) else {
         served.accept(object);
         return decode_as(schema, row.kind, served.version, object, validation);
     };
-    let warnings = decode_as((border.schema)(), row.kind, served.version, object, validation)?;
+    let warnings = decode_as((version_rules.schema)(), row.kind, served.version, object, validation)?;
     served.accept(object);
     decode_as(schema, row.kind, served.version, object, FieldValidation::Ignore)?;
     let mut causes = Vec::new();
     if verb == Verb::Create {
-        (border.create_rules)(object, &mut causes);
+        (version_rules.create_rules)(object, &mut causes);
     }
     if causes.is_empty() {
         return Ok(warnings);
@@ -58,7 +58,7 @@ pub fn receive(
     Err(ApiError::invalid(served.group, row.kind, name, causes))
 }
 
-/// What is stored as those who asked at `path` know it, and the reminder that they should ask for a newer version.
+/// Converts a response or error to the version of `path`, and adds any deprecation warning.
 pub fn answer(path: &ResourcePath, verb: Verb, answer: Result<ApiResponse, ApiError>) -> Result<ApiResponse, ApiError> {
     let Some(served) = path.served else {
         return answer.map(|mut response| {
@@ -68,14 +68,14 @@ pub fn answer(path: &ResourcePath, verb: Verb, answer: Result<ApiResponse, ApiEr
     };
     let mut response = answer.map_err(|error| renamed(served, error))?;
     response.warnings.extend(served.warning());
-    // The events of a watch are converted by whoever hears them on the bus.
+    // Watch events are converted by the NATS subscriber.
     if verb == Verb::Watch || !response.content_type.is_empty() || response.body.is_empty() {
         return Ok(response);
     }
     let Ok(mut body) = codec::decode::<Value>(&response.body) else { return Ok(response) };
     if convert(served, &mut body) {
         let encoded = codec::encode(&body).map_err(|error| {
-            ApiError::new(kubus_proto::Reason::InternalError, format!("an answer cannot be encoded: {error}"))
+            ApiError::new(kubus_proto::Reason::InternalError, format!("failed to encode the response: {error}"))
         })?;
         response.body = encoded.into();
     }
@@ -100,7 +100,7 @@ fn convert(served: &ServedVersion, body: &mut Value) -> bool {
     objects.map(|object| served.from_stored(object)).count() > 0
 }
 
-/// An error about an object, in the group that was asked for.
+/// Rewrites an error to name the requested API group.
 fn renamed(served: &ServedVersion, mut error: ApiError) -> ApiError {
     let row = served.row;
     if error.group == row.group && (error.kind == row.plural || error.kind == row.kind) {

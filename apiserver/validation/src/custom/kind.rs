@@ -1,4 +1,4 @@
-//! A custom kind, made of its stored definition: everything requests for its objects need, read once.
+//! A compiled CRD: everything that serving its custom resources needs, parsed once.
 
 use super::rules::Rules;
 use super::schema::{Structural, prune};
@@ -8,38 +8,38 @@ use kubus_schema::managed_fields::Types;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// A kind with all its versions.
+/// A custom resource kind with all its versions.
 #[derive(Debug)]
 pub struct CustomKind {
-    /// Revision of the definition: what was stored later went through it.
+    /// The revision of the CRD. Objects stored after it were already pruned and defaulted by it.
     pub revision: u64,
-    /// Name of the definition, `<plural>.<group>`.
+    /// The name of the CRD, `<plural>.<group>`.
     pub name: String,
     /// API group.
     pub group: String,
-    /// Version objects are stored in.
+    /// The storage version.
     pub storage: String,
-    /// Whether some may still be stored in another one: a change of that version leaves what is there as it is, and so does
-    /// the mark of a deletion.
+    /// Whether objects may still be stored in another version. Neither changing the storage version nor marking an
+    /// object for deletion converts it.
     pub is_mixed: bool,
-    /// How objects of one version become those of another.
+    /// The conversion strategy.
     pub conversion: Conversion,
-    /// Whether the definition is being deleted.
+    /// Whether the CRD is being deleted.
     pub terminating: bool,
-    /// Every version, in the definition's order.
+    /// All versions, in the CRD's order.
     pub versions: Vec<CustomVersion>,
 }
 
-/// How objects of one version become those of another.
+/// A CRD's conversion strategy.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Conversion {
     /// Only `apiVersion` changes.
     None,
-    /// A webhook is asked.
+    /// A webhook converts the objects.
     Webhook {
         /// Its `clientConfig`.
         client: Value,
-        /// Versions of the review it speaks.
+        /// The ConversionReview versions that it accepts.
         review_versions: Vec<String>,
     },
 }
@@ -47,27 +47,27 @@ pub enum Conversion {
 /// One version.
 #[derive(Debug)]
 pub struct CustomVersion {
-    /// Its row.
+    /// Its entry in the kinds table.
     pub row: &'static KindRow,
     /// Whether it is served.
     pub served: bool,
-    /// What its users are told, for a version that is deprecated.
+    /// The warning, if the version is deprecated.
     pub deprecation: Option<String>,
-    /// What its objects look like.
+    /// The structural schema.
     pub schema: Structural,
-    /// The schema as it is written, for OpenAPI.
+    /// The original `openAPIV3Schema`, for the OpenAPI documents.
     pub document: Value,
     /// CEL rules of the schema.
     pub rules: Rules,
-    /// The schema as managed fields see it.
+    /// The merge types, for managed fields.
     pub types: Arc<Types>,
     /// Whether the status is a subresource.
     pub has_status: bool,
-    /// Where a Scale finds its parts.
+    /// The paths of the scale subresource.
     pub scale: Option<ScalePaths>,
 }
 
-/// A kind seen in one of its versions. Clones are cheap.
+/// One version of a custom resource kind. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Custom {
     /// The kind.
@@ -84,7 +84,7 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 impl CustomKind {
-    /// Reads a definition whose names were accepted.
+    /// Compiles a CRD whose names were accepted.
     pub fn read(definition: &Value, revision: u64) -> Result<Self, TooManyKinds> {
         let spec = &definition["spec"];
         let terminating = !definition["metadata"]["deletionTimestamp"].is_null();
@@ -110,9 +110,10 @@ impl CustomKind {
         })
     }
 
-    /// The version in which all its objects can be got at with the least ado; none where none is served.
+    /// The served version that needs the least conversion: the storage version, or else the first. `None` if none is
+    /// served.
     pub fn common_version(&self) -> Option<&'static str> {
-        // What is left of a kind whose definition is being deleted can be got at in any version.
+        // While the CRD is being deleted, its remaining objects are accessible in any version.
         let mut served = self.versions.iter().filter(|version| version.served || self.terminating);
         let first = served.clone().next();
         served.find(|version| version.row.version == self.storage).or(first).map(|version| version.row.version)
@@ -180,13 +181,13 @@ impl CustomVersion {
         })
     }
 
-    /// Drops the fields nobody declared; gives their paths.
+    /// Prunes unknown fields and returns their paths.
     pub fn prune(&self, object: &mut Value) -> Vec<String> {
         prune(&self.schema, object)
     }
 }
 
-/// Columns of a version's Table beside the name; the age where nothing is said.
+/// A version's printer columns after the name. Defaults to Age.
 fn columns(version: &Value) -> Vec<CustomColumn> {
     let own = &version["additionalPrinterColumns"];
     let age = json!([{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}]);
@@ -202,7 +203,7 @@ fn columns(version: &Value) -> Vec<CustomColumn> {
 }
 
 impl Custom {
-    /// A kind in its version of that name.
+    /// Selects a version of `kind` by name.
     pub fn new(kind: Arc<CustomKind>, version: &str) -> Option<Self> {
         let index = kind.versions.iter().position(|known| known.row.version == version)?;
         Some(Self { kind, index })
@@ -224,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_definition_becomes_a_kind() {
+    fn a_crd_compiles_to_a_kind() {
         let definition = json!({
             "metadata": {"name": "crontabs.stable.example.com"},
             "spec": {"group": "stable.example.com", "scope": "Namespaced",

@@ -1,4 +1,4 @@
-//! Kinds that are defined while the cluster runs.
+//! CRDs and custom resources.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/custom-resources/>
 
 pub mod definition;

@@ -1,4 +1,4 @@
-//! Objects of a custom kind on their way into the store: what a strategy is for built-in kinds, as the definition has it.
+//! The strategy of custom resources: pruning, defaulting, preparation and validation according to their CRD.
 
 use super::kind::Custom;
 use super::schema::{check_embedded, check_lists, check_values, fill_in};
@@ -10,10 +10,10 @@ use kubus_schema::{UnknownField, check, learn};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
-/// What is told when rules cannot be asked.
-const UNASKED: &str = "some validation rules were not checked because the object was invalid; correct the existing \
+/// The message when CEL rules are skipped.
+const RULES_SKIPPED: &str = "some validation rules were not checked because the object was invalid; correct the existing \
     errors to complete validation";
-/// Causes that make it useless to ask rules.
+/// Field errors that prevent CEL rules from running.
 const BLOCKING: [&str; 5] =
     ["FieldValueNotSupported", "FieldValueRequired", "FieldValueTooLong", "FieldValueTooMany", "FieldValueTypeInvalid"];
 
@@ -21,7 +21,7 @@ static METADATA: LazyLock<kubus_schema::Schema> =
     LazyLock::new(|| learn::<ConfigMap>().expect("a test learns every schema"));
 
 impl Custom {
-    /// Reads an object that was sent: drops the fields that nobody declared, and tells of them as is asked for.
+    /// Decodes a request's object: prunes unknown fields and reports them according to `validation`.
     pub fn receive(&self, object: &mut Value, validation: FieldValidation) -> Result<Vec<String>, ApiError> {
         let row = self.row();
         let refused = |why: String| {
@@ -30,30 +30,29 @@ impl Custom {
             ApiError::new(Reason::BadRequest, message)
         };
         let mut unknown = self.version().prune(object);
-        // The metadata of every kind has the same fields.
+        // The CRD's schema does not cover `metadata`, so check it against `ObjectMeta`.
         let metadata = json!({"metadata": object["metadata"]});
         let odd = check(&METADATA, "v1", &metadata).map_err(|error| refused(error.to_string()))?;
         for UnknownField { path, .. } in odd {
             remove(object, &path);
             unknown.push(path);
         }
-        let told: Vec<String> = unknown.iter().map(|path| format!("unknown field {path:?}")).collect();
+        let messages: Vec<String> = unknown.iter().map(|path| format!("unknown field {path:?}")).collect();
         match validation {
-            FieldValidation::Strict if !told.is_empty() => {
-                Err(refused(format!("strict decoding error: {}", told.join(", "))))
+            FieldValidation::Strict if !messages.is_empty() => {
+                Err(refused(format!("strict decoding error: {}", messages.join(", "))))
             }
             FieldValidation::Ignore => Ok(Vec::new()),
-            FieldValidation::Strict | FieldValidation::Warn => Ok(told),
+            FieldValidation::Strict | FieldValidation::Warn => Ok(messages),
         }
     }
 
-    /// Fills in what was left out.
+    /// Applies the schema's defaults.
     pub fn default(&self, object: &mut Value) {
         fill_in(&self.version().schema, object);
     }
 
-    /// A new object's first generation; its status is not its writer's where it is a subresource, but what the schema
-    /// says of one that is not there.
+    /// Sets generation 1. With a status subresource, also replaces the client's status with the schema's default.
     pub fn prepare_create(&self, object: &mut Value) {
         if self.version().has_status
             && let Some(fields) = object.as_object_mut()
@@ -64,7 +63,7 @@ impl Custom {
         object["metadata"]["generation"] = json!(1);
     }
 
-    /// Takes over what an update of the object may not touch.
+    /// Restores the fields that an update of the main resource may not change.
     pub fn prepare_update(&self, new: &mut Value, old: &Value) {
         if self.version().has_status {
             prepare::keep_status(new, old);
@@ -73,8 +72,8 @@ impl Custom {
         }
     }
 
-    /// Whether an update changes what `metadata.generation` counts: everything but metadata, and the status where that is
-    /// a subresource.
+    /// Whether an update increments `metadata.generation`: any change outside `metadata` and the status subresource
+    /// does.
     pub fn spec_changed(&self, new: &Value, old: &Value) -> bool {
         let has_status = self.version().has_status;
         let counted = |object: &Value| -> Map<String, Value> {
@@ -85,15 +84,15 @@ impl Custom {
         counted(new) != counted(old)
     }
 
-    /// What is wrong with a new object, after defaulting and preparation.
+    /// Validates a new object, after defaulting and preparation.
     pub fn validate(&self, object: &Value) -> Vec<Cause> {
         let mut causes = check_metadata(&object["metadata"], self.row().namespaced, NameRule::DnsSubdomain);
         self.check(object, None, &mut causes);
         causes
     }
 
-    /// What is wrong with an update, of the object or of its status. What was wrong before and was not touched is no
-    /// obstacle.
+    /// Validates an update of the object or its status. Errors that the old object already had are ignored
+    /// (ratcheting).
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
         let mut own = Vec::new();
@@ -118,7 +117,7 @@ impl Custom {
             return;
         }
         if causes[start..].iter().any(|cause| BLOCKING.contains(&cause.reason.as_str())) {
-            let message = format!("Invalid value: \"null\": {UNASKED}");
+            let message = format!("Invalid value: \"null\": {RULES_SKIPPED}");
             let cause = Cause { reason: "FieldValueInvalid".to_owned(), message, field: "<nil>".to_owned() };
             causes.push(cause);
             return;
@@ -126,14 +125,14 @@ impl Custom {
         causes.extend(version.rules.check(schema, object, old));
     }
 
-    /// A stored object as this version has it, where it may have been stored before the definition became what it is.
+    /// Prunes and defaults a stored object, which may predate the current schema.
     pub fn refresh(&self, object: &mut Value) {
         self.version().prune(object);
         self.default(object);
     }
 }
 
-/// Takes away the field at a path of plain names.
+/// Removes the field at a dotted path.
 fn remove(object: &mut Value, path: &str) {
     let (holder, name) = path.rsplit_once('.').unwrap_or(("", path));
     let pointer: String = holder.split('.').filter(|step| !step.is_empty()).map(|step| format!("/{step}")).collect();
@@ -205,12 +204,12 @@ mod tests {
         );
         assert_eq!(
             said(json!({"replicas": 30})),
-            ["spec.cron: Required value".to_owned(), format!("<nil>: Invalid value: \"null\": {UNASKED}")]
+            ["spec.cron: Required value".to_owned(), format!("<nil>: Invalid value: \"null\": {RULES_SKIPPED}")]
         );
     }
 
     #[test]
-    fn what_was_wrong_before_is_no_obstacle() {
+    fn existing_errors_are_ratcheted() {
         let old = object(json!({"cron": "x", "replicas": 3}));
         let mut new = old.clone();
         new["metadata"]["labels"] = json!({"a": "b"});
@@ -236,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_status_is_what_its_schema_says() {
+    fn a_new_status_comes_from_schema_defaults() {
         let phase = json!({"type": "object", "properties": {"phase": {"type": "string", "default": "Pending"}}});
         let mut filled = phase.clone();
         filled["default"] = json!({"replicas": 0});

@@ -1,4 +1,4 @@
-//! CEL rules of a schema (`x-kubernetes-validations`): compiled once, asked of every object.
+//! CRD validation rules (`x-kubernetes-validations`), compiled once and evaluated for every object.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>
 
 use super::schema::{Additional, ListType, Rule, Structural};
@@ -9,10 +9,10 @@ use kubus_schema::causes::{duplicate, forbidden, required};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Most bytes of a message that an expression makes.
+/// Maximum length of a `messageExpression` result.
 const MESSAGE_LIMIT_BYTES: usize = 5 * 1024;
 
-/// The rules of a shape and of what is in it; only those parts that have any.
+/// The compiled rules of a schema node and its children. Subtrees without rules are omitted.
 #[derive(Debug, Default)]
 pub struct Rules {
     own: Vec<Compiled>,
@@ -26,7 +26,7 @@ struct Compiled {
     rule: Rule,
     condition: Expression,
     message: Option<Expression>,
-    /// Whether it compares with the old value.
+    /// Whether this is a transition rule, which uses `oldSelf`.
     transition: bool,
 }
 
@@ -34,16 +34,16 @@ fn compile_rule(rule: &Rule, shape: &Structural, whole: bool) -> Result<Compiled
     let own = Kind::of(shape, whole);
     let old = if rule.optional_old_self { Kind::Optional(Box::new(own.clone())) } else { own.clone() };
     let variables = [("self", own), ("oldSelf", old)];
-    let told = |wanted: &str, error: CompileError| match error {
+    let description = |wanted: &str, error: CompileError| match error {
         CompileError::Result(_) => wanted.to_owned(),
         other => other.to_string(),
     };
     let condition = Expression::compile(&rule.rule, &variables, &[Kind::Bool])
-        .map_err(|error| ("rule", told("cel expression must evaluate to a bool", error)))?;
+        .map_err(|error| ("rule", description("cel expression must evaluate to a bool", error)))?;
     let message = match rule.message_expression.as_str() {
         "" => None,
         source => Some(Expression::compile(source, &variables, &[Kind::Text]).map_err(|error| {
-            let text = told("messageExpression must evaluate to a string", error);
+            let text = description("messageExpression must evaluate to a string", error);
             ("messageExpression", text)
         })?),
     };
@@ -51,7 +51,7 @@ fn compile_rule(rule: &Rule, shape: &Structural, whole: bool) -> Result<Compiled
     Ok(Compiled { rule: rule.clone(), condition, message, transition })
 }
 
-/// What is wrong with the rules of a schema that stands at `path` in its definition.
+/// Validates the rules of the schema at `path` in its CRD.
 pub fn check_rules(path: &str, schema: &Structural) -> Vec<Cause> {
     let mut causes = Vec::new();
     walk(path, schema, true, true, &mut causes);
@@ -116,7 +116,7 @@ fn invalid(field: String, value: &Value, detail: &str) -> Cause {
 }
 
 impl Rules {
-    /// The rules of a schema whose rules are good; others are left out.
+    /// Compiles a schema's rules, skipping invalid ones.
     pub fn of(schema: &Structural) -> Self {
         walk("", schema, true, true, &mut Vec::new())
     }
@@ -126,28 +126,28 @@ impl Rules {
         self.own.is_empty() && self.fields.is_empty() && self.entries.is_none() && self.items.is_none()
     }
 
-    /// Asks every rule about an object of this schema, and about what has become of the old one.
+    /// Evaluates all rules for an object. Transition rules compare it with `old`.
     pub fn check(&self, schema: &Structural, new: &Value, old: Option<&Value>) -> Vec<Cause> {
-        let mut asking = Asking { budget: Budget::default(), causes: Vec::new(), over: false };
-        asking.walk(self, schema, "", true, new, old);
-        asking.causes
+        let mut evaluator = Evaluator { budget: Budget::default(), causes: Vec::new(), budget_exhausted: false };
+        evaluator.walk(self, schema, "", true, new, old);
+        evaluator.causes
     }
 }
 
-struct Asking {
+struct Evaluator {
     budget: Budget,
     causes: Vec<Cause>,
-    /// Whether nothing more may be spent.
-    over: bool,
+    /// Set once a cost limit is exceeded. No further rules run.
+    budget_exhausted: bool,
 }
 
-impl Asking {
+impl Evaluator {
     fn walk(&mut self, rules: &Rules, shape: &Structural, path: &str, whole: bool, new: &Value, old: Option<&Value>) {
-        if self.over || new.is_null() {
+        if self.budget_exhausted || new.is_null() {
             return;
         }
         let old = old.filter(|old| !old.is_null());
-        self.ask_all(rules, shape, path, whole || shape.embedded, new, old);
+        self.evaluate_rules(rules, shape, path, whole || shape.embedded, new, old);
         match new {
             Value::Object(map) => {
                 for (name, value) in map {
@@ -163,7 +163,7 @@ impl Asking {
             Value::Array(items) => {
                 let (Some(rules), Some(inner)) = (&rules.items, &shape.items) else { return };
                 for (i, item) in items.iter().enumerate() {
-                    let before = old.and_then(|old| namesake(&shape.list, old, item));
+                    let before = old.and_then(|old| correlated_item(&shape.list, old, item));
                     self.walk(rules, inner, &format!("{path}[{i}]"), false, item, before);
                 }
             }
@@ -171,7 +171,7 @@ impl Asking {
         }
     }
 
-    fn ask_all(
+    fn evaluate_rules(
         &mut self,
         rules: &Rules,
         shape: &Structural,
@@ -186,7 +186,7 @@ impl Asking {
         let mut scope = Scope::default();
         scope.set("self", shaped(shape, new, whole));
         for compiled in &rules.own {
-            if self.over {
+            if self.budget_exhausted {
                 return;
             }
             match (compiled.transition, old, compiled.rule.optional_old_self) {
@@ -198,28 +198,28 @@ impl Asking {
                 }
                 (false, ..) => {}
             }
-            self.ask(compiled, shape, path, &scope);
+            self.evaluate_rule(compiled, shape, path, &scope);
         }
     }
 
-    fn ask(&mut self, compiled: &Compiled, shape: &Structural, path: &str, scope: &Scope<'_>) {
+    fn evaluate_rule(&mut self, compiled: &Compiled, shape: &Structural, path: &str, scope: &Scope<'_>) {
         let rule = &compiled.rule;
         let field = if path.is_empty() { "<nil>" } else { path };
         let kind = json!(shape.type_name());
-        let told = if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() };
+        let description = if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() };
         let failure = match compiled.condition.holds(scope, &mut self.budget) {
             Ok(true) => return,
             Ok(false) => None,
             Err(EvaluationError::Budget) => {
-                self.over = true;
+                self.budget_exhausted = true;
                 let why = "no further validation rules will be run due to call cost exceeding limit for rule";
-                Some(format!("'{}': {why}: {told}", EvaluationError::Budget))
+                Some(format!("'{}': {why}: {description}", EvaluationError::Budget))
             }
             Err(EvaluationError::Overload) => {
                 let why = "call arguments did not match a supported operator, function or macro signature for rule";
-                Some(format!("'{}': {why}: {told}", EvaluationError::Overload))
+                Some(format!("'{}': {why}: {description}", EvaluationError::Overload))
             }
-            Err(other) => Some(format!("{other} evaluating rule: {told}")),
+            Err(other) => Some(format!("{other} evaluating rule: {description}")),
         };
         if let Some(text) = failure {
             self.causes.push(invalid(field.to_owned(), &kind, &text));
@@ -238,12 +238,13 @@ impl Asking {
         });
     }
 
-    /// What a rule that does not hold says: its expression, if that gives one line of text, else its message.
+    /// The message of a failed rule: the result of `messageExpression` if that is one line, or else `message`.
     fn message(&mut self, compiled: &Compiled, scope: &Scope<'_>) -> String {
         let rule = &compiled.rule;
-        let made = compiled.message.as_ref().and_then(|message| message.text(scope, &mut self.budget).ok().flatten());
+        let computed =
+            compiled.message.as_ref().and_then(|message| message.text(scope, &mut self.budget).ok().flatten());
         let good = |text: &String| !text.trim().is_empty() && !text.contains('\n') && text.len() <= MESSAGE_LIMIT_BYTES;
-        match made.filter(good) {
+        match computed.filter(good) {
             Some(text) => text.trim().to_owned(),
             None if rule.message.is_empty() => format!("failed rule: {}", rule.rule.trim()),
             None => rule.message.trim().to_owned(),
@@ -251,8 +252,8 @@ impl Asking {
     }
 }
 
-/// The item of an old list that an item has taken the place of.
-fn namesake<'a>(list: &ListType, old: &'a Value, item: &Value) -> Option<&'a Value> {
+/// Finds the old item with the same keys in a list of type `map`.
+fn correlated_item<'a>(list: &ListType, old: &'a Value, item: &Value) -> Option<&'a Value> {
     let ListType::Map(keys) = list else { return None };
     old.as_array()?.iter().find(|other| keys.iter().all(|key| other.get(key) == item.get(key)))
 }
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_do_not_hold_are_told() {
+    fn failed_rules_are_reported() {
         for (rules, new, expected) in [
             (json!([{"rule": "self.min <= self.max"}]), json!({"min": 1, "max": 2}), vec![]),
             (
@@ -330,12 +331,12 @@ mod tests {
     }
 
     #[test]
-    fn transitions_compare_with_what_was_there() {
+    fn transition_rules_see_the_old_value() {
         let frozen = spec(json!([{"rule": "self.min == oldSelf.min", "message": "min is immutable"}]));
         assert_eq!(check(&frozen, json!({"min": 1}), None), Vec::<String>::new());
         assert_eq!(check(&frozen, json!({"min": 1}), Some(json!({"min": 1}))), Vec::<String>::new());
-        let told = ["spec: Invalid value: \"object\": min is immutable"];
-        assert_eq!(check(&frozen, json!({"min": 2}), Some(json!({"min": 1}))), told);
+        let description = ["spec: Invalid value: \"object\": min is immutable"];
+        assert_eq!(check(&frozen, json!({"min": 2}), Some(json!({"min": 1}))), description);
         let optional = spec(json!([{"rule": "oldSelf.hasValue() || self.min == 0", "optionalOldSelf": true}]));
         assert_eq!(check(&optional, json!({"min": 1}), None).len(), 1);
         assert_eq!(check(&optional, json!({"min": 1}), Some(json!({"min": 5}))), Vec::<String>::new());
@@ -351,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_rules_are_refused_with_their_definition() {
+    fn invalid_rules_are_rejected_with_their_crd() {
         for (rule, field, said) in [
             (json!({"rule": "self.mn > 1"}), "rule", "undefined field 'mn'"),
             (json!({"rule": "self.min"}), "rule", "cel expression must evaluate to a bool"),

@@ -1,8 +1,8 @@
-//! Ranges of addresses: how they are written, and which lie in which.
+//! CIDR parsing and containment.
 
 use std::net::IpAddr;
 
-/// A range of addresses, `10.0.0.0/8`.
+/// A CIDR, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cidr {
     address: IpAddr,
@@ -10,7 +10,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Reads a range; `None` where it is none.
+    /// Parses a CIDR.
     pub fn parse(text: &str) -> Option<Self> {
         let (address, length) = text.split_once('/')?;
         let address: IpAddr = address.parse().ok()?;
@@ -19,12 +19,12 @@ impl Cidr {
         Some(Self { address, length })
     }
 
-    /// Whether addresses are of the newer kind.
+    /// Whether this is an IPv6 CIDR.
     pub fn is_ipv6(&self) -> bool {
         self.address.is_ipv6()
     }
 
-    /// Whether all of `other` lies in here, and there is more here.
+    /// Whether `other` is a strict subset of this CIDR.
     pub fn strictly_contains(&self, other: &Cidr) -> bool {
         self.is_ipv6() == other.is_ipv6()
             && self.length < other.length
@@ -36,7 +36,7 @@ fn width(address: IpAddr) -> u8 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// The first bits of an address, as a number.
+/// The first `length` bits of an address.
 fn bits(address: IpAddr, length: u8) -> u128 {
     let whole = match address {
         IpAddr::V4(address) => u32::from(address).into(),
@@ -45,7 +45,7 @@ fn bits(address: IpAddr, length: u8) -> u128 {
     whole.checked_shr((width(address) - length).into()).unwrap_or(0)
 }
 
-/// What is wrong with a range.
+/// Validates a CIDR.
 pub fn cidr(text: &str) -> Vec<String> {
     if Cidr::parse(text).is_some() {
         return Vec::new();
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_lie_in_ranges() {
+    fn cidrs_contain_cidrs() {
         for (outer, inner, expected) in [
             ("10.0.0.0/8", "10.1.0.0/16", true),
             ("10.0.0.0/8", "10.0.0.0/8", false),

@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicy and MutatingAdmissionPolicy on their way into the store.
+//! The ValidatingAdmissionPolicy and MutatingAdmissionPolicy strategies.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>
 
 use super::admission_rules::{
@@ -42,11 +42,11 @@ pub static MUTATING: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Reasons a validation may give for its refusal.
+/// Allowed values of a validation's `reason`.
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
-/// Most characters of a message, and of an annotation's key with the policy's name.
+/// Maximum length of a validation's `message`.
 const MESSAGE_LIMIT: usize = 5 * 1024;
-/// Most audit annotations of a policy.
+/// Maximum number of audit annotations of a policy.
 const ANNOTATIONS_LIMIT: usize = 20;
 
 fn defaults(policy: &mut Value) {
@@ -55,7 +55,7 @@ fn defaults(policy: &mut Value) {
     default_constraints(spec, "matchConstraints");
 }
 
-/// What matches, where it is said at all.
+/// Defaults the `MatchResources` at `key`, if set.
 pub fn default_constraints(spec: &mut Map<String, Value>, key: &str) {
     if let Some(constraints) = object(spec, key) {
         default_match(constraints);
@@ -87,7 +87,7 @@ fn common_rules(spec: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Selectors and rules of what matches.
+/// Validates a `MatchResources`.
 pub fn validate_constraints(constraints: &At<'_>, causes: &mut Vec<Cause>) {
     validate_match(constraints, causes);
     for key in ["resourceRules", "excludeResourceRules"] {

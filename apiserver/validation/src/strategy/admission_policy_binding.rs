@@ -1,4 +1,4 @@
-//! ValidatingAdmissionPolicyBinding and MutatingAdmissionPolicyBinding on their way into the store.
+//! The ValidatingAdmissionPolicyBinding and MutatingAdmissionPolicyBinding strategies.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>
 
 use super::admission_policy::{default_constraints, validate_constraints};

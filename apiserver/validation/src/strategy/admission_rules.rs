@@ -1,4 +1,4 @@
-//! What webhooks and admission policies share: what they match, and conditions on it.
+//! Defaulting and validation shared by webhooks and admission policies: rules, selectors and match conditions.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#matching-requests-rules>
 
 use super::at::At;
@@ -10,28 +10,28 @@ use serde_json::{Map, Value};
 
 const OPERATIONS: &[&str] = &["*", "CREATE", "UPDATE", "DELETE", "CONNECT"];
 const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
-/// Most conditions of one webhook or policy.
+/// Maximum number of conditions of one webhook or policy.
 const CONDITIONS_LIMIT: usize = 64;
 
-/// How strictly versions are matched, and which objects: all, where nothing is said.
+/// Defaults `matchPolicy`, and the selectors to match everything.
 pub fn default_match(holder: &mut Map<String, Value>) {
     put(holder, "matchPolicy", "Equivalent");
     put_empty(holder, "namespaceSelector");
     put_empty(holder, "objectSelector");
 }
 
-/// Rules that name no scope match both.
+/// Defaults each rule's `scope` to `*`.
 pub fn default_rules(holder: &mut Map<String, Value>, key: &str) {
     items(holder, key).for_each(|rule| put(rule, "scope", "*"));
 }
 
-/// The two policies that webhooks and policies have.
+/// Validates `failurePolicy` and `reinvocationPolicy`.
 pub fn validate_policies(holder: &At<'_>, causes: &mut Vec<Cause>) {
     holder.field("failurePolicy").one_of(&["Fail", "Ignore"], causes);
     holder.field("reinvocationPolicy").one_of(&["IfNeeded", "Never"], causes);
 }
 
-/// How versions are matched, and the selectors.
+/// Validates `matchPolicy` and the selectors.
 pub fn validate_match(holder: &At<'_>, causes: &mut Vec<Cause>) {
     holder.field("matchPolicy").one_of(&["Equivalent", "Exact"], causes);
     for key in ["namespaceSelector", "objectSelector"] {
@@ -66,7 +66,7 @@ fn alone(list: &At<'_>, detail: &str, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Of `*/*`, `a/*` and `*/b`, none may stand beside what it covers.
+/// A wildcard (`*/*`, `a/*` or `*/b`) may not appear with a resource that it covers.
 fn validate_resources(resources: &At<'_>, causes: &mut Vec<Cause>) {
     let all = resources.items().any(|one| one.text() == "*/*");
     if all && resources.len() > 1 {
@@ -88,7 +88,7 @@ fn validate_resources(resources: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Conditions: each has a name of its own and an expression that can be read.
+/// Validates match conditions: each needs a unique name and an expression that compiles.
 pub fn validate_conditions(conditions: &At<'_>, variables: &[&str], causes: &mut Vec<Cause>) {
     if conditions.len() > CONDITIONS_LIMIT {
         causes.push(kubus_schema::causes::too_many(conditions.path, conditions.len(), CONDITIONS_LIMIT));
@@ -100,15 +100,15 @@ pub fn validate_conditions(conditions: &At<'_>, variables: &[&str], causes: &mut
     }
 }
 
-/// Variables of the conditions of webhooks, of expressions of policies, and of selectors of devices.
+/// CEL variables of a webhook's match conditions.
 pub const WEBHOOK_VARIABLES: &[&str] = &["object", "oldObject", "request", "authorizer"];
-/// What policies' expressions know.
+/// CEL variables of a policy's expressions.
 pub const POLICY_VARIABLES: &[&str] =
     &["object", "oldObject", "request", "params", "namespaceObject", "variables", "authorizer"];
-/// What selectors of devices know.
+/// CEL variables of a device selector.
 pub const DEVICE_VARIABLES: &[&str] = &["device"];
 
-/// An expression that must be given and be CEL over these variables. What it gives is looked at where `wanted` says what.
+/// Validates a required CEL expression. Its result type must be one of `wanted`, unless that is empty.
 pub fn validate_expression(expression: &At<'_>, variables: &[&str], wanted: &[Kind<'_>], causes: &mut Vec<Cause>) {
     let source = expression.text();
     if source.trim().is_empty() {

@@ -1,4 +1,4 @@
-//! APIService on its way into the store.
+//! The APIService strategy.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>
 
 use super::at::At;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 pub static STRATEGY: Strategy = Strategy {
     row: &kubus_proto::kinds::api_service::ROW,
     schema: schema_of!(APIService),
-    // `v1.` is the one of the core group.
+    // The core group's APIService is named `v1.`.
     name: NameRule::PathSegment,
     defaults: |api| {
         let spec = api.as_object_mut().and_then(|api| object(api, "spec"));
@@ -35,7 +35,7 @@ const SERVICE_PORT: i64 = 443;
 const GROUP_PRIORITY_LIMIT: i64 = 20_000;
 const VERSION_PRIORITY_LIMIT: i64 = 1_000;
 
-/// What is served here is there as soon as it is registered.
+/// A local APIService is available as soon as it is registered.
 fn local_status(since: &str) -> Value {
     json!({"conditions": [{"type": "Available", "status": "True", "lastTransitionTime": since, "reason": "Local",
         "message": "Local APIServices are always available"}]})

@@ -1,4 +1,4 @@
-//! A value of an object together with its place, for rules that look at decoded objects: their types are right already.
+//! A JSON value with its field path, for validation without a typed object. Decoding has already checked the types.
 
 use super::labels::validate_label_selector;
 use super::path::FieldPath;
@@ -7,17 +7,17 @@ use kubus_schema::causes::{duplicate, forbidden, invalid, not_supported, require
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// A value and where it is; null where there is none.
+/// A value and its field path. A missing value is null.
 #[derive(Clone, Copy, Debug)]
 pub struct At<'a> {
     /// The value.
     pub value: &'a Value,
-    /// Its place.
+    /// Its field path.
     pub path: FieldPath<'a>,
 }
 
 impl<'a> At<'a> {
-    /// A field of the object itself.
+    /// A top-level field of `object`.
     pub fn root(object: &'a Value, field: &'a str) -> Self {
         Self { value: &object[field], path: FieldPath::root(field) }
     }
@@ -39,7 +39,7 @@ impl<'a> At<'a> {
         entries.map(|(key, value)| (key.as_str(), At { value, path: self.path.key(key) }))
     }
 
-    /// The text, empty where there is none.
+    /// The string, or `""` if the value is not a string.
     pub fn text(&self) -> &'a str {
         self.value.as_str().unwrap_or_default()
     }
@@ -58,12 +58,12 @@ impl<'a> At<'a> {
         }
     }
 
-    /// Whether nothing is given.
+    /// Whether the value is unset.
     pub fn is_null(&self) -> bool {
         self.value.is_null()
     }
 
-    /// Whether nothing is given, or something empty.
+    /// Whether the value is unset, or an empty string, list or map.
     pub fn is_empty(&self) -> bool {
         match self.value {
             Value::Null => true,
@@ -73,22 +73,22 @@ impl<'a> At<'a> {
         }
     }
 
-    /// Says that the value breaks a rule.
+    /// Adds an `Invalid value` error.
     pub fn invalid(&self, detail: impl AsRef<str>, causes: &mut Vec<Cause>) {
         causes.push(invalid(self.path, self.value.clone(), detail));
     }
 
-    /// Says that the value may not be here.
+    /// Adds a `Forbidden` error.
     pub fn forbidden(&self, detail: impl AsRef<str>, causes: &mut Vec<Cause>) {
         causes.push(forbidden(self.path, detail));
     }
 
-    /// Says that a value is missing.
+    /// Adds a `Required value` error.
     pub fn missing(&self, detail: &str, causes: &mut Vec<Cause>) {
         causes.push(required(self.path, detail));
     }
 
-    /// Something must be given; gives whether it is.
+    /// Requires a non-empty value. Returns whether there is one.
     pub fn require(&self, detail: &str, causes: &mut Vec<Cause>) -> bool {
         let given = !self.is_empty();
         if !given {
@@ -97,21 +97,21 @@ impl<'a> At<'a> {
         given
     }
 
-    /// A text that is given must follow a rule.
+    /// Validates an optional string with `rule`.
     pub fn follow(&self, rule: fn(&str) -> Vec<String>, causes: &mut Vec<Cause>) {
         if !self.is_empty() {
             rule(self.text()).into_iter().for_each(|problem| self.invalid(problem, causes));
         }
     }
 
-    /// A text that must be given and follow a rule.
+    /// Validates a required string with `rule`.
     pub fn require_text(&self, rule: fn(&str) -> Vec<String>, causes: &mut Vec<Cause>) {
         if self.require("", causes) {
             self.follow(rule, causes);
         }
     }
 
-    /// A text that is given must be one of these; gives whether it is.
+    /// Validates an optional enum. Returns whether it is valid.
     pub fn one_of(&self, supported: &[&str], causes: &mut Vec<Cause>) -> bool {
         let good = self.is_null() || supported.contains(&self.text());
         if !good {
@@ -120,28 +120,28 @@ impl<'a> At<'a> {
         good
     }
 
-    /// A text that must be given and be one of these.
+    /// Validates a required enum.
     pub fn require_one_of(&self, supported: &[&str], causes: &mut Vec<Cause>) {
         if self.require("", causes) {
             self.one_of(supported, causes);
         }
     }
 
-    /// A number that is given must be in a range.
+    /// Validates that an optional number is in `low..=high`.
     pub fn within(&self, low: i64, high: i64, causes: &mut Vec<Cause>) {
         if self.number().is_some_and(|number| number < low || number > high) {
             self.invalid(super::names::range(low, high), causes);
         }
     }
 
-    /// A number that is given must not be negative.
+    /// Validates that an optional number is not negative.
     pub fn not_negative(&self, causes: &mut Vec<Cause>) {
         if self.number().is_some_and(|number| number < 0) {
             self.invalid("must be greater than or equal to 0", causes);
         }
     }
 
-    /// A label selector, if there is one.
+    /// Validates an optional label selector.
     pub fn label_selector(&self, causes: &mut Vec<Cause>) {
         if self.is_null() {
             return;
@@ -151,7 +151,7 @@ impl<'a> At<'a> {
         });
     }
 
-    /// Items of a list that must differ in a field are told of where they do not.
+    /// Adds a `Duplicate value` error for each list item that repeats an earlier item's `field`.
     pub fn unique(&self, field: &str, causes: &mut Vec<Cause>) {
         let mut seen = BTreeSet::new();
         for item in self.items() {
@@ -163,7 +163,7 @@ impl<'a> At<'a> {
     }
 }
 
-/// Says of each of these fields that it cannot change, where it has. Nothing and something empty are the same.
+/// Adds an error for each of the immutable `fields` that changed. Unset and empty are equal.
 pub fn immutable(new: &At<'_>, old: &Value, fields: &[&str], causes: &mut Vec<Cause>) {
     for field in fields {
         let new = new.field(field);
@@ -180,7 +180,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn rules_name_the_place() {
+    fn errors_name_the_field_path() {
         let object =
             json!({"spec": {"list": [{"name": "a"}, {"name": "a", "size": 9, "kind": "x"}], "map": {"k": "v"}}});
         let mut causes = Vec::new();

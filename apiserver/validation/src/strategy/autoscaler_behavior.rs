@@ -1,4 +1,4 @@
-//! How fast an autoscaler may scale: its defaults and its validation.
+//! Defaulting and validation of a HorizontalPodAutoscaler's `behavior`.
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>
 
 use super::path::FieldPath;
@@ -15,7 +15,7 @@ const POLICIES: &[&str] = &["Percent", "Pods"];
 const WINDOW_LIMIT_SECONDS: i32 = 3600;
 const PERIOD_LIMIT_SECONDS: i32 = 1800;
 
-/// Fills in both directions where there is a strategy at all.
+/// Defaults `scaleUp` and `scaleDown`. Called only if `behavior` is set.
 pub fn default_behavior(behavior: &mut Map<String, Value>) {
     let double = json!({"type": "Percent", "value": 100, "periodSeconds": 15});
     let four = json!({"type": "Pods", "value": 4, "periodSeconds": 15});
@@ -29,7 +29,7 @@ pub fn default_behavior(behavior: &mut Map<String, Value>) {
     }
 }
 
-/// Both directions.
+/// Validates `scaleUp` and `scaleDown`.
 pub fn validate_behavior(behavior: &HorizontalPodAutoscalerBehavior, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     for (field, rules) in [("scaleUp", &behavior.scale_up), ("scaleDown", &behavior.scale_down)] {
         if let Some(rules) = rules {

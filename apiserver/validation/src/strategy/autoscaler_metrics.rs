@@ -1,4 +1,4 @@
-//! What an autoscaler measures and what it scales: validation.
+//! Validation of a HorizontalPodAutoscaler's metrics and scale target.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/horizontal-pod-autoscaler-v2/>
 
 use super::labels::validate_label_selector;
@@ -14,7 +14,7 @@ use kubus_schema::causes::{forbidden, invalid, not_supported, required};
 const SOURCES: &[&str] = &["ContainerResource", "External", "Object", "Pods", "Resource"];
 const TARGETS: &[&str] = &["AverageValue", "Utilization", "Value"];
 
-/// What is scaled, or measured.
+/// Validates `scaleTargetRef` or `describedObject`.
 pub fn validate_reference(reference: &CrossVersionObjectReference, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     for (field, value) in [("kind", &reference.kind), ("name", &reference.name)] {
         match value.as_str() {
@@ -24,7 +24,7 @@ pub fn validate_reference(reference: &CrossVersionObjectReference, path: &FieldP
     }
     let version = text(&reference.api_version);
     let slashes = version.matches('/').count();
-    // The core group has no name, and one kind that can be scaled.
+    // ReplicationController is the only scalable kind in the core group.
     if slashes > 1 {
         let detail = format!("unexpected GroupVersion string: {version}");
         causes.push(invalid(path.field("apiVersion"), version, detail));
@@ -120,7 +120,7 @@ fn validate_identifier(metric: &MetricIdentifier, path: &FieldPath<'_>, causes: 
     }
 }
 
-/// A target of any source: its type, and values above zero where they are given.
+/// Validates a metric target's type, and that its values are positive.
 fn validate_target(target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     match target.type_.as_str() {
         "" => causes.push(required(path.field("type"), "must specify a metric target type")),
@@ -135,7 +135,7 @@ fn validate_target(target: &MetricTarget, path: &FieldPath<'_>, causes: &mut Vec
     }
 }
 
-/// Exactly one of a value and a value for each pod.
+/// Requires exactly one of `value` and `averageValue`.
 fn one_value(target: &MetricTarget, path: &FieldPath<'_>, field: &str, causes: &mut Vec<Cause>) {
     match (&target.value, &target.average_value) {
         (None, None) => {

@@ -1,4 +1,4 @@
-//! Binding on its way to its pod. Nothing of it is stored.
+//! The Binding strategy. A Binding assigns a pod to a node and is not stored.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/binding-v1/>
 
 use super::{PLAIN, Strategy, schema_of};

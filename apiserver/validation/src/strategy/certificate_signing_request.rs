@@ -1,4 +1,4 @@
-//! CertificateSigningRequest on its way into the store, its approval and its status.
+//! The CertificateSigningRequest strategy, including the approval and status subresources.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>
 
 use super::at::At;
@@ -22,7 +22,7 @@ pub static STRATEGY: Strategy = Strategy {
     schema: schema_of!(CertificateSigningRequest),
     name: NameRule::PathSegment,
     prepare_create: |request| prepare::first_status(request, json!({})),
-    // What is asked for, and by whom, never changes.
+    // The spec, which includes the requester, is immutable.
     prepare_update: |new, old| {
         prepare::keep_status(new, old);
         prepare::take_over(new, old, "spec");
@@ -42,9 +42,9 @@ pub static STRATEGY: Strategy = Strategy {
 
 /// Conditions that the approval subresource alone sets.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
-/// The shortest life of a certificate that may be asked for, in seconds.
+/// Minimum `expirationSeconds`.
 const EXPIRATION_SECONDS: i64 = 600;
-/// The signer of requests that name none, which the first version does not have any more.
+/// The default signer of `v1beta1`, which `v1` does not allow.
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 const USAGES: &[&str] = &[
     "any",
@@ -96,7 +96,7 @@ fn rules(request: &Value, causes: &mut Vec<Cause>) {
     validate_conditions(request, causes);
 }
 
-/// The request itself: PEM around a request that its own key has signed.
+/// Validates `spec.request`: a PEM-encoded, self-signed certificate request.
 fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
     let refuse = |detail: &str, causes: &mut Vec<Cause>| {
         causes.push(kubus_schema::causes::invalid(request.path, request.value.clone(), detail));
@@ -147,7 +147,7 @@ fn validate_conditions(request: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// A request is its sender's, whatever it says.
+/// Overwrites the requester in the spec with the authenticated user.
 pub fn ask_as(request: &mut Value, user: &UserInfo) {
     let Some(spec) = request.get_mut("spec").and_then(Value::as_object_mut) else { return };
     for key in ["username", "uid", "groups", "extra"] {
@@ -163,8 +163,8 @@ pub fn ask_as(request: &mut Value, user: &UserInfo) {
     }
 }
 
-/// An approval or a denial: it sets metadata and conditions, but not those that a signer sets. Conditions without
-/// times get this one.
+/// Prepares a write to the approval subresource, which may change only metadata and conditions other than `Failed`.
+/// Missing condition timestamps are set to `now`.
 pub fn prepare_approval(new: &mut Value, old: &Value, now: Timestamp) {
     let mut decided = new["status"]["conditions"].take();
     prepare::all_but_spec(new, old);
@@ -183,7 +183,7 @@ pub fn prepare_approval(new: &mut Value, old: &Value, now: Timestamp) {
     }
 }
 
-/// What is wrong with an approval: among the rest, a decision that was made stays.
+/// Validates an approval. An `Approved` or `Denied` condition cannot be removed.
 pub fn approval_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     validate_conditions(new, causes);
     let status = At::root(new, "status");
@@ -197,7 +197,7 @@ fn has(request: &Value, kind: &str) -> bool {
     request["status"]["conditions"].as_array().into_iter().flatten().any(|condition| condition["type"] == kind)
 }
 
-/// Conditions of these types become what they were.
+/// Restores the old conditions of these types.
 fn keep_conditions(new: &mut Value, old: &Value, kinds: &[&str]) {
     let mine = |condition: &Value| kinds.iter().any(|kind| condition["type"] == *kind);
     let before = old["status"]["conditions"].as_array().into_iter().flatten();

@@ -1,4 +1,4 @@
-//! ClusterRole on its way into the store.
+//! The ClusterRole strategy.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>
 
 use super::labels::validate_label_selector;

@@ -1,8 +1,8 @@
-//! ClusterRoleBinding on its way into the store.
+//! The ClusterRoleBinding strategy.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>
 
 use super::metadata::check;
-use super::rbac::{default_binding, role_stays, validate_binding};
+use super::rbac::{default_binding, validate_binding, validate_role_ref_unchanged};
 use super::{NameRule, PLAIN, Strategy, schema_of};
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 
@@ -17,6 +17,6 @@ pub static STRATEGY: Strategy = Strategy {
             validate_binding(&binding.role_ref, binding.subjects.as_deref(), false, causes);
         });
     },
-    update_rules: role_stays,
+    update_rules: validate_role_ref_unchanged,
     ..PLAIN
 };

@@ -1,4 +1,4 @@
-//! ComponentStatus, which is computed when it is asked for and never written.
+//! The ComponentStatus strategy. The kind is computed on request and never stored.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/component-status-v1/>
 
 use super::{PLAIN, Strategy, schema_of};

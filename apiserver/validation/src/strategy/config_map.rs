@@ -1,4 +1,4 @@
-//! ConfigMap on its way into the store.
+//! The ConfigMap strategy.
 //! <https://kubernetes.io/docs/concepts/configuration/configmap/>
 
 use super::metadata::check;
@@ -19,7 +19,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most bytes the data of a ConfigMap or a Secret may hold.
+/// Maximum size of the data of a ConfigMap or a Secret.
 pub const DATA_LIMIT_BYTES: usize = 1024 * 1024;
 
 fn validate_data(map: &ConfigMap, causes: &mut Vec<Cause>) {
@@ -37,7 +37,7 @@ fn validate_data(map: &ConfigMap, causes: &mut Vec<Cause>) {
         total_bytes += value.0.len();
     }
     if total_bytes > DATA_LIMIT_BYTES {
-        // The object as a whole is meant; Kubernetes writes its path so.
+        // Kubernetes uses this path for the whole object.
         causes.push(too_long("[]", DATA_LIMIT_BYTES));
     }
 }

@@ -1,4 +1,4 @@
-//! ControllerRevision on its way into the store.
+//! The ControllerRevision strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/controller-revision-v1/>
 
 use super::path::FieldPath;

@@ -1,4 +1,4 @@
-//! CronJob on its way into the store.
+//! The CronJob strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>
 
 use super::cron_schedule::check_schedule;
@@ -41,7 +41,7 @@ pub static STRATEGY: Strategy = Strategy {
         warnings::of_template(template, &path.field("spec").field("template"), &mut all);
         all
     },
-    // A zone that was taken once stays taken.
+    // An unchanged time zone is not validated again.
     update_rules: |new, old, causes| {
         let zone = |job: &Value| job["spec"]["timeZone"].as_str().map(str::to_owned);
         if zone(new) != zone(old) {

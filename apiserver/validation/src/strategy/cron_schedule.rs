@@ -1,7 +1,7 @@
-//! Whether a text is a schedule in crontab's form: five fields, or a word such as `@daily`.
+//! Validation of cron schedules: five fields, or a descriptor such as `@daily`.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#schedule-syntax>
 
-/// A field's name, smallest and largest number, and words for numbers from the smallest on.
+/// A cron field's range, and the names of its values starting at `least`.
 struct Field {
     least: u32,
     most: u32,
@@ -19,29 +19,29 @@ const FIELDS: [Field; 5] = [
     },
     Field { least: 0, most: 6, words: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] },
 ];
-const WORDS: &[&str] = &["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly"];
+const DESCRIPTORS: &[&str] = &["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly"];
 
-/// Why a text is no schedule, in the words of Kubernetes' parser.
+/// Why a schedule is invalid. The messages match Kubernetes' parser.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// Nothing there.
+    /// The schedule is empty.
     #[error("empty spec string")]
     Empty,
     /// Too few or too many fields.
     #[error("expected exactly 5 fields, found {found}: [{all}]")]
     Count {
-        /// How many there are.
+        /// The number of fields.
         found: usize,
-        /// All of them.
+        /// The fields, joined by spaces.
         all: String,
     },
-    /// A word with `@` that is none.
+    /// An unknown `@` descriptor.
     #[error("unrecognized descriptor: {0}")]
     Descriptor(String),
     /// `@every` without a duration.
     #[error("failed to parse duration {0}: time: invalid duration")]
     Duration(String),
-    /// Text where a number belongs.
+    /// An invalid number.
     #[error("failed to parse int from {0}: strconv.Atoi: parsing {0:?}: invalid syntax")]
     Number(String),
     /// More than one `-`.
@@ -50,24 +50,24 @@ pub enum ScheduleError {
     /// More than one `/`.
     #[error("too many slashes: {0}")]
     Slashes(String),
-    /// A number below the field's least.
+    /// A number below the field's minimum.
     #[error("beginning of range ({start}) below minimum ({least}): {text}")]
     Below {
         /// The number.
         start: u32,
-        /// The least.
+        /// The minimum.
         least: u32,
-        /// Where it stands.
+        /// The range expression.
         text: String,
     },
-    /// A number above the field's most.
+    /// A number above the field's maximum.
     #[error("end of range ({end}) above maximum ({most}): {text}")]
     Above {
         /// The number.
         end: u32,
-        /// The most.
+        /// The maximum.
         most: u32,
-        /// Where it stands.
+        /// The range expression.
         text: String,
     },
     /// A range that runs backwards.
@@ -77,15 +77,15 @@ pub enum ScheduleError {
         start: u32,
         /// Its end.
         end: u32,
-        /// Where it stands.
+        /// The range expression.
         text: String,
     },
-    /// A step of nothing.
+    /// A step of zero.
     #[error("step of range should be a positive number: {0}")]
     Step(String),
 }
 
-/// Whether `text` is a schedule.
+/// Validates a schedule.
 pub fn check_schedule(text: &str) -> Result<(), ScheduleError> {
     if text.is_empty() {
         return Err(ScheduleError::Empty);
@@ -107,12 +107,12 @@ fn check_word(text: &str) -> Result<(), ScheduleError> {
     match text.strip_prefix("@every ") {
         Some(duration) if kubus_proto::duration::parse(duration).is_some() => Ok(()),
         Some(_) => Err(ScheduleError::Duration(text.to_owned())),
-        None if WORDS.contains(&text) => Ok(()),
+        None if DESCRIPTORS.contains(&text) => Ok(()),
         None => Err(ScheduleError::Descriptor(text.to_owned())),
     }
 }
 
-/// `*`, `5`, `1-5`, each with a step behind a slash.
+/// Validates `*`, `5` or `1-5`, each with an optional `/step`.
 fn check_range(text: &str, field: &Field) -> Result<(), ScheduleError> {
     let whole = || text.to_owned();
     let mut parts = text.split('/');
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn crontabs_are_read() {
+    fn cron_schedules_are_parsed() {
         for text in [
             "* * * * *",
             "*/5 0-12/2 1,15 jan-MAR mon-fri",

@@ -1,4 +1,4 @@
-//! CSIDriver on its way into the store.
+//! The CSIDriver strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-driver-v1/>
 
 use super::at::{At, immutable};
@@ -20,9 +20,9 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most characters of a driver's name.
+/// Maximum length of a driver's name.
 const NAME_LIMIT: usize = 63;
-/// The shortest time in seconds between two looks at what a node can hold.
+/// Minimum `nodeAllocatableUpdatePeriodSeconds`.
 const UPDATE_PERIOD_SECONDS: i64 = 10;
 
 fn defaults(driver: &mut Value) {

@@ -1,4 +1,4 @@
-//! CSINode on its way into the store.
+//! The CSINode strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>
 
 use super::at::At;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub static STRATEGY: Strategy =
     Strategy { row: &kubus_proto::kinds::csi_node::ROW, schema: schema_of!(CSINode), rules, update_rules, ..PLAIN };
 
-/// Most characters of what a driver calls a node.
+/// Maximum length of `nodeID`.
 const NODE_ID_LIMIT: usize = 192;
 
 fn rules(node: &Value, causes: &mut Vec<Cause>) {
@@ -38,7 +38,7 @@ fn rules(node: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// What a driver calls a node stays while the driver is there.
+/// An existing driver's `nodeID` and `topologyKeys` are immutable.
 fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let spec = At::root(new, "spec");
     for driver in spec.field("drivers").items() {

@@ -1,4 +1,4 @@
-//! CSIStorageCapacity on its way into the store.
+//! The CSIStorageCapacity strategy.
 //! <https://kubernetes.io/docs/concepts/storage/storage-capacity/>
 
 use super::at::At;

@@ -1,4 +1,4 @@
-//! CustomResourceDefinition on its way into the store; what it is made of stands in [`crate::custom::definition`].
+//! The CustomResourceDefinition strategy. Its rules are in [`crate::custom::definition`].
 
 use super::{Strategy, WITH_STATUS, prepare, schema_of};
 use crate::custom::definition;

@@ -1,12 +1,12 @@
-//! DaemonSet on its way into the store.
+//! The DaemonSet strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>
 
 use super::labels::validate_label_selector;
 use super::metadata::check;
 use super::path::FieldPath;
 use super::workload::{
-    at_most_all, default_template, immutable_selector, labels_of, not_negative, selects_nothing, validate_amount,
-    validate_kept_running, validate_pod_template,
+    at_most_100_percent, default_template, immutable_selector, is_empty_selector, labels_of, not_negative,
+    validate_amount, validate_long_running, validate_pod_template,
 };
 use super::{Strategy, WITH_STATUS, prepare, schema_of, warnings};
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetSpec, DaemonSetUpdateStrategy, RollingUpdateDaemonSet};
@@ -49,7 +49,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-/// Counts the changes of the template; only the server writes it.
+/// A server-set annotation that counts template changes.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 const REVISIONS_KEPT: i32 = 10;
 const STRATEGIES: &[&str] = &["RollingUpdate", "OnDelete"];
@@ -85,19 +85,19 @@ fn validate_spec(spec: &DaemonSetSpec, causes: &mut Vec<Cause>) {
     let (selector, selector_path) = (&spec.selector, path.field("selector"));
     validate_label_selector(selector, &selector_path, causes);
     let template_path = path.field("template");
-    // An empty selector is told as such below; it selects nothing.
+    // An empty selector counts as a mismatch, and gets its own error below.
     let mismatch = Selector::from_label_selector(selector)
-        .is_ok_and(|readable| selects_nothing(selector) || !readable.matches(&labels_of(&spec.template)));
+        .is_ok_and(|readable| is_empty_selector(selector) || !readable.matches(&labels_of(&spec.template)));
     if mismatch {
         let detail = "`selector` does not match template `labels`";
         let labels = json!(labels_of(&spec.template));
         causes.push(invalid(template_path.field("metadata").field("labels"), labels, detail));
     }
-    if selects_nothing(selector) {
+    if is_empty_selector(selector) {
         causes.push(invalid(selector_path, json!(selector), "empty selector is invalid for daemonset"));
     }
     validate_pod_template(&spec.template, &template_path, causes);
-    validate_kept_running(&spec.template, "DaemonSet", &template_path, causes);
+    validate_long_running(&spec.template, "DaemonSet", &template_path, causes);
     not_negative(&path.field("minReadySeconds"), spec.min_ready_seconds, causes);
     if let Some(strategy) = &spec.update_strategy {
         validate_strategy(strategy, &path.field("updateStrategy"), causes);
@@ -118,8 +118,8 @@ fn validate_rolling(rolling: &RollingUpdateDaemonSet, path: &FieldPath<'_>, caus
     let (surge_path, unavailable_path) = (path.field("maxSurge"), path.field("maxUnavailable"));
     let unavailable = validate_amount(&rolling.max_unavailable, &unavailable_path, causes);
     let surge = validate_amount(&rolling.max_surge, &surge_path, causes);
-    at_most_all(&rolling.max_unavailable, unavailable, &unavailable_path, causes);
-    at_most_all(&rolling.max_surge, surge, &surge_path, causes);
+    at_most_100_percent(&rolling.max_unavailable, unavailable, &unavailable_path, causes);
+    at_most_100_percent(&rolling.max_surge, surge, &surge_path, causes);
     match (unavailable.is_some_and(|amount| amount != 0), surge.is_some_and(|amount| amount != 0)) {
         (true, true) => {
             let detail = "may not be set when maxUnavailable is non-zero";

@@ -1,4 +1,4 @@
-//! Reading an object: right types, and what to do about fields that its kind does not have.
+//! Decoding checks: value types and unknown fields.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>
 
 use kubus_proto::{ApiError, KindRow, Reason};
@@ -8,21 +8,21 @@ use serde_json::Value;
 /// What to do about unknown fields, the `fieldValidation` parameter of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldValidation {
-    /// Refuse the object.
+    /// Reject the object.
     Strict,
-    /// Take it and warn.
+    /// Accept it with warnings.
     Warn,
-    /// Take it.
+    /// Accept it silently.
     Ignore,
 }
 
-/// Checks `object` against its kind's schema. Gives the warnings; 400 for a value of the wrong type and, if strict, for
-/// fields that the kind does not have. Fields given twice are gone before an object gets here.
+/// Checks `object` against its kind's schema and returns the warnings. Fails with 400 for a value of the wrong type
+/// and, if strict, for unknown fields. Duplicate fields are dropped before an object gets here.
 pub fn decode(row: &KindRow, object: &Value, validation: FieldValidation) -> Result<Vec<String>, ApiError> {
     decode_as((super::of(row).schema)(), row.kind, row.version, object, validation)
 }
 
-/// The same for an object of a version that has a schema or a name of its own.
+/// Like [`decode`], with an explicit schema and version.
 pub fn decode_as(
     schema: &Schema,
     kind: &str,
@@ -35,7 +35,7 @@ pub fn decode_as(
         ApiError::new(Reason::BadRequest, message)
     };
     let unknown = check(schema, version, object).map_err(|error| refused(error.to_string()))?;
-    let found: Vec<String> = unknown.iter().map(told).collect();
+    let found: Vec<String> = unknown.iter().map(unknown_field_message).collect();
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Warn => Ok(found),
@@ -44,8 +44,8 @@ pub fn decode_as(
     }
 }
 
-/// Kubernetes' words for an unknown field, which clients know, and then the word that was meant.
-fn told(unknown: &UnknownField) -> String {
+/// Kubernetes' message for an unknown field, which clients match on, followed by a suggestion.
+fn unknown_field_message(unknown: &UnknownField) -> String {
     match unknown.suggestion {
         Some(meant) => format!("unknown field {:?} (did you mean {meant:?}?)", unknown.path),
         None => format!("unknown field {:?}", unknown.path),
@@ -59,7 +59,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn wrong_objects_are_refused_in_kubernetes_words() {
+    fn decoding_errors_match_kubernetes() {
         for (row, object, expected) in [
             (
                 &pod::ROW,

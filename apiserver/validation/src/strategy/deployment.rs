@@ -1,11 +1,11 @@
-//! Deployment on its way into the store.
+//! The Deployment strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>
 
 use super::metadata::typed;
 use super::path::FieldPath;
 use super::workload::{
-    at_most_all, default_replicas_and_own_template, has_selector, immutable_selector, not_negative, validate_amount,
-    validate_selector_and_template,
+    at_most_100_percent, default_replicas_and_own_template, has_selector, immutable_selector, not_negative,
+    validate_amount, validate_selector_and_template,
 };
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, DeploymentStrategy};
@@ -96,7 +96,7 @@ fn validate_strategy(strategy: &DeploymentStrategy, path: &FieldPath<'_>, causes
             if unavailable == Some(0) && surge == Some(0) {
                 causes.push(invalid(field, json!(rolling.max_unavailable), "may not be 0 when `maxSurge` is 0"));
             }
-            at_most_all(&rolling.max_unavailable, unavailable, &field, causes);
+            at_most_100_percent(&rolling.max_unavailable, unavailable, &field, causes);
         }
         _ => causes.push(not_supported(path, json!(strategy), STRATEGIES)),
     }

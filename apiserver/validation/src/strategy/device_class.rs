@@ -1,4 +1,4 @@
-//! DeviceClass on its way into the store.
+//! The DeviceClass strategy.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>
 
 use super::at::At;

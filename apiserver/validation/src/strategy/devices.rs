@@ -1,4 +1,5 @@
-//! What the kinds of dynamic resource allocation share: requests for devices, selectors, configuration.
+//! Defaulting and validation shared by the dynamic resource allocation kinds: device requests, selectors and
+//! configuration.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>
 
 use super::admission_rules::{DEVICE_VARIABLES, validate_expression};
@@ -9,12 +10,12 @@ use kubus_proto::defaulting::{items, object, put};
 use kubus_proto::status::Cause;
 use serde_json::{Map, Value};
 
-/// Most requests of a claim, alternatives of a request, selectors, constraints and configurations.
+/// Maximum number of requests, selectors, constraints or configurations.
 pub const ITEMS_LIMIT: usize = 32;
-/// Most alternatives of a request.
+/// Maximum number of subrequests in `firstAvailable`.
 const ALTERNATIVES_LIMIT: usize = 8;
 
-/// Fills in a claim's spec: one device of each request, where nothing is said.
+/// Defaults a ResourceClaim spec. A request is for one device by default.
 pub fn default_claim(spec: &mut Map<String, Value>) {
     let Some(devices) = object(spec, "devices") else { return };
     for request in items(devices, "requests") {
@@ -73,7 +74,7 @@ pub fn validate_claim(spec: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Requests that are named must be there; a name may go on with that of an alternative.
+/// Each name must be `<request>` or `<request>/<subrequest>` for a request in the claim.
 fn validate_names(requests: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
     for name in requests.items() {
         let request = name.text().split_once('/').map_or(name.text(), |(request, _)| request);
@@ -111,7 +112,7 @@ fn validate_request(request: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Expressions that devices must satisfy.
+/// Validates CEL device selectors.
 pub fn validate_selectors(selectors: &At<'_>, causes: &mut Vec<Cause>) {
     limit(selectors, ITEMS_LIMIT, causes);
     for selector in selectors.items() {
@@ -124,7 +125,7 @@ pub fn validate_selectors(selectors: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Configuration that a driver gets as it is.
+/// Validates opaque driver configuration.
 pub fn validate_configuration(configuration: &At<'_>, causes: &mut Vec<Cause>) {
     let opaque = configuration.field("opaque");
     if opaque.is_null() {
@@ -140,7 +141,7 @@ pub fn validate_configuration(configuration: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Says so where a list is too long.
+/// Adds a `Too many` error if the list has more than `most` items.
 pub fn limit(list: &At<'_>, most: usize, causes: &mut Vec<Cause>) {
     if list.len() > most {
         causes.push(kubus_schema::causes::too_many(list.path, list.len(), most));

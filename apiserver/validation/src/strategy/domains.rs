@@ -1,4 +1,4 @@
-//! Names with domains in them: hosts with a wildcard, controllers and signers behind a domain, webhooks.
+//! Validation of domain-based names: wildcard hosts, controller and signer names, and webhook names.
 
 use super::names::dns_subdomain;
 

@@ -1,6 +1,7 @@
-//! Optional text fields that may be unset, but not empty.
+//! Optional string fields that may be unset, but not empty.
 //!
-//! Objects in format 1 can hold such values. They stay writable, and their controllers can still create pods from them.
+//! Objects in storage format 1 can hold such values. They stay writable, and their controllers can still create pods
+//! from them.
 
 use super::at::At;
 use kubus_proto::status::Cause;

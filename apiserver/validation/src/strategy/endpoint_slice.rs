@@ -1,4 +1,4 @@
-//! EndpointSlice on its way into the store.
+//! The EndpointSlice strategy.
 //! <https://kubernetes.io/docs/concepts/services-networking/endpoint-slices/>
 
 use super::at::At;
@@ -27,7 +27,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most endpoints of a slice, addresses of an endpoint, ports of a slice, hints of an endpoint.
+/// Maximum endpoints and ports per slice, and addresses and hints per endpoint.
 const ENDPOINTS_LIMIT: usize = 1000;
 const ADDRESSES_LIMIT: usize = 100;
 const PORTS_LIMIT: usize = 20_000;
@@ -67,7 +67,7 @@ fn limit(list: &At<'_>, most: usize, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Ports of one slice have different names, and the empty one is a name too.
+/// Port names must be unique, including the empty name.
 fn unique_names(ports: &At<'_>, causes: &mut Vec<Cause>) {
     let mut seen = std::collections::BTreeSet::new();
     for port in ports.items() {

@@ -1,4 +1,4 @@
-//! Endpoints on its way into the store.
+//! The Endpoints strategy.
 //! <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>
 
 use super::metadata::check;
@@ -67,8 +67,8 @@ fn validate_port(port: &EndpointPort, needs_name: bool, path: &FieldPath<'_>, ca
         "" => {}
         name => problems(&path.field("name"), name, dns_label(name), causes),
     }
-    let wrong = port_number(port.port.into());
-    causes.extend(wrong.iter().map(|problem| invalid(path.field("port"), port.port, problem)));
+    let errors = port_number(port.port.into());
+    causes.extend(errors.iter().map(|problem| invalid(path.field("port"), port.port, problem)));
     required_one_of(&path.field("protocol"), &port.protocol, PROTOCOLS, causes);
     if let Some(protocol) = &port.app_protocol {
         problems(&path.field("appProtocol"), protocol, qualified_name(protocol), causes);

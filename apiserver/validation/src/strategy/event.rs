@@ -1,4 +1,4 @@
-//! Event on its way into the store.
+//! The Event strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>
 
 use super::metadata::check;
@@ -13,21 +13,21 @@ pub static STRATEGY: Strategy = Strategy {
     row: &kubus_proto::kinds::event::ROW,
     schema: schema_of!(Event),
     rules: |event, causes| check(event, causes, validate_event),
-    // The name of what an event is about is part of its name, and some of those are no subdomains.
+    // An Event's name contains that of its involved object, which need not be a DNS subdomain.
     name: NameRule::PathSegment,
     ..PLAIN
 };
 
-/// Most characters of an action, a reason and a reporter of an event of the newer kind.
+/// Maximum length of `action`, `reason` and `reportingInstance` in an Event with `eventTime`.
 const WORD_LIMIT: usize = 128;
-/// Most characters of its message.
+/// Maximum length of its `message`.
 const MESSAGE_LIMIT: usize = 1024;
 
 fn validate_event(event: &Event, causes: &mut Vec<Cause>) {
     let own = event.metadata.namespace.as_deref().unwrap_or_default();
     let about = event.involved_object.namespace.as_deref().unwrap_or_default();
     let newer = event.event_time.is_some();
-    // Events about what lives in no namespace go to `default`, or by the newer rules to `kube-system`.
+    // Events about cluster-scoped objects go to `default`, or also to `kube-system` if they have `eventTime`.
     let fits = match about {
         "" => own.is_empty() || own == "default" || (newer && own == "kube-system"),
         about => newer || own == about,
@@ -65,7 +65,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn an_event_is_where_its_object_is() {
+    fn an_event_is_in_the_namespace_of_its_object() {
         let event = |namespace: &str, about: Value| json!({"metadata": {"name": "a.1", "namespace": namespace}, "involvedObject": about});
         for (event, fields) in [
             (event("a", json!({"kind": "Pod", "namespace": "a"})), vec![]),

@@ -1,4 +1,4 @@
-//! FlowSchema on its way into the store.
+//! The FlowSchema strategy.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 
 use super::at::At;
@@ -22,13 +22,13 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-/// Which schema is looked at first: the one with the smaller number.
+/// The default `matchingPrecedence`. Lower values match first.
 const DEFAULT_PRECEDENCE: i64 = 1000;
 const PRECEDENCE_LIMIT: i64 = 10_000;
-/// Verbs of requests, and all of them.
+/// Verbs of resource rules.
 const VERBS: &[&str] =
     &["*", "create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
-/// The same of requests for plain paths.
+/// Verbs of non-resource rules.
 const PATH_VERBS: &[&str] = &["*", "delete", "get", "head", "options", "patch", "post", "put"];
 
 fn rules(flow: &Value, causes: &mut Vec<Cause>) {
@@ -41,7 +41,7 @@ fn rules(flow: &Value, causes: &mut Vec<Cause>) {
     if number > PRECEDENCE_LIMIT {
         precedence.invalid(format!("must not be greater than {PRECEDENCE_LIMIT}"), causes);
     }
-    // Only what is exempt may come before everything else.
+    // Precedence 1 is reserved for the `exempt` FlowSchema.
     if number == 1 && flow["metadata"]["name"] != "exempt" {
         precedence.invalid("only the schema named 'exempt' may have matchingPrecedence 1", causes);
     }
@@ -90,7 +90,7 @@ fn validate_verbs(verbs: &At<'_>, known: &[&str], causes: &mut Vec<Cause>) {
     }
 }
 
-/// A list that must not be empty, and where `*` stands alone.
+/// Validates a non-empty list in which `*` must be the only item.
 fn list(list: &At<'_>, detail: &str, causes: &mut Vec<Cause>) {
     if list.require(detail, causes) && list.len() > 1 && list.items().any(|item| item.text() == "*") {
         list.invalid("if '*' is present, must not specify other values", causes);

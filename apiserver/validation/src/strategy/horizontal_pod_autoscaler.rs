@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler on its way into the store.
+//! The HorizontalPodAutoscaler strategy.
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>
 
 use super::autoscaler_behavior::{default_behavior, validate_behavior};
@@ -33,7 +33,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Part of their request that pods use of the processor, if nothing else is said.
+/// The default target CPU utilization.
 const UTILIZATION_PERCENT: i32 = 80;
 
 fn defaults(scaler: &mut Value) {

@@ -1,4 +1,4 @@
-//! Ingress on its way into the store.
+//! The Ingress strategy.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/>
 
 use super::at::At;
@@ -38,7 +38,7 @@ pub static STRATEGY: Strategy = Strategy {
 };
 
 const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
-/// What paths that are compared part by part must not hold, and must not end with.
+/// Sequences and suffixes that `Exact` and `Prefix` paths must not have.
 const BAD_SEQUENCES: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const BAD_SUFFIXES: [&str; 2] = ["/..", "/."];
 
@@ -113,18 +113,18 @@ fn validate_path(at: &At<'_>, causes: &mut Vec<Cause>) {
 }
 
 fn validate_backend(backend: &At<'_>, causes: &mut Vec<Cause>) {
-    let mut wrong = |detail: &str| causes.push(kubus_schema::causes::invalid(backend.path, "", detail));
+    let mut reject = |detail: &str| causes.push(kubus_schema::causes::invalid(backend.path, "", detail));
     let (service, resource) = (backend.field("service"), backend.field("resource"));
     match (service.is_null(), resource.is_null()) {
-        (false, false) => wrong("cannot set both resource and service backends"),
-        (true, true) => wrong("resource or service backend is required"),
+        (false, false) => reject("cannot set both resource and service backends"),
+        (true, true) => reject("resource or service backend is required"),
         (true, false) => {
             resource.field("apiGroup").follow(dns_subdomain, causes);
             resource.field("kind").require("", causes);
             resource.field("name").require("", causes);
         }
         (false, true) => {
-            // Names of services may begin with a digit nowadays; those that cannot be names are told of in the old words.
+            // A Service name may start with a digit, but an invalid one still gets the DNS-1035 message.
             let name = service.field("name");
             let service_name = |name: &str| if dns_label(name).is_empty() { Vec::new() } else { dns_1035_label(name) };
             name.require_text(service_name, causes);

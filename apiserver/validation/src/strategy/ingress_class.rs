@@ -1,4 +1,4 @@
-//! IngressClass on its way into the store.
+//! The IngressClass strategy.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#ingress-class>
 
 use super::at::{At, immutable};
@@ -27,7 +27,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most characters of a controller's name.
+/// Maximum length of a controller's name.
 const CONTROLLER_LIMIT: usize = 250;
 
 fn rules(class: &Value, causes: &mut Vec<Cause>) {

@@ -1,4 +1,4 @@
-//! IPAddress on its way into the store.
+//! The IPAddress strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/ip-address-v1/>
 
 use super::at::{At, immutable};
@@ -22,7 +22,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// An address is its own name, so it must be written in one way.
+/// The name is the IP address, so it must be in canonical form.
 fn canonical(name: &str) -> Vec<String> {
     match name.parse::<std::net::IpAddr>() {
         Ok(address) if address.to_string() == name => Vec::new(),

@@ -1,4 +1,4 @@
-//! Job on its way into the store.
+//! The Job strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/>
 
 use super::job_spec::validate_job_spec;
@@ -55,7 +55,7 @@ fn defaults(job: &mut Value) {
     default_job_spec(spec);
 }
 
-/// Defaults of the spec of a Job beside its template. The template of a CronJob keeps what it says.
+/// Defaults a Job's spec, except its pod template. Not applied to a CronJob's `jobTemplate`.
 fn default_job_spec(spec: &mut Map<String, Value>) {
     if !spec.contains_key("completions") && !spec.contains_key("parallelism") {
         put(spec, "completions", 1);
@@ -75,7 +75,7 @@ fn default_job_spec(spec: &mut Map<String, Value>) {
     put(spec, "podReplacementPolicy", if failed_only { "Failed" } else { "TerminatingOrFailed" });
 }
 
-/// A job without labels has those of its pods, the generated ones too.
+/// A Job without labels gets those of its pod template, including the generated ones.
 fn take_labels(job: &mut Value) {
     let labels = job["spec"]["template"]["metadata"]["labels"].clone();
     let own = &job["metadata"]["labels"];
@@ -84,7 +84,7 @@ fn take_labels(job: &mut Value) {
     }
 }
 
-/// The pods of a job are told from all others by its uid, unless the user cares for that.
+/// Generates the selector and pod labels from the Job's UID and name, unless `manualSelector` is set.
 fn generate_selector(job: &mut Value) {
     if job["spec"]["manualSelector"] == true {
         return;
@@ -135,7 +135,7 @@ fn validate_job(job: &Job, causes: &mut Vec<Cause>) {
     }
 }
 
-/// The labels and the selector that the server made must be as it makes them.
+/// Validates that the selector and labels match the generated ones.
 fn validate_generated(job: &Job, causes: &mut Vec<Cause>) {
     let (uid, name) = (job.metadata.uid.as_deref().unwrap_or_default(), job.metadata.name.as_deref());
     let spec = job.spec.clone().unwrap_or_default();
@@ -182,7 +182,8 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// The new template without what may change: where pods run and how they are labelled, while the job has never run.
+/// Returns the new template with its mutable fields reset to their old values. Scheduling directives, labels and
+/// annotations are mutable while a suspended Job has never started.
 fn relaxed_template(new: &Value, old: &Value) -> Value {
     let mut template = new["spec"]["template"].clone();
     let before = &old["spec"]["template"];

@@ -10,7 +10,8 @@ use kubus_schema::causes::{duplicate, invalid, not_supported, required, too_long
 use serde_json::json;
 
 const MODES: &[&str] = &["NonIndexed", "Indexed"];
-/// Most pods of an indexed job at a time, and most indexes of one whose indexes fail alone.
+/// Maximum `parallelism` of an indexed Job, and maximum `completions` with `backoffLimitPerIndex` but no
+/// `maxFailedIndexes`.
 const INDEXES_LIMIT: i32 = 100_000;
 const MANAGER_LIMIT: usize = 63;
 const RULES_LIMIT: usize = 20;
@@ -21,7 +22,7 @@ const EXIT_CODE_OPERATORS: &[&str] = &["In", "NotIn"];
 const CONDITION_STATUSES: &[&str] = &["False", "True", "Unknown"];
 const REPLACEMENTS: &[&str] = &["Failed", "TerminatingOrFailed"];
 
-/// Everything but the selector.
+/// Validates everything but the selector.
 pub fn validate_job_spec(spec: &JobSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     not_negative(&path.field("parallelism"), spec.parallelism, causes);
     not_negative(&path.field("completions"), spec.completions, causes);
@@ -221,7 +222,7 @@ fn validate_success_policy(spec: &JobSpec, policy: &SuccessPolicy, path: &FieldP
     }
 }
 
-/// How many indexes a text such as `1,3-5,7` names, all of them below `completions` and in order.
+/// Counts the indexes in a list such as `1,3-5,7`. They must be increasing and below `completions`.
 fn count_indexes(text: &str, completions: i32) -> Result<i32, String> {
     let number =
         |part: &str| part.parse::<i32>().map_err(|_| format!("cannot convert string to integer for index: {part:?}"));
@@ -243,7 +244,7 @@ fn count_indexes(text: &str, completions: i32) -> Result<i32, String> {
     Ok(count)
 }
 
-/// The longest name that leaves room for what the controller of CronJobs puts behind it.
+/// Maximum length of a CronJob's name, leaving room for the suffix of its Jobs.
 pub const CRON_JOB_NAME_LIMIT: usize = 52;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Objects of kinds with few rules: which fields are wrong in them, new or changed.
+//! Create and update validation of the kinds that have few rules.
 
 use super::*;
 use serde_json::json;
@@ -167,7 +167,7 @@ fn changed_objects_are_checked() {
 }
 
 #[test]
-fn the_expressions_that_people_write_are_taken() {
+fn common_expressions_are_accepted() {
     let good = [
         "object.spec.replicas <= 5",
         "object.spec.replicas <= params.maxReplicas",

@@ -8,7 +8,7 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{forbidden, invalid, required, too_long};
 use std::collections::BTreeMap;
 
-/// Most bytes all annotations of an object may hold.
+/// Maximum size of all annotations of an object.
 const ANNOTATIONS_LIMIT_BYTES: usize = 256 * 1024;
 
 /// Labels: their keys and values.
@@ -24,11 +24,11 @@ pub fn validate_label_name(key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cau
     causes.extend(qualified_name(key).iter().map(|problem| invalid(path, key, problem)));
 }
 
-/// Annotations: their keys, and how much they hold.
+/// Validates annotation keys and the total size.
 pub fn validate_annotations(all: Option<&BTreeMap<String, String>>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let mut total_bytes = 0;
     for (key, value) in all.into_iter().flatten() {
-        // Keys may have capital letters, for old annotations' sake.
+        // Annotation keys may contain uppercase letters, for compatibility.
         let lower = key.to_lowercase();
         causes.extend(qualified_name(&lower).iter().map(|problem| invalid(path, key.as_str(), problem)));
         total_bytes += key.len() + value.len();

@@ -1,4 +1,4 @@
-//! Lease on its way into the store.
+//! The Lease strategy.
 //! <https://kubernetes.io/docs/concepts/architecture/leases/>
 
 use super::metadata::check;

@@ -1,4 +1,4 @@
-//! LimitRange on its way into the store.
+//! The LimitRange strategy.
 //! <https://kubernetes.io/docs/concepts/policy/limit-range/>
 
 use super::metadata::check;
@@ -32,7 +32,7 @@ pub static STRATEGY: Strategy = Strategy {
 /// Limit types that need no domain.
 const TYPES: [&str; 3] = ["Pod", "Container", "PersistentVolumeClaim"];
 
-/// What a container gets: the maximum as its limit, its limit as its request, at least the minimum.
+/// Defaults a Container limit: `default` from `max`, and `defaultRequest` from `default` or else `min`.
 fn default_limit(limit: &mut Map<String, Value>) {
     for (from, to) in [("max", "default"), ("default", "defaultRequest"), ("min", "defaultRequest")] {
         let Some(source) = limit.get(from).and_then(Value::as_object).filter(|map| !map.is_empty()).cloned() else {
@@ -54,11 +54,11 @@ fn validate_range(range: &LimitRange, causes: &mut Vec<Cause>) {
     for (i, limit) in range.spec.iter().flat_map(|spec| &spec.limits).enumerate() {
         let path = path.index(i);
         let kind = limit.type_.as_str();
-        let wrong = qualified_name(kind);
-        if wrong.is_empty() && !kind.contains('/') && !TYPES.contains(&kind) {
+        let errors = qualified_name(kind);
+        if errors.is_empty() && !kind.contains('/') && !TYPES.contains(&kind) {
             causes.push(invalid(path.field("type"), kind, "must be a standard limit type or fully qualified"));
         }
-        problems(&path.field("type"), kind, wrong, causes);
+        problems(&path.field("type"), kind, errors, causes);
         if !types.insert(kind) {
             causes.push(duplicate(path.field("type"), kind));
         }
@@ -107,10 +107,10 @@ fn validate_limit(limit: &LimitRangeItem, path: &FieldPath<'_>, causes: &mut Vec
 /// The amounts of one resource must be in order: minimum, default request, default, maximum.
 fn validate_order(limit: &LimitRangeItem, name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let (min, max) = (amount(&limit.min, name), amount(&limit.max, name));
-    // Nothing is filled in for whole pods.
+    // Type `Pod` has no defaults.
     let filled = |amounts| amount(amounts, name).filter(|_| limit.type_ != "Pod");
     let (default, request) = (filled(&limit.default), filled(&limit.default_request));
-    // What is too small, what too large, the field that is told, whether the larger one is its value.
+    // Each row: the lower value, the higher value, the field to report, and whether to report the higher value.
     let rows = [
         ((min, "min"), (max, "max"), "min", false),
         ((min, "min"), (request, "default request"), "defaultRequest", true),
@@ -119,11 +119,11 @@ fn validate_order(limit: &LimitRangeItem, name: &str, path: &FieldPath<'_>, caus
         ((min, "min"), (default, "default"), "default", false),
         ((default, "default"), (max, "max"), "default", true),
     ];
-    for ((low, low_name), (high, high_name), field, tells_high) in rows {
+    for ((low, low_name), (high, high_name), field, reports_high) in rows {
         if let (Some(low), Some(high)) = (low, high)
             && low > high
         {
-            let value = if tells_high { high } else { low };
+            let value = if reports_high { high } else { low };
             let detail = format!("{low_name} value {low} is greater than {high_name} value {high}");
             causes.push(invalid(path.field(field).key(name), value.to_string(), detail));
         }
@@ -163,7 +163,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn amounts_are_filled_in_and_must_be_in_order() {
+    fn limits_are_defaulted_and_must_be_ordered() {
         let mut range = json!({"metadata": {"name": "l", "namespace": "n"}, "spec": {"limits": [
             {"type": "Container", "max": {"cpu": "1", "memory": "1Gi"}, "min": {"example.com/x": "1"},
                 "default": {"cpu": "500m"}}]}});
@@ -178,9 +178,9 @@ mod tests {
             {"type": "PersistentVolumeClaim"},
             {"type": "Thing", "max": {"storage": "1"}},
         ]);
-        let wrong = json!({"metadata": {"name": "l", "namespace": "n"}, "spec": {"limits": limits}});
+        let errors = json!({"metadata": {"name": "l", "namespace": "n"}, "spec": {"limits": limits}});
         let said: Vec<String> =
-            STRATEGY.validate(&wrong).iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
+            STRATEGY.validate(&errors).iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
         let expected = [
             "spec.limits[0].default: Forbidden: may not be specified when `type` is 'Pod'",
             "spec.limits[0].min[cpu]: Invalid value: \"2\": min value 2 is greater than max value 1",

@@ -12,10 +12,10 @@ type ByKind = HashMap<(&'static str, &'static str), Arc<Types>>;
 
 /// Bounded by the kinds table.
 static BUILT_IN: LazyLock<RwLock<ByKind>> = LazyLock::new(RwLock::default);
-/// Of objects about which nothing is known.
+/// The types of objects without a schema.
 static UNTYPED: LazyLock<Arc<Types>> = LazyLock::new(|| Arc::new(Types::untyped()));
 
-/// The types of a kind of the table; nothing is known of a custom one, whose schema belongs to its definition.
+/// Returns the merge types of a built-in kind. A custom resource is untyped here, because its schema is in its CRD.
 pub fn types_of(row: &'static KindRow) -> Arc<Types> {
     if custom::of(row).is_some() {
         return UNTYPED.clone();
@@ -24,8 +24,8 @@ pub fn types_of(row: &'static KindRow) -> Arc<Types> {
     if let Some(known) = BUILT_IN.read().unwrap_or_else(PoisonError::into_inner).get(&kind) {
         return known.clone();
     }
-    let made = Arc::new(Types::of_schema((super::of(row).schema)()));
-    BUILT_IN.write().unwrap_or_else(PoisonError::into_inner).entry(kind).or_insert(made).clone()
+    let types = Arc::new(Types::of_schema((super::of(row).schema)()));
+    BUILT_IN.write().unwrap_or_else(PoisonError::into_inner).entry(kind).or_insert(types).clone()
 }
 
 /// Returns `original` with `patch` applied. The result still has to be decoded, defaulted and validated.

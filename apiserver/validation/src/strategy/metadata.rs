@@ -10,7 +10,7 @@ use kubus_schema::causes::{forbidden, invalid, required};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Reads `object` as its typed self. Fails only for an object that decoding would have refused, with the reason as a cause.
+/// Decodes `object` into `T`. On failure, which schema checks should have prevented, adds a field error.
 pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>) -> Option<T> {
     let decoded = T::deserialize(object).or_else(|_| {
         let mut completed = object.clone();
@@ -20,17 +20,17 @@ pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>) -> Op
     decoded.map_err(|error| causes.push(invalid("", Value::Null, error.to_string()))).ok()
 }
 
-/// Runs `rules` on `object` as its typed self.
+/// Decodes `object` into `T` and runs `rules` on it.
 pub fn check<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>, rules: impl FnOnce(&T, &mut Vec<Cause>)) {
     if let Some(object) = typed(object, causes) {
         rules(&object, causes);
     }
 }
 
-/// Finalizers that Kubernetes lets be without a domain.
+/// Standard finalizers, which need no domain prefix.
 const PLAIN_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
-/// Checks `metadata`; `namespaced` says whether the kind lives in namespaces.
+/// Validates the `metadata` of a new object.
 pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("metadata");
     if let Some(prefix) = metadata.generate_name.as_deref().filter(|p| !p.is_empty()) {
@@ -52,7 +52,7 @@ pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule
     validate_common(metadata, &path, causes);
 }
 
-/// What is checked of a new and of a changed object alike.
+/// The checks shared by create and update.
 fn validate_common(metadata: &ObjectMeta, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if let Some(generation) = metadata.generation.filter(|g| *g < 0) {
         causes.push(invalid(path.field("generation"), generation, "must be greater than or equal to 0"));
@@ -100,7 +100,7 @@ fn validate_owners(owners: &[OwnerReference], path: &FieldPath<'_>, causes: &mut
     }
 }
 
-/// Checks the `metadata` of an update against the old: what is immutable, then what is checked of every object.
+/// Validates a `metadata` update: immutable fields first, then the common checks.
 pub fn validate_metadata_update(new: &ObjectMeta, old: &ObjectMeta, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("metadata");
     if old.deletion_timestamp.is_some() {

@@ -1,4 +1,4 @@
-//! NodeMetrics and PodMetrics, which are computed when they are asked for and never written.
+//! The NodeMetrics and PodMetrics strategies. Both kinds are computed on request and never stored.
 //! <https://kubernetes.io/docs/reference/external-api/metrics.v1beta1/>
 
 use super::{PLAIN, Strategy, schema_of};

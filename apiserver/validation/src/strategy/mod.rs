@@ -1,4 +1,26 @@
-//! What each kind does on its way into the store: its schema, defaults, preparation and validation, one row a kind.
+//! Resource strategies: the schema, defaulting, preparation and validation of each built-in kind.
+//!
+//! A [`Strategy`] is a table of pure functions, like a REST strategy in kube-apiserver. For each write, the API server
+//! calls [`decode()`], then [`Strategy::default`], then the hooks of the operation:
+//!
+//! | Operation | Preparation | Validation, after that of `metadata` |
+//! |---|---|---|
+//! | create | `prepare_create` | `rules`, `create_rules` |
+//! | update | `prepare_update` | `rules`, `update_rules` |
+//! | status update | `prepare_status` | `status_rules` |
+//!
+//! # Adding a kind
+//!
+//! 1. Add its [`KindRow`] to `kubus_proto::kinds`.
+//! 2. Create a module here with a `pub static STRATEGY`. Set `row` and `schema`, override the hooks that the kind
+//!    needs, and take the rest from [`PLAIN`] or [`WITH_STATUS`]. `lease.rs` is a small example, and `deployment.rs`
+//!    has defaults and a status. [`prepare`] has the common preparation hooks.
+//! 3. Add the strategy to `STRATEGIES` in this file. A test fails for a kind without one.
+//! 4. Follow `docs/ARCHITECTURE.md` for the tables outside this crate.
+//!
+//! Validation appends field errors, built with [`kubus_schema::causes`], and keeps going so that the client sees all of
+//! them. Decode the object into its `k8s_openapi` type with `metadata::check`, or walk the JSON with [`at::At`]. Use
+//! the field paths and messages of Kubernetes, because clients match on them.
 
 mod addresses;
 mod admission_policy;
@@ -93,7 +115,7 @@ use kubus_proto::status::Cause;
 use kubus_schema::{Schema, normalize};
 use serde_json::Value;
 
-/// The function that gives the schema of a Kubernetes type, learnt at its first call.
+/// Expands to a function that returns the schema of a Kubernetes type, derived on first use.
 macro_rules! schema_of {
     ($kind:ty) => {{
         fn schema() -> &'static kubus_schema::Schema {
@@ -106,39 +128,39 @@ macro_rules! schema_of {
 }
 pub(crate) use schema_of;
 
-/// What a kind does; what it does not say is [`PLAIN`]. The pipeline calls [`decode`], then [`Strategy::default`], then one
-/// of the preparations, then validation. All of it sees the stored version only: an object of one of
-/// [`KindRow::older_versions`] is to be converted before it is decoded.
+/// The hooks of one built-in kind. The [module documentation](self) gives their order.
+///
+/// Hooks see only the storage version: an object in one of [`KindRow::older_versions`] is converted first.
 pub struct Strategy {
     /// The kind.
     pub row: &'static KindRow,
-    /// The shape of its objects, made with `schema_of!`.
+    /// The kind's schema, from `schema_of!`.
     pub schema: fn() -> &'static Schema,
-    /// What its names must look like.
+    /// The rule for `metadata.name`.
     pub name: NameRule,
-    /// Fills in what was left out. Quantities and times are in canonical form already.
+    /// Sets defaults. Quantities and timestamps are already canonical.
     pub defaults: fn(&mut Value),
-    /// Sets what only the server may set in a new object: its status, generation, and the like.
+    /// Sets the server-owned fields of a new object, such as its status and generation.
     pub prepare_create: fn(&mut Value),
-    /// Takes over from the old object what an update of the main resource may not touch, its status above all.
+    /// Restores the fields that an update of the main resource may not change, mainly the status.
     pub prepare_update: fn(new: &mut Value, old: &Value),
-    /// Takes over from the old object what an update of the status may not touch.
+    /// Restores the fields that a status update may not change.
     pub prepare_status: fn(new: &mut Value, old: &Value),
-    /// Whether an update changes what `metadata.generation` counts. Always false for a kind without generations.
+    /// Whether an update increments `metadata.generation`. Always false for a kind without generations.
     pub spec_changed: fn(new: &Value, old: &Value) -> bool,
-    /// What is wrong with an object, new or changed, beside its metadata.
+    /// Validates everything but `metadata`, on create and on update.
     pub rules: fn(&Value, &mut Vec<Cause>),
-    /// What is wrong with a new object only.
+    /// Additional validation on create.
     pub create_rules: fn(&Value, &mut Vec<Cause>),
-    /// What an update of the main resource may not change.
+    /// Additional validation on update, such as immutable fields.
     pub update_rules: fn(new: &Value, old: &Value, &mut Vec<Cause>),
-    /// What is wrong with an update of the status.
+    /// Validates a status update.
     pub status_rules: fn(new: &Value, old: &Value, &mut Vec<Cause>),
-    /// What its writers should know about a new or changed object that is nothing wrong with.
+    /// Returns the warnings for a valid new or updated object.
     pub warnings: fn(&Value) -> Vec<String>,
 }
 
-/// A kind without rules of its own: no status, no generations. Rows of [`STRATEGIES`] say `..PLAIN` for the rest.
+/// The base for a kind without a status or generations. Use it as `..PLAIN`, and always override `row` and `schema`.
 pub const PLAIN: Strategy = Strategy {
     row: &kubus_proto::kinds::config_map::ROW,
     schema: schema_of!(k8s_openapi::api::core::v1::ConfigMap),
@@ -155,7 +177,7 @@ pub const PLAIN: Strategy = Strategy {
     warnings: |_| Vec::new(),
 };
 
-/// As [`PLAIN`], for a kind with a spec that is counted in generations and a status of its own, empty at first.
+/// The base for a kind with a status subresource, initially empty, and a generation that tracks `spec`.
 pub const WITH_STATUS: Strategy = Strategy {
     prepare_create: |object| prepare::first_generation(object, serde_json::json!({})),
     prepare_update: prepare::keep_status,
@@ -165,13 +187,13 @@ pub const WITH_STATUS: Strategy = Strategy {
 };
 
 impl Strategy {
-    /// Writes quantities and times in canonical form and fills in what was left out.
+    /// Normalizes quantities and timestamps, then sets defaults.
     pub fn default(&self, object: &mut Value) {
         normalize((self.schema)(), object);
         (self.defaults)(object);
     }
 
-    /// What is wrong with a new object, after defaulting and preparation.
+    /// Validates a new object, after defaulting and preparation.
     pub fn validate(&self, object: &Value) -> Vec<Cause> {
         let mut causes = Vec::new();
         metadata::check(&object["metadata"], &mut causes, |metadata, causes| {
@@ -183,7 +205,7 @@ impl Strategy {
         causes
     }
 
-    /// What is wrong with an update of the main resource, after preparation; includes what is wrong with the new object.
+    /// Validates an update of the main resource, after preparation: both the new object and the change.
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
         (self.rules)(new, &mut causes);
@@ -192,7 +214,7 @@ impl Strategy {
         causes
     }
 
-    /// What is wrong with an update of the status, after preparation.
+    /// Validates a status update, after preparation.
     pub fn validate_status(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
         (self.status_rules)(new, old, &mut causes);
@@ -200,7 +222,7 @@ impl Strategy {
     }
 }
 
-/// What is wrong with the `metadata` of a new object of any kind.
+/// Validates the `metadata` of a new object of any kind.
 pub fn check_metadata(metadata: &Value, namespaced: bool, rule: NameRule) -> Vec<Cause> {
     let mut causes = Vec::new();
     metadata::check(metadata, &mut causes, |metadata, causes| {
@@ -209,7 +231,7 @@ pub fn check_metadata(metadata: &Value, namespaced: bool, rule: NameRule) -> Vec
     causes
 }
 
-/// What an update of an object of any kind may not change in its `metadata`.
+/// Validates an update of the `metadata` of any kind.
 pub fn validate_metadata_update(new: &Value, old: &Value) -> Vec<Cause> {
     let mut causes = Vec::new();
     metadata::check(&old["metadata"], &mut causes, |old, causes| {
@@ -290,12 +312,12 @@ static STRATEGIES: &[&Strategy] = &[
     &metrics::POD,
 ];
 
-/// The strategy of a kind.
+/// Returns the strategy of a built-in kind. Panics for any other kind.
 pub fn of(row: &KindRow) -> &'static Strategy {
     STRATEGIES
         .iter()
         .find(|b| b.row.group == row.group && b.row.kind == row.kind)
-        .expect("a test walks the kinds table and fails for a kind without its behaviour")
+        .expect("a test walks the kinds table and fails for a kind without a strategy")
 }
 
 #[cfg(test)]
@@ -306,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_has_its_row() {
+    fn every_kind_has_a_strategy() {
         for row in kubus_proto::KIND_TABLE {
             let strategy = of(row);
             assert_eq!((strategy.schema)().root, row.kind);

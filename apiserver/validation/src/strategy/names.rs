@@ -1,4 +1,5 @@
-//! What names and other short texts must look like, and what is said when they do not.
+//! Validation of names and other short strings. Validators return Kubernetes' error messages, or none if the input is
+//! valid.
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>
 
 use kubus_proto::selector::{is_dns_label, is_dns_subdomain, is_label_value};
@@ -17,7 +18,7 @@ pub enum NameRule {
 }
 
 impl NameRule {
-    /// What is wrong with `name`; nothing if it is good.
+    /// Returns the errors in `name`.
     pub fn problems(self, name: &str) -> Vec<String> {
         match self {
             NameRule::DnsSubdomain => dns_subdomain(name),
@@ -27,7 +28,7 @@ impl NameRule {
         }
     }
 
-    /// What is wrong with the prefix of a generated name, which may end in a dash since more follows.
+    /// Returns the errors in a `generateName` prefix, which may end in a dash.
     pub fn prefix_problems(self, prefix: &str) -> Vec<String> {
         let trimmed = prefix.strip_suffix('-').map(|rest| format!("{rest}a"));
         self.problems(trimmed.as_deref().unwrap_or(prefix))
@@ -108,7 +109,7 @@ fn path_segment(name: &str) -> Vec<String> {
     }
     let found = ["/", "%"].into_iter().filter(|c| name.contains(c));
     let mut problems: Vec<String> = found.map(|c| format!("may not contain '{c}'")).collect();
-    // Keys of the store and subjects of the bus are made of names.
+    // Names become part of storage keys and NATS subjects.
     if name.contains(char::is_control) {
         problems.push("may not contain control characters".to_owned());
     }
@@ -152,7 +153,7 @@ fn is_name_part(text: &str) -> bool {
     edge(text.as_bytes().first()) && edge(text.as_bytes().last()) && text.bytes().all(inner)
 }
 
-/// `domain/path`, as who manages an object.
+/// `domain/path`, as in a Job's `managedBy`.
 pub fn domain_prefixed_path(text: &str) -> Vec<String> {
     let Some((domain, path)) = text.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
     else {
@@ -265,7 +266,7 @@ pub fn ip_address(text: &str) -> Vec<String> {
     vec!["must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)".to_owned()]
 }
 
-/// An address that is one machine's, and reached from others.
+/// An IP address that is not unspecified, loopback or link-local.
 pub fn non_special_ip(text: &str) -> Vec<String> {
     let Ok(ip) = text.parse::<std::net::IpAddr>() else { return ip_address(text) };
     let (link_local, link_local_multicast) = match ip {
@@ -278,10 +279,10 @@ pub fn non_special_ip(text: &str) -> Vec<String> {
         (link_local, "may not be in the link-local range (169.254.0.0/16, fe80::/10)"),
         (link_local_multicast, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)"),
     ];
-    rows.into_iter().filter(|(wrong, _)| *wrong).map(|(_, problem)| problem.to_owned()).collect()
+    rows.into_iter().filter(|(violated, _)| *violated).map(|(_, problem)| problem.to_owned()).collect()
 }
 
-/// Addresses of a network, such as `10.9.8.0/24`.
+/// Whether `text` is a CIDR, such as `10.9.8.0/24`.
 pub fn is_cidr(text: &str) -> bool {
     text.split_once('/').is_some_and(|(address, length)| {
         let limit = address.parse::<std::net::IpAddr>().map(|a| if a.is_ipv4() { 32 } else { 128 });
@@ -294,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn good_texts_have_no_problems() {
+    fn valid_names_pass() {
         let long = "a".repeat(253);
         for (problems, text) in [
             (dns_subdomain("a.b-c.1"), "subdomain"),
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_texts_are_told_how_they_are_bad() {
+    fn invalid_names_get_specific_errors() {
         for (problems, starts) in [
             (dns_subdomain("Bad_Name"), vec!["a lowercase RFC 1123 subdomain must consist"]),
             (dns_subdomain(&"a".repeat(254)), vec!["must be no more than 253 bytes"]),

@@ -1,4 +1,4 @@
-//! Namespace on its way into the store.
+//! The Namespace strategy.
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/namespaces/>
 
 use super::metadata::{check, validate_finalizer};
@@ -32,12 +32,12 @@ pub static STRATEGY: Strategy = Strategy {
 
 /// Label by which selectors find a namespace.
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
-/// Holds a namespace until all in it is gone.
+/// Keeps a terminating namespace until its contents are deleted.
 const FINALIZER: &str = "kubernetes";
 
 fn defaults(namespace: &mut Value) {
     let name = namespace["metadata"]["name"].clone();
-    // A name that is yet to be generated comes back here once it is.
+    // With `generateName`, `prepare_create` calls this again once the name is known.
     if name.as_str().is_none_or(str::is_empty) {
         return;
     }
@@ -71,7 +71,7 @@ fn validate_finalizers(namespace: &Namespace, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Labels that ask for levels of pod security must be good. What was wrong before may stay, so that the rest can change.
+/// Validates the Pod Security labels. Existing errors are tolerated so that other fields can still be updated.
 fn validate_levels(namespace: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let problems = pod_security::label_problems(namespace);
     if problems != pod_security::label_problems(old) {

@@ -1,4 +1,4 @@
-//! NetworkPolicy on its way into the store.
+//! The NetworkPolicy strategy.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use super::addresses::{Cidr, cidr};

@@ -1,4 +1,4 @@
-//! Node on its way into the store.
+//! The Node strategy.
 //! <https://kubernetes.io/docs/concepts/architecture/nodes/>
 
 use super::labels::validate_label_name;
@@ -19,7 +19,7 @@ pub static STRATEGY: Strategy = Strategy {
     row: &kubus_proto::kinds::node::ROW,
     schema: schema_of!(Node),
     defaults,
-    // A node registers with its status: it alone knows what it has.
+    // No `prepare_create`: a node registers with its status.
     prepare_update: prepare::keep_status,
     prepare_status: prepare::all_but_spec,
     rules: |node, causes| check(node, causes, validate_node),
@@ -30,7 +30,7 @@ pub static STRATEGY: Strategy = Strategy {
 fn defaults(node: &mut Value) {
     let Some(fields) = node.as_object_mut() else { return };
     object_or_new(fields, "spec");
-    // What a node does not keep for itself, pods may have.
+    // `allocatable` defaults to `capacity`.
     if let Some(status) = fields.get_mut("status").and_then(Value::as_object_mut)
         && let (false, Some(capacity)) = (status.contains_key("allocatable"), status.get("capacity").cloned())
     {
@@ -53,9 +53,9 @@ fn validate_taints(spec: &NodeSpec, causes: &mut Vec<Cause>) {
         let path = path.index(i);
         validate_label_name(&taint.key, &path.field("key"), causes);
         let value = taint.value.as_deref().unwrap_or_default();
-        let wrong = label_value(value);
-        if !wrong.is_empty() {
-            causes.push(invalid(path.field("value"), value, wrong.join(";")));
+        let errors = label_value(value);
+        if !errors.is_empty() {
+            causes.push(invalid(path.field("value"), value, errors.join(";")));
         }
         match taint.effect.as_str() {
             "" => causes.push(required(path.field("effect"), "")),

@@ -1,4 +1,4 @@
-//! Where in an object a value is, rendered only when something is wrong with it.
+//! Field paths, formatted only when an error needs them.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ enum Step<'a> {
 }
 
 impl<'a> FieldPath<'a> {
-    /// A field of the object itself.
+    /// A top-level field.
     pub fn root(name: &'a str) -> Self {
         Self { parent: None, step: Step::Field(name) }
     }

@@ -1,4 +1,4 @@
-//! PersistentVolume on its way into the store.
+//! The PersistentVolume strategy.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/>
 
 use super::metadata::check;
@@ -20,10 +20,10 @@ pub static STRATEGY: Strategy = Strategy {
     schema: schema_of!(PersistentVolume),
     defaults,
     prepare_create: |volume| {
-        // It is pending since it was made.
+        // The volume has been Pending since its creation.
         let since = volume["metadata"]["creationTimestamp"].clone();
         prepare::first_status(volume, json!({"phase": "Pending", "lastPhaseTransitionTime": since}));
-        // As the admission plug-in StorageObjectInUseProtection does.
+        // As the StorageObjectInUseProtection admission plugin does.
         prepare::add_finalizer(volume, VOLUME_PROTECTION);
     },
     prepare_update: prepare::keep_status,
@@ -40,7 +40,7 @@ pub static STRATEGY: Strategy = Strategy {
 };
 
 const RECLAIM_POLICIES: &[&str] = &["Delete", "Recycle", "Retain"];
-/// Every way to say where a volume is.
+/// The volume source fields.
 const SOURCES: [&str; 22] = [
     "awsElasticBlockStore",
     "azureDisk",
@@ -125,7 +125,7 @@ fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Vec<Cause>) {
     validate_class_and_mode(&spec.storage_class_name, &spec.volume_mode, &path, causes);
 }
 
-/// Exactly one source; only the first is looked into.
+/// Requires exactly one volume source. Only the first is validated.
 fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let mut count = 0;
     let mut is_first = |path: &FieldPath<'_>, causes: &mut Vec<Cause>| {
@@ -135,7 +135,7 @@ fn validate_source(spec: &PersistentVolumeSpec, path: &FieldPath<'_>, causes: &m
         }
         count == 1
     };
-    // A source that is given is checked by a function, or only needs some fields.
+    // A source is validated either by a function or by a list of required fields.
     macro_rules! source {
         ($given:ident $field:literal by $check:expr) => {
             if let (Some(given), path) = (&spec.$given, path.field($field))
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_volume_is_in_one_place_and_stays_there() {
+    fn a_volume_has_one_immutable_source() {
         let volume = |spec: Value| {
             let mut all = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}});
             json_patch::merge(&mut all, &spec);

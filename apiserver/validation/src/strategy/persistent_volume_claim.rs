@@ -1,4 +1,4 @@
-//! PersistentVolumeClaim on its way into the store.
+//! The PersistentVolumeClaim strategy.
 //! <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#persistentvolumeclaims>
 
 use super::labels::validate_label_selector;
@@ -30,7 +30,7 @@ pub static STRATEGY: Strategy = Strategy {
     },
     prepare_create: |claim| {
         prepare::first_status(claim, json!({"phase": "Pending"}));
-        // As the admission plug-in StorageObjectInUseProtection does.
+        // As the StorageObjectInUseProtection admission plugin does.
         prepare::add_finalizer(claim, "kubernetes.io/pvc-protection");
     },
     prepare_update: prepare::keep_status,
@@ -49,7 +49,7 @@ pub static STRATEGY: Strategy = Strategy {
 /// Defaults of the spec of a claim, or of a template of claims.
 pub fn default_claim_spec(spec: &mut Map<String, Value>) {
     put(spec, "volumeMode", "Filesystem");
-    // The older name of the source is kept in step with the newer.
+    // Keep `dataSource` and `dataSourceRef` in sync.
     let source = spec.get("dataSource").filter(|source| source.is_object()).cloned();
     let reference = spec.get("dataSourceRef").filter(|source| source.is_object()).cloned();
     match (source, reference) {
@@ -94,7 +94,7 @@ pub fn validate_claim_spec(spec: &PersistentVolumeClaimSpec, path: &FieldPath<'_
     }
 }
 
-/// A claim may get its volume, once, and its class; a bound one may ask for another size.
+/// `volumeName` and `storageClassName` can be set once, and a bound claim can be resized.
 fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let size = |object: &Value| object.as_str().and_then(|text| Quantity::parse(text).ok()).unwrap_or(Quantity::ZERO);
     let (mut like, before) = (new["spec"].clone(), &old["spec"]);

@@ -1,4 +1,4 @@
-//! Pod on its way into the store.
+//! The Pod strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/>
 
 use super::metadata::{check, typed};
@@ -23,7 +23,7 @@ pub static STRATEGY: Strategy = Strategy {
     prepare_update: prepare::keep_status,
     prepare_status: |new, old| {
         prepare::status_with(new, old, "qosClass", old["status"]["qosClass"].as_str().unwrap_or_default());
-        // Old kubelets sent them damaged, and the garbage collector would take the pod for an orphan.
+        // Old kubelets sent corrupt owner references, which would make the garbage collector delete the pod.
         prepare::take_over_metadata(new, old, "ownerReferences");
     },
     spec_changed: prepare::spec_differs,
@@ -62,7 +62,7 @@ fn validate_pod(pod: &Pod, causes: &mut Vec<Cause>) {
     let none = PodSpec::default();
     let spec = pod.spec.as_ref().unwrap_or(&none);
     validate_spec_of_pod(spec, &FieldPath::root("spec"), causes);
-    // A mirror shows what a node runs already.
+    // A mirror pod represents a static pod that is already on a node.
     if let Some(hash) = pod.metadata.annotations.as_ref().and_then(|annotations| annotations.get(MIRROR))
         && spec.node_name.as_ref().is_none_or(String::is_empty)
     {
@@ -72,7 +72,7 @@ fn validate_pod(pod: &Pod, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Reads the few fields that it is about, since a pod as its typed self costs as much as all else that is checked.
+/// Reads the JSON directly, because decoding a typed Pod costs as much as all other validation.
 fn validate_new_pod(pod: &Value, causes: &mut Vec<Cause>) {
     let (path, spec) = (FieldPath::root("spec"), &pod["spec"]);
     let has_any = |list: &str| spec[list].as_array().is_some_and(|items| !items.is_empty());
@@ -85,7 +85,7 @@ fn validate_new_pod(pod: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// What is checked of a pod's spec beyond what is checked of a template's.
+/// Validates a pod's spec, including the rules that do not apply to templates.
 fn validate_spec_of_pod(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     validate_pod_spec(spec, path, causes);
     if spec.service_account_name.as_ref().is_none_or(String::is_empty) {
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gated_pod_says_so_and_has_no_node() {
+    fn a_gated_pod_has_a_condition_and_no_node() {
         let mut pod = json!({"metadata": {"name": "a", "namespace": "b"}, "spec": {"nodeName": "n",
             "schedulingGates": [{"name": "a.b/c"}], "containers": [{"name": "c", "image": " x"}]}, "status": {"phase": "Running"}});
         STRATEGY.default(&mut pod);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_is_of_a_node_and_stays_one() {
+    fn a_mirror_pod_needs_a_node_and_keeps_its_annotation() {
         let pod = |annotations: Value, node: &str| {
             let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "x"}]});
             let mut pod =

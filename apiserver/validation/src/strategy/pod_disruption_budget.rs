@@ -1,11 +1,11 @@
-//! PodDisruptionBudget on its way into the store.
+//! The PodDisruptionBudget strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/disruptions/>
 
 use super::labels::validate_label_selector;
 use super::metadata::check;
 use super::path::FieldPath;
 use super::pod_spec::one_of;
-use super::workload::{at_most_all, not_negative, validate_amount};
+use super::workload::{at_most_100_percent, not_negative, validate_amount};
 use super::{NameRule, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use kubus_proto::status::Cause;
@@ -45,7 +45,7 @@ fn validate_spec(spec: &PodDisruptionBudgetSpec, causes: &mut Vec<Cause>) {
     for (field, amount) in [("minAvailable", &spec.min_available), ("maxUnavailable", &spec.max_unavailable)] {
         let path = path.field(field);
         let number = validate_amount(amount, &path, causes);
-        at_most_all(amount, number, &path, causes);
+        at_most_100_percent(amount, number, &path, causes);
     }
     if let Some(selector) = &spec.selector {
         validate_label_selector(selector, &path.field("selector"), causes);
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_amount_and_not_more_than_all() {
+    fn one_budget_of_at_most_100_percent() {
         for (spec, expected) in [
             (json!({"minAvailable": 1, "selector": {}}), vec![]),
             (json!({"maxUnavailable": "50%", "unhealthyPodEvictionPolicy": "AlwaysAllow"}), vec![]),

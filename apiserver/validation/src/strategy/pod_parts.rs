@@ -1,4 +1,4 @@
-//! The parts of a pod that have paths of their own: ephemeral containers, and what its containers may use.
+//! Preparation and validation for the `ephemeralcontainers` and `resize` subresources of a pod.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>
 
 use super::path::FieldPath;
@@ -17,7 +17,7 @@ fn named<'a>(pod: &'a Value, list: &str) -> Vec<(&'a str, &'a Value)> {
     all.map(|container| (container["name"].as_str().unwrap_or_default(), container)).collect()
 }
 
-/// Takes over everything but the ephemeral containers.
+/// Restores everything but the ephemeral containers from `old`.
 pub fn prepare_ephemeral(new: &mut Value, old: &Value) {
     let list = new["spec"]["ephemeralContainers"].take();
     new.clone_from(old);
@@ -29,7 +29,7 @@ pub fn prepare_ephemeral(new: &mut Value, old: &Value) {
     }
 }
 
-/// Ephemeral containers come and never go or change.
+/// Ephemeral containers can be added, but not removed or changed.
 pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     let path = path.field("ephemeralContainers");
@@ -51,10 +51,10 @@ pub fn ephemeral_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Takes over everything but what containers may use and what a change of that does to them.
+/// Restores everything but the containers' `resources` and `resizePolicy` from `old`.
 pub fn prepare_resize(new: &mut Value, old: &Value) {
     let sent = std::mem::replace(new, old.clone());
-    // Taken over so that a change is refused and not dropped.
+    // Copied so that validation rejects a change instead of silently dropping it.
     if sent["spec"]["resources"].is_object() {
         new["spec"]["resources"] = sent["spec"]["resources"].clone();
     }
@@ -70,7 +70,7 @@ pub fn prepare_resize(new: &mut Value, old: &Value) {
     }
 }
 
-/// Only processor and memory change, no request or limit goes, and the quality of service stays.
+/// Only CPU and memory may change, no request or limit may be removed, and the QoS class must stay the same.
 pub fn resize_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     if new["spec"]["resources"] != old["spec"]["resources"] {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn ephemeral_containers_come_and_stay() {
+    fn ephemeral_containers_can_only_be_added() {
         let pod = |names: &[&str], image: &str| {
             let all: Vec<Value> = names.iter().map(|name| json!({"name": name, "image": "x"})).collect();
             json!({"spec": {"containers": [{"name": "c", "image": image}], "ephemeralContainers": all}})
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_processor_and_memory_are_resized() {
+    fn only_cpu_and_memory_are_resized() {
         let pod = |requests: Value, limits: Value| {
             let resources = json!({"requests": requests, "limits": limits});
             json!({"spec": {"containers": [{"name": "c", "image": "x", "resources": resources}]}})

@@ -1,4 +1,4 @@
-//! PodTemplate on its way into the store.
+//! The PodTemplate strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/#pod-templates>
 
 use super::metadata::check;

@@ -1,8 +1,8 @@
-//! Preparations that many kinds share.
+//! Preparation hooks that many strategies share.
 
 use serde_json::{Value, json};
 
-/// What an update cannot change in `metadata`, since it is the server's.
+/// Server-owned `metadata` fields, which an update cannot change.
 const SERVER_METADATA: [&str; 4] =
     ["creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"];
 
@@ -19,7 +19,7 @@ pub fn spec_differs(new: &Value, old: &Value) -> bool {
     new["spec"] != old["spec"]
 }
 
-/// `key` of `new` becomes what it is in `old`.
+/// Copies `key` from `old` to `new`, or removes it if `old` lacks it.
 pub fn take_over(new: &mut Value, old: &Value, key: &str) {
     let Some(object) = new.as_object_mut() else { return };
     match old.get(key) {
@@ -28,7 +28,7 @@ pub fn take_over(new: &mut Value, old: &Value, key: &str) {
     };
 }
 
-/// An update keeps what is the server's in `metadata`; a uid that was left out is filled in.
+/// Restores the server-owned `metadata` fields, and the UID if the update omits it.
 pub fn keep_metadata(new: &mut Value, old: &Value) {
     let (Some(metadata), before) = (new.get_mut("metadata"), &old["metadata"]) else { return };
     for key in SERVER_METADATA {
@@ -45,14 +45,13 @@ pub fn keep_status(new: &mut Value, old: &Value) {
     take_over(new, old, "status");
 }
 
-/// An update of the status, where those who write it note in the metadata, too, how far they are: with finalizers,
-/// annotations, labels.
+/// Prepares a status update that may also change finalizers, annotations and labels.
 pub fn all_but_spec(new: &mut Value, old: &Value) {
     keep_metadata(new, old);
     take_over(new, old, "spec");
 }
 
-/// An update of the status in which the text field `key` has a default.
+/// Like [`all_but_spec`], and defaults the status field `key`.
 pub fn status_with(new: &mut Value, old: &Value, key: &str, default: &str) {
     all_but_spec(new, old);
     if let Some(status) = new.get_mut("status").and_then(Value::as_object_mut).filter(|_| !default.is_empty()) {
@@ -60,15 +59,15 @@ pub fn status_with(new: &mut Value, old: &Value, key: &str, default: &str) {
     }
 }
 
-/// `key` of the metadata becomes what it is in `old`.
+/// Like [`take_over`], for a field of `metadata`.
 pub fn take_over_metadata(new: &mut Value, old: &Value, key: &str) {
     if let Some(metadata) = new.get_mut("metadata") {
         take_over(metadata, &old["metadata"], key);
     }
 }
 
-/// An update of the status that touches nothing else. `metadata.resourceVersion` stays the one that was sent, none if none
-/// was, since it is a precondition.
+/// Prepares a status update that changes nothing else. Keeps the request's `resourceVersion`, or its absence, because
+/// that is a precondition.
 pub fn only_status(new: &mut Value, old: &Value) {
     let status = new.get_mut("status").map(Value::take);
     let version = new.get_mut("metadata").and_then(|m| m.get_mut("resourceVersion")).map(Value::take);
@@ -79,7 +78,7 @@ pub fn only_status(new: &mut Value, old: &Value) {
     }
 }
 
-/// A kind without a status has nothing an update of it could touch.
+/// Discards a status update, for a kind without a status.
 pub fn no_status(new: &mut Value, old: &Value) {
     new.clone_from(old);
 }
@@ -92,13 +91,13 @@ fn put_or_remove(holder: &mut Value, key: &str, value: Option<Value>) {
     };
 }
 
-/// A new object's first generation, and a status that only the server writes.
+/// Sets a new object's generation to 1 and its initial status.
 pub fn first_generation(object: &mut Value, status: Value) {
     first_status(object, status);
     only_first_generation(object);
 }
 
-/// A new object's first generation, for a kind without a status.
+/// Sets a new object's generation to 1.
 pub fn only_first_generation(object: &mut Value) {
     if let Some(fields) = object.as_object_mut()
         && let Some(metadata) = fields.entry("metadata").or_insert_with(|| json!({})).as_object_mut()
@@ -107,14 +106,14 @@ pub fn only_first_generation(object: &mut Value) {
     }
 }
 
-/// A status that only the server writes, of a kind without generations.
+/// Sets a new object's initial status.
 pub fn first_status(object: &mut Value, status: Value) {
     if let Some(fields) = object.as_object_mut() {
         fields.insert("status".to_owned(), status);
     }
 }
 
-/// A finalizer that holds a new object until whoever put it there takes it away.
+/// Adds a finalizer unless it is already present.
 pub fn add_finalizer(object: &mut Value, finalizer: &str) {
     let Some(fields) = object.as_object_mut() else { return };
     let metadata = fields.entry("metadata").or_insert_with(|| json!({})).as_object_mut();

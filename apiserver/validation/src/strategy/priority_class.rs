@@ -1,4 +1,4 @@
-//! PriorityClass on its way into the store.
+//! The PriorityClass strategy.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/pod-priority-preemption/#priorityclass>
 
 use super::metadata::check;
@@ -37,7 +37,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Names that begin so are the system's.
+/// The name prefix reserved for system classes.
 const SYSTEM_PREFIX: &str = "system-";
 /// The largest value a user's class may have.
 const USER_VALUE_LIMIT: i32 = 1_000_000_000;
@@ -46,7 +46,7 @@ fn validate_class(class: &PriorityClass, causes: &mut Vec<Cause>) {
     let (name, value) = (class.metadata.name.as_deref().unwrap_or_default(), class.value.unwrap_or_default());
     if name.starts_with(SYSTEM_PREFIX) {
         let known = SYSTEM_CLASSES.iter().find(|(known, _)| *known == name);
-        let wrong = match known {
+        let errors = match known {
             None => Some(format!("{name} is not a known system priority class")),
             Some((_, expected)) if *expected != value => {
                 Some(format!("value of {name} PriorityClass must be {expected}"))
@@ -56,7 +56,7 @@ fn validate_class(class: &PriorityClass, causes: &mut Vec<Cause>) {
             }
             Some(_) => None,
         };
-        causes.extend(wrong.map(|error| {
+        causes.extend(errors.map(|error| {
             let rule = "priority class names with 'system-' prefix are reserved for system use only";
             forbidden("metadata.name", format!("{rule}. error: {error}"))
         }));
@@ -73,7 +73,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn values_have_bounds_and_names_owners() {
+    fn values_are_bounded_and_system_names_reserved() {
         for (class, expected) in [
             (json!({"metadata": {"name": "a"}, "value": 1_000_000_000}), ""),
             (

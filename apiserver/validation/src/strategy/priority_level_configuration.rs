@@ -1,4 +1,4 @@
-//! PriorityLevelConfiguration on its way into the store.
+//! The PriorityLevelConfiguration strategy.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 
 use super::at::At;
@@ -17,12 +17,12 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-/// What a limited level has where nothing is said: shares, queues, how many of them a flow may use, requests in each.
+/// Defaults of a Limited priority level.
 const SHARES: i64 = 30;
 const QUEUES: i64 = 64;
 const HAND_SIZE: i64 = 8;
 const QUEUE_LENGTH: i64 = 50;
-/// Most queues of a level.
+/// Maximum number of queues of a level.
 const QUEUES_LIMIT: i64 = 10_000_000;
 
 fn defaults(level: &mut Value) {

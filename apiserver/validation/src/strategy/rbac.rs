@@ -1,4 +1,4 @@
-//! What the four RBAC kinds share on their way into the store: rules, subjects, the reference to a role.
+//! Defaulting and validation shared by the four RBAC kinds: rules, subjects and `roleRef`.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>
 
 use super::NameRule;
@@ -10,12 +10,12 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};
 
-/// The API group of roles, and of the users and groups they are given to.
+/// The API group of roles, and of User and Group subjects.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 const ROLE_KINDS: &[&str] = &["Role", "ClusterRole"];
 const SUBJECT_KINDS: &[&str] = &["ServiceAccount", "User", "Group"];
 
-/// Checks the rules of a role. Those of a namespace cannot be about plain paths.
+/// Validates a role's rules. A namespaced role cannot have non-resource URLs.
 pub fn validate_rules(rules: Option<&[PolicyRule]>, namespaced: bool, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("rules");
     for (i, rule) in rules.into_iter().flatten().enumerate() {
@@ -48,7 +48,7 @@ fn validate_rule(rule: &PolicyRule, namespaced: bool, path: &FieldPath<'_>, caus
     }
 }
 
-/// Fills in the API groups of a binding: its role's, and those of its users and groups.
+/// Defaults `apiGroup` in a binding's `roleRef` and in its User and Group subjects.
 pub fn default_binding(binding: &mut Value) {
     let Some(fields) = binding.as_object_mut() else { return };
     if let Some(role) = object_or_new(fields, "roleRef") {
@@ -61,14 +61,14 @@ pub fn default_binding(binding: &mut Value) {
     }
 }
 
-/// Checks the role of a binding and who it is given to.
+/// Validates a binding's `roleRef` and subjects.
 pub fn validate_binding(role: &RoleRef, subjects: Option<&[Subject]>, namespaced: bool, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("roleRef");
     let group = role.api_group.as_deref().unwrap_or_default();
     if group != GROUP {
         causes.push(not_supported(path.field("apiGroup"), group, &[GROUP]));
     }
-    // A binding of every namespace cannot give what one namespace has.
+    // A ClusterRoleBinding cannot refer to a Role.
     let kinds = if namespaced { ROLE_KINDS } else { &ROLE_KINDS[1..] };
     if !kinds.contains(&role.kind.as_str()) {
         causes.push(not_supported(path.field("kind"), role.kind.as_str(), kinds));
@@ -109,8 +109,8 @@ fn validate_subject(subject: &Subject, namespaced: bool, path: &FieldPath<'_>, c
     }
 }
 
-/// The role of a binding cannot change: who may change a binding could give away what he may not give.
-pub fn role_stays(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
+/// `roleRef` is immutable. Otherwise, permission to update a binding could be used to grant a different role.
+pub fn validate_role_ref_unchanged(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let (new, old) = (&new["roleRef"], &old["roleRef"]);
     if new != old {
         causes.push(invalid("roleRef", new.clone(), "cannot change roleRef"));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_filled_in_and_the_role_of_a_binding_stays() {
+    fn api_groups_are_defaulted_and_role_ref_is_immutable() {
         let strategy = behaviour("RoleBinding");
         let mut old = json!({"metadata": {"name": "b", "namespace": "n"}, "roleRef": {"kind": "ClusterRole", "name": "view"},
             "subjects": [{"kind": "User", "name": "u"}, {"kind": "ServiceAccount", "name": "s"}]});

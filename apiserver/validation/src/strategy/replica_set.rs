@@ -1,4 +1,4 @@
-//! ReplicaSet on its way into the store.
+//! The ReplicaSet strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>
 
 use super::metadata::typed;

@@ -1,4 +1,4 @@
-//! ReplicationController on its way into the store.
+//! The ReplicationController strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/replicationcontroller/>
 
 use super::metadata::check;
@@ -30,7 +30,7 @@ pub static STRATEGY: Strategy = Strategy {
 
 fn defaults(controller: &mut Value) {
     default_replicas_and_template(controller);
-    // The template's labels stand in for a selector and for labels of the controller's own.
+    // The selector and the controller's labels default to the template's labels.
     let labels = controller["spec"]["template"]["metadata"]["labels"].clone();
     if labels.as_object().is_none_or(|labels| labels.is_empty()) {
         return;

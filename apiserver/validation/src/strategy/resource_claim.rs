@@ -1,4 +1,4 @@
-//! ResourceClaim on its way into the store.
+//! The ResourceClaim strategy.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>
 
 use super::at::At;
@@ -30,7 +30,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..WITH_STATUS
 };
 
-/// Most pods that may hold a claim at once.
+/// Maximum number of pods that may hold a claim at once.
 const RESERVED_LIMIT: usize = 256;
 
 fn status_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {

@@ -1,4 +1,4 @@
-//! ResourceClaimTemplate on its way into the store.
+//! The ResourceClaimTemplate strategy.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>
 
 use super::at::At;

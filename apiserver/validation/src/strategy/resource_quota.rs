@@ -1,4 +1,4 @@
-//! ResourceQuota on its way into the store.
+//! The ResourceQuota strategy.
 //! <https://kubernetes.io/docs/concepts/policy/resource-quotas/>
 
 use super::metadata::check;
@@ -51,7 +51,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Plain names that can be limited.
+/// Standard quota resource names.
 const RESOURCES: &[&str] = &[
     "configmaps",
     "cpu",
@@ -73,7 +73,7 @@ const RESOURCES: &[&str] = &[
     "services.loadbalancers",
     "services.nodeports",
 ];
-/// Those of them that are counted in whole numbers.
+/// The object counts among them, which must be integers.
 const COUNTED: &[&str] = &[
     "configmaps",
     "persistentvolumeclaims",
@@ -108,11 +108,11 @@ fn validate_amounts(
 ) {
     for (name, amount) in amounts.iter().flatten() {
         let path = path.key(name);
-        let wrong = qualified_name(name);
-        if wrong.is_empty() && !name.contains('/') && !RESOURCES.contains(&name.as_str()) && !is_huge_pages(name) {
+        let errors = qualified_name(name);
+        if errors.is_empty() && !name.contains('/') && !RESOURCES.contains(&name.as_str()) && !is_huge_pages(name) {
             causes.push(invalid(path, name.as_str(), "must be a standard resource for quota"));
         }
-        problems(&path, name, wrong, causes);
+        problems(&path, name, errors, causes);
         let Ok(amount) = Quantity::parse(&amount.0) else { continue };
         if amount.is_negative() {
             causes.push(invalid(path, amount.to_string(), "must be greater than or equal to 0"));
@@ -123,7 +123,7 @@ fn validate_amounts(
     }
 }
 
-/// Whether a scope can narrow what is counted of a resource.
+/// Whether `scope` applies to `resource`.
 fn fits(scope: &str, resource: &str) -> bool {
     if !RESOURCES.contains(&resource) {
         return true;

@@ -1,4 +1,4 @@
-//! ResourceSlice on its way into the store.
+//! The ResourceSlice strategy.
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>
 
 use super::at::At;
@@ -26,7 +26,7 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most devices of a slice, and most where devices have taints or share counters.
+/// Maximum number of devices per slice. The lower limit applies if any has taints or consumes counters.
 const DEVICES_LIMIT: usize = 128;
 const SPECIAL_DEVICES_LIMIT: usize = 64;
 
@@ -43,7 +43,7 @@ fn rules(slice: &Value, causes: &mut Vec<Cause>) {
         count.invalid("must be greater than zero", causes);
     }
     pool.field("generation").not_negative(causes);
-    validate_place(&spec, causes);
+    validate_node_selection(&spec, causes);
     let devices = spec.field("devices");
     let special = |device: &Value| ["taints", "consumesCounters"].iter().any(|key| !device[*key].is_null());
     let most = if devices.items().any(|d| special(d.value)) { SPECIAL_DEVICES_LIMIT } else { DEVICES_LIMIT };
@@ -58,8 +58,8 @@ fn rules(slice: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Which nodes reach the devices must be said in one way.
-fn validate_place(spec: &At<'_>, causes: &mut Vec<Cause>) {
+/// Requires exactly one way of selecting the nodes that can access the devices.
+fn validate_node_selection(spec: &At<'_>, causes: &mut Vec<Cause>) {
     let given = |key: &str| !spec.value[key].is_null() && spec.value[key] != json!(false) && spec.value[key] != "";
     let ways = ["nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection"];
     let count = ways.iter().filter(|way| given(way)).count();

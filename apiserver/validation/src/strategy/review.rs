@@ -1,4 +1,4 @@
-//! Reviews: their shapes; nothing of them is stored.
+//! Strategies of the authentication and authorization review kinds. They have only a schema and are never stored.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authorization-resources/>
 
 use super::{PLAIN, Strategy, schema_of};

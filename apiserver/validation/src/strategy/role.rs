@@ -1,4 +1,4 @@
-//! Role on its way into the store.
+//! The Role strategy.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>
 
 use super::metadata::check;

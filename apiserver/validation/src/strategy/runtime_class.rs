@@ -1,4 +1,4 @@
-//! RuntimeClass on its way into the store.
+//! The RuntimeClass strategy.
 //! <https://kubernetes.io/docs/concepts/containers/runtime-class/>
 
 use super::labels::validate_labels;

@@ -1,4 +1,4 @@
-//! Secret on its way into the store.
+//! The Secret strategy.
 //! <https://kubernetes.io/docs/concepts/configuration/secret/>
 
 use super::config_map::{DATA_LIMIT_BYTES, validate_frozen};
@@ -35,7 +35,7 @@ const ACCOUNT_ANNOTATION: &str = "kubernetes.io/service-account.name";
 fn defaults(secret: &mut Value) {
     let Some(fields) = secret.as_object_mut() else { return };
     put_filled(fields, "type", "Opaque");
-    // stringData is a way to write data, never read back.
+    // `stringData` is write-only and is merged into `data`.
     let Some(Value::Object(plain)) = fields.remove("stringData") else { return };
     if let (false, Some(data)) = (plain.is_empty(), object_or_new(fields, "data")) {
         let encoded = plain.into_iter().filter_map(|(key, value)| Some((key, STANDARD.encode(value.as_str()?))));
@@ -94,7 +94,7 @@ fn validate_data(secret: &Secret, causes: &mut Vec<Cause>) {
 
 type Data = std::collections::BTreeMap<String, k8s_openapi::ByteString>;
 
-/// A key that must hold JSON; what it holds is not told.
+/// Requires a key with a JSON value. The error does not include the value.
 fn need_json(data: &Data, key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     match data.get(key).map(|value| serde_json::from_slice::<Value>(&value.0)) {
         None => causes.push(required(path.key(key), "")),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_stays_and_plain_data_is_encoded() {
+    fn type_is_immutable_and_string_data_is_encoded() {
         let mut old = json!({"metadata": {"name": "a", "namespace": "b"}, "stringData": {"k": "v"}, "data": {"k": "", "l": "eA=="}});
         STRATEGY.default(&mut old);
         assert_eq!((&old["data"], &old["type"]), (&json!({"k": "dg==", "l": "eA=="}), &json!("Opaque")));

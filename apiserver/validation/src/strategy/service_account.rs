@@ -1,4 +1,4 @@
-//! ServiceAccount on its way into the store.
+//! The ServiceAccount strategy.
 //! <https://kubernetes.io/docs/concepts/security/service-accounts/>
 
 use super::{PLAIN, Strategy, schema_of};

@@ -1,4 +1,4 @@
-//! ServiceCIDR on its way into the store.
+//! The ServiceCIDR strategy.
 //! <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>
 
 use super::addresses::{Cidr, cidr};
@@ -18,7 +18,7 @@ pub static STRATEGY: Strategy = Strategy {
     update_rules: |new, old, causes| {
         let cidrs = At { value: &new["spec"]["cidrs"], path: super::path::FieldPath::root("spec") };
         let before = old["spec"]["cidrs"].as_array().map_or(0, Vec::len);
-        // A range of the other kind of address may join one; nothing else may change.
+        // A CIDR of the other IP family may be appended. Nothing else may change.
         let kept =
             cidrs.items().zip(old["spec"]["cidrs"].as_array().into_iter().flatten()).all(|(new, old)| new.value == old);
         if cidrs.len() < before || !kept {

@@ -1,4 +1,4 @@
-//! StatefulSet on its way into the store.
+//! The StatefulSet strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>
 
 use super::labels::validate_label_selector;
@@ -8,8 +8,8 @@ use super::path::FieldPath;
 use super::persistent_volume_claim::{default_claim_spec, validate_claim_spec};
 use super::pod_spec::{problems, text};
 use super::workload::{
-    at_most_all, default_replicas_and_own_template, has_selector, labels_of, not_negative, selects_nothing,
-    validate_amount, validate_kept_running, validate_pod_template, without_empties,
+    at_most_100_percent, default_replicas_and_own_template, has_selector, is_empty_selector, labels_of, not_negative,
+    validate_amount, validate_long_running, validate_pod_template, without_empties,
 };
 use super::{Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
@@ -121,7 +121,7 @@ fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Vec<Ca
         causes.push(required(selector_path, ""));
     } else {
         validate_label_selector(selector, &selector_path, causes);
-        if selects_nothing(selector) {
+        if is_empty_selector(selector) {
             causes.push(invalid(selector_path, json!(selector), "empty selector is invalid for statefulset"));
         }
     }
@@ -129,7 +129,7 @@ fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Vec<Ca
     match Selector::from_label_selector(selector) {
         Err(_) => causes.push(invalid(selector_path, json!(selector), "")),
         Ok(readable) => {
-            // No selector at all selects nothing, an empty one everything.
+            // A missing selector matches nothing, and an empty one everything.
             if !has_selector || !readable.matches(&labels_of(&spec.template)) {
                 let detail = "`selector` does not match template `labels`";
                 let labels = json!(labels_of(&spec.template));
@@ -138,7 +138,7 @@ fn validate_spec(spec: &StatefulSetSpec, has_selector: bool, causes: &mut Vec<Ca
             validate_pod_template(&with_claims(spec), &template_path, causes);
         }
     }
-    validate_kept_running(&spec.template, "StatefulSet", &template_path, causes);
+    validate_long_running(&spec.template, "StatefulSet", &template_path, causes);
 }
 
 /// The template with the volumes that the controller puts into each pod.
@@ -172,13 +172,13 @@ fn validate_strategy(strategy: &StatefulSetUpdateStrategy, path: &FieldPath<'_>,
             if is_none || (amount.is_some() && number == Some(0)) {
                 causes.push(invalid(path, json!(amount), "cannot be 0"));
             }
-            at_most_all(amount, number, &path, causes);
+            at_most_100_percent(amount, number, &path, causes);
         }
         _ => causes.push(invalid(path, json!(strategy), "must be 'RollingUpdate' or 'OnDelete'")),
     }
 }
 
-/// What cannot be changed later and so is only checked of new sets.
+/// Validates immutable fields, on create only.
 fn validate_new(set: &StatefulSet, causes: &mut Vec<Cause>) {
     let (path, Some(spec)) = (FieldPath::root("spec"), &set.spec) else { return };
     let service = text(&spec.service_name);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn some_fields_stay() {
+    fn some_fields_are_immutable() {
         let old = set(json!({}));
         for (change, expected) in [
             (json!({"replicas": 5, "revisionHistoryLimit": 3}), 0),

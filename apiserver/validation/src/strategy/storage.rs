@@ -1,4 +1,4 @@
-//! What volumes and claims have in common: access modes, modes, classes, amounts.
+//! Validation shared by PersistentVolumes and claims: access modes, volume mode, storage class and capacity.
 
 use super::names::dns_subdomain;
 use super::path::FieldPath;
@@ -11,7 +11,7 @@ use kubus_schema::causes::{forbidden, invalid, not_supported, required};
 const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
-/// `accessModes`, of which there must be one; `detail` is what is said if there is none.
+/// Validates `accessModes`. `detail` is the message for an empty list.
 pub fn validate_access_modes(modes: &Option<Vec<String>>, detail: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let modes = modes.as_deref().unwrap_or_default();
     if modes.is_empty() {

@@ -1,4 +1,4 @@
-//! StorageClass on its way into the store.
+//! The StorageClass strategy.
 //! <https://kubernetes.io/docs/concepts/storage/storage-classes/>
 
 use super::at::{At, immutable};
@@ -23,9 +23,9 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Most parameters of a class, and bytes of all of them.
+/// Maximum number of parameters.
 pub const PARAMETERS_LIMIT: usize = 512;
-/// Most bytes of all parameters of a class.
+/// Maximum size of all parameters of a class.
 pub const PARAMETERS_LIMIT_BYTES: usize = 256 * 1024;
 
 fn rules(class: &Value, causes: &mut Vec<Cause>) {
@@ -46,7 +46,7 @@ fn rules(class: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Parameters of a class: how many, how large, none without a name.
+/// Validates the number, total size and keys of a class's parameters.
 pub fn validate_parameters(parameters: &At<'_>, causes: &mut Vec<Cause>) {
     if parameters.len() > PARAMETERS_LIMIT {
         causes.push(kubus_schema::causes::too_many(parameters.path, parameters.len(), PARAMETERS_LIMIT));

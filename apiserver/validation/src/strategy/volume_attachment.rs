@@ -1,4 +1,4 @@
-//! VolumeAttachment on its way into the store.
+//! The VolumeAttachment strategy.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>
 
 use super::at::At;

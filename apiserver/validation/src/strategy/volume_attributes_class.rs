@@ -1,4 +1,4 @@
-//! VolumeAttributesClass on its way into the store.
+//! The VolumeAttributesClass strategy.
 //! <https://kubernetes.io/docs/concepts/storage/volume-attributes-classes/>
 
 use super::at::At;

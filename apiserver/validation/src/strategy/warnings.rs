@@ -1,4 +1,4 @@
-//! What writers are told about objects that nothing is wrong with: fields that are old, ignored, or mean less than they seem.
+//! Warnings for valid objects whose fields are deprecated, ignored or misleading.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#warnings>
 
 use super::names::dns_label;
@@ -6,7 +6,7 @@ use super::path::FieldPath;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 
-/// Labels of nodes that have newer names.
+/// Deprecated node labels.
 const OLD_LABELS: [(&str, &str); 5] = [
     ("beta.kubernetes.io/arch", "deprecated since v1.14; use \"kubernetes.io/arch\" instead"),
     ("beta.kubernetes.io/os", "deprecated since v1.14; use \"kubernetes.io/os\" instead"),
@@ -17,7 +17,7 @@ const OLD_LABELS: [(&str, &str); 5] = [
     ("failure-domain.beta.kubernetes.io/zone", "deprecated since v1.17; use \"topology.kubernetes.io/zone\" instead"),
     ("beta.kubernetes.io/instance-type", "deprecated since v1.17; use \"node.kubernetes.io/instance-type\" instead"),
 ];
-/// Kinds of volumes that have had their time.
+/// Deprecated volume types.
 const OLD_VOLUMES: [(&str, &str); 9] = [
     ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
@@ -44,29 +44,29 @@ fn old_label(key: &str) -> Option<&'static str> {
     OLD_LABELS.iter().find(|(label, _)| *label == key).map(|(_, advice)| *advice)
 }
 
-/// Of the name of an object whose pods are named after it.
+/// Warns if a name that is used in pod names or hostnames is not a DNS label.
 pub fn of_pods_name(object: &Value, what: &str) -> Vec<String> {
-    let wrong = dns_label(text(&object["metadata"], "name"));
-    if wrong.is_empty() {
+    let errors = dns_label(text(&object["metadata"], "name"));
+    if errors.is_empty() {
         return Vec::new();
     }
     let advice = "which can result in surprising behavior; a DNS label is recommended";
-    vec![format!("metadata.name: this is used in {what}, {advice}: [{}]", wrong.join(" "))]
+    vec![format!("metadata.name: this is used in {what}, {advice}: [{}]", errors.join(" "))]
 }
 
-/// Of an object with a template of pods at `spec.template`, whose name its pods get.
+/// Warnings for a workload's name and its `spec.template`.
 pub fn of_workload(object: &Value) -> Vec<String> {
     let mut all = of_pods_name(object, "Pod names and hostnames");
     of_template(&object["spec"]["template"], &FieldPath::root("spec").field("template"), &mut all);
     all
 }
 
-/// Of a template of pods.
+/// Warnings for a template of pods.
 pub fn of_template(template: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     of_pod_spec(&template["spec"], &path.field("spec"), all);
 }
 
-/// Of the spec of a pod or a template.
+/// Warnings for the spec of a pod or a template.
 pub fn of_pod_spec(spec: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     for key in spec["nodeSelector"].as_object().into_iter().flatten().map(|(key, _)| key) {
         all.extend(old_label(key).map(|advice| format!("{}: {advice}", path.field("nodeSelector").key(key))));
@@ -101,13 +101,13 @@ pub fn of_pod_spec(spec: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     }
 }
 
-/// Of a volume, or of the spec of a PersistentVolume.
+/// Warnings for a volume, or of the spec of a PersistentVolume.
 pub fn of_volume(volume: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     let old = OLD_VOLUMES.iter().filter(|(source, _)| !volume[*source].is_null());
     all.extend(old.map(|(source, advice)| format!("{}: {advice}", path.field(source))));
 }
 
-/// Of a node selector.
+/// Warnings for a node selector.
 pub fn of_node_selector(selector: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     for (i, term) in list(&selector["nodeSelectorTerms"]) {
         let path = path.field("nodeSelectorTerms");
@@ -153,7 +153,7 @@ fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) 
     for (i, variable) in list(env) {
         let name = text(variable, "name");
         let hides = list(env).take(i).any(|(_, earlier)| text(earlier, "name") == name);
-        // A value that is made of the one before does not hide it.
+        // A value that expands the previous definition does not hide it.
         if hides && !text(variable, "value").contains(&format!("$({name})")) {
             let advice = "which may be dropped when using apply";
             all.push(format!("{}: hides previous definition of {name:?}, {advice}", path.field("env").index(i)));
@@ -181,7 +181,7 @@ fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) 
     }
 }
 
-/// Of a service.
+/// Warnings for a service.
 pub fn of_service(service: &Value) -> Vec<String> {
     let spec = &service["spec"];
     let mut all = Vec::new();
@@ -200,7 +200,7 @@ pub fn of_service(service: &Value) -> Vec<String> {
     all
 }
 
-/// Of a PersistentVolume.
+/// Warnings for a PersistentVolume.
 pub fn of_persistent_volume(volume: &Value) -> Vec<String> {
     let (spec, path) = (&volume["spec"], FieldPath::root("spec"));
     let mut all = of_storage_class_annotation(volume);
@@ -214,7 +214,7 @@ pub fn of_persistent_volume(volume: &Value) -> Vec<String> {
     all
 }
 
-/// Of a PersistentVolumeClaim.
+/// Warnings for a PersistentVolumeClaim.
 pub fn of_claim(claim: &Value) -> Vec<String> {
     let mut all = of_storage_class_annotation(claim);
     let amount = text(&claim["spec"]["resources"]["requests"], "storage");
@@ -239,7 +239,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn pods_are_told_of_what_is_old_or_ignored() {
+    fn deprecated_and_ignored_pod_fields_get_warnings() {
         let container = json!({"name": "c", "env": [{"name": "A", "value": "1"}, {"name": "A", "value": "$(A)2"},
             {"name": "A", "value": "3"}], "ports": [{"containerPort": 80}, {"containerPort": 80}],
             "resources": {"limits": {"memory": "100m", "cpu": "100m"}}});
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_services_are_told_too() {
+    fn names_and_services_get_warnings() {
         let named = of_workload(&json!({"metadata": {"name": "a.b"}}));
         assert_eq!(
             named,

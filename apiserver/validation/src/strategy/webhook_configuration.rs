@@ -1,4 +1,5 @@
-//! ValidatingWebhookConfiguration and MutatingWebhookConfiguration on their way into the store: they differ in one field.
+//! Strategies of ValidatingWebhookConfiguration and MutatingWebhookConfiguration, which differ only in
+//! `reinvocationPolicy`.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>
 
 use super::admission_rules::{
@@ -41,12 +42,12 @@ const WEBHOOKS: Strategy = Strategy {
     ..PLAIN
 };
 
-/// Seconds a webhook has where nothing is said, and the most it may have.
+/// The default and maximum `timeoutSeconds`.
 const TIMEOUT_SECONDS: i64 = 10;
 const TIMEOUT_LIMIT_SECONDS: i64 = 30;
-/// Port of a webhook's service where nothing is said.
+/// The default port of a webhook's Service.
 const SERVICE_PORT: i64 = 443;
-/// The review versions that are spoken.
+/// The supported AdmissionReview versions.
 const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 
 fn defaults(configuration: &mut Value) {
@@ -104,7 +105,7 @@ fn validate_review_versions(versions: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Where a webhook is: a URL or a service, and by whom its certificate is signed.
+/// Validates a `clientConfig`, which needs exactly one of `url` and `service`.
 pub fn validate_client(client: &At<'_>, causes: &mut Vec<Cause>) {
     let (url, service) = (client.field("url"), client.field("service"));
     if url.is_null() == service.is_null() {
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_filled_in() {
+    fn missing_values_are_defaulted() {
         let mut configuration = json!({"webhooks": [webhook()]});
         MUTATING.default(&mut configuration);
         let webhook = &configuration["webhooks"][0];

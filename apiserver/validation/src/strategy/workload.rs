@@ -1,4 +1,4 @@
-//! What the kinds that make pods from a template have in common: their template, replicas and selector.
+//! Defaulting and validation shared by workload kinds: pod template, replicas and selector.
 
 use super::labels::{validate_annotations, validate_label_selector, validate_labels};
 use super::names::percent;
@@ -23,7 +23,7 @@ pub fn default_replicas_and_template(object: &mut Value) {
     }
 }
 
-/// Defaults of the template in `holder`, made if it is not there.
+/// Defaults the pod template in `holder`, creating it if necessary.
 pub fn default_template(holder: &mut serde_json::Map<String, Value>) {
     if let Some(template) = object_or_new(holder, "template") {
         put_empty(template, "metadata");
@@ -40,13 +40,13 @@ pub fn default_replicas_and_own_template(object: &mut Value) {
     default_replicas_and_template(object);
 }
 
-/// Whether an object gives a selector; a typed object cannot tell an empty one from none.
+/// Whether `spec.selector` is set. The typed object cannot distinguish empty from unset.
 pub fn has_selector(object: &Value) -> bool {
     object["spec"].get("selector").is_some_and(|selector| !selector.is_null())
 }
 
-/// Whether a selector says nothing.
-pub fn selects_nothing(selector: &LabelSelector) -> bool {
+/// Whether a selector has no requirements.
+pub fn is_empty_selector(selector: &LabelSelector) -> bool {
     let labels = selector.match_labels.as_ref().map_or(0, BTreeMap::len);
     labels + selector.match_expressions.as_ref().map_or(0, Vec::len) == 0
 }
@@ -58,7 +58,7 @@ pub fn not_negative(path: &FieldPath<'_>, value: Option<impl Into<i64>>, causes:
     }
 }
 
-/// A selector that must be there and select something, and the template it must match. `kind` is for messages.
+/// Requires a non-empty selector that matches the template, and validates the template. `kind` is for messages.
 pub fn validate_selector_and_template(
     selector: Option<&LabelSelector>,
     template: &PodTemplateSpec,
@@ -74,7 +74,7 @@ pub fn validate_selector_and_template(
         Some(selector) => {
             validate_label_selector(selector, &selector_path, causes);
             readable = Selector::from_label_selector(selector).ok().filter(|_| causes.len() == before);
-            if selects_nothing(selector) {
+            if is_empty_selector(selector) {
                 let detail = format!("empty selector is invalid for {kind}");
                 causes.push(invalid(selector_path, json!(selector), detail));
             }
@@ -83,7 +83,7 @@ pub fn validate_selector_and_template(
     match readable {
         None => causes.push(invalid(selector_path, json!(selector), "invalid label selector")),
         Some(readable) => {
-            // No selector at all selects nothing, an empty one everything.
+            // A missing selector matches nothing, and an empty one everything.
             let matches = selector.is_some() && readable.matches(&labels_of(template));
             validate_template(template, matches, kind, &path.field("template"), causes);
         }
@@ -95,7 +95,7 @@ pub fn labels_of(template: &PodTemplateSpec) -> BTreeMap<String, String> {
     template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default()
 }
 
-/// A template of pods that are kept running; `matches` says whether the selector selects them.
+/// Validates the template of a long-running workload. `matches` is whether the selector matches its labels.
 pub fn validate_template(
     template: &PodTemplateSpec,
     matches: bool,
@@ -108,10 +108,10 @@ pub fn validate_template(
         causes.push(invalid(path.field("metadata").field("labels"), json!(labels_of(template)), detail));
     }
     validate_pod_template(template, path, causes);
-    validate_kept_running(template, kind, path, causes);
+    validate_long_running(template, kind, path, causes);
 }
 
-/// Any template of pods.
+/// Validates any pod template.
 pub fn validate_pod_template(template: &PodTemplateSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let metadata = template.metadata.as_ref();
     validate_labels(metadata.and_then(|m| m.labels.as_ref()), &path.field("labels"), causes);
@@ -126,8 +126,8 @@ pub fn validate_pod_template(template: &PodTemplateSpec, path: &FieldPath<'_>, c
     }
 }
 
-/// Pods of a template that are kept running never end by themselves.
-pub fn validate_kept_running(template: &PodTemplateSpec, kind: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+/// Long-running pods need `restartPolicy: Always` and no `activeDeadlineSeconds`.
+pub fn validate_long_running(template: &PodTemplateSpec, kind: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let (path, Some(spec)) = (path.field("spec"), &template.spec) else { return };
     if let Some(policy) = spec.restart_policy.as_deref().filter(|policy| *policy != "Always") {
         causes.push(not_supported(path.field("restartPolicy"), policy, &["Always"]));
@@ -138,7 +138,7 @@ pub fn validate_kept_running(template: &PodTemplateSpec, kind: &str, path: &Fiel
     }
 }
 
-/// A number or a percentage, not below zero; gives its number, None if it is neither.
+/// Validates a non-negative number or percentage. Returns its value, or `None` if it is malformed.
 pub fn validate_amount(amount: &Option<IntOrString>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> Option<i64> {
     match amount {
         None => Some(0),
@@ -147,34 +147,39 @@ pub fn validate_amount(amount: &Option<IntOrString>, path: &FieldPath<'_>, cause
             Some((*number).into())
         }
         Some(IntOrString::String(text)) => {
-            let wrong = percent(text);
-            causes.extend(wrong.iter().map(|problem| invalid(path, text.as_str(), problem)));
-            text.strip_suffix('%').filter(|_| wrong.is_empty())?.parse().ok()
+            let errors = percent(text);
+            causes.extend(errors.iter().map(|problem| invalid(path, text.as_str(), problem)));
+            text.strip_suffix('%').filter(|_| errors.is_empty())?.parse().ok()
         }
     }
 }
 
-/// A percentage may not be above a hundred; `number` is what [`validate_amount`] gave.
-pub fn at_most_all(amount: &Option<IntOrString>, number: Option<i64>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+/// Rejects a percentage above 100. `number` is the result of [`validate_amount`].
+pub fn at_most_100_percent(
+    amount: &Option<IntOrString>,
+    number: Option<i64>,
+    path: &FieldPath<'_>,
+    causes: &mut Vec<Cause>,
+) {
     if matches!(amount, Some(IntOrString::String(_))) && number.is_some_and(|number| number > 100) {
         causes.push(invalid(path, json!(amount), "must not be greater than 100%"));
     }
 }
 
-/// A field that must stay as it was. A list or map that is empty is as good as none.
+/// Validates an immutable field. Empty lists and maps equal unset ones.
 pub fn immutable(new: &Value, old: &Value, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if without_empties(new) != without_empties(old) {
         causes.push(invalid(path, new.clone(), "field is immutable"));
     }
 }
 
-/// `spec.selector` must stay as it was.
+/// Validates that `spec.selector` is unchanged.
 pub fn immutable_selector(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     immutable(&new["spec"]["selector"], &old["spec"]["selector"], &path.field("selector"), causes);
 }
 
-/// `value` without empty lists and maps and nulls, which mean the same as nothing when two objects are compared.
+/// Strips nulls and empty lists and maps, so that they compare equal to unset fields.
 pub fn without_empties(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_workloads_are_told_in_kubernetes_words() {
+    fn workload_errors_match_kubernetes() {
         let (deployment, set, controller) = (&deployment::ROW, &replica_set::ROW, &replication_controller::ROW);
         let rolling = |rolling: Value| json!({"strategy": {"rollingUpdate": rolling}});
         let percent = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', \

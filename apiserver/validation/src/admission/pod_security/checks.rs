@@ -1,5 +1,5 @@
-//! The checks of each level, in the order their violations are told: one row a check. They look at a pod or at a template
-//! of one, and say what Kubernetes says.
+//! The Pod Security checks, in the order in which violations are reported. They apply to pods and pod templates, and
+//! their messages match Kubernetes.
 
 use super::super::items;
 use super::Level;
@@ -23,7 +23,7 @@ const BASELINE_CAPABILITIES: [&str; 13] = [
     "SETUID",
     "SYS_CHROOT",
 ];
-/// Kernel settings that are safe to change.
+/// The safe sysctls.
 const SAFE_SYSCTLS: [&str; 12] = [
     "kernel.shm_rmid_forced",
     "net.ipv4.ip_local_port_range",
@@ -38,11 +38,11 @@ const SAFE_SYSCTLS: [&str; 12] = [
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
 ];
-/// Types that SELinux has for containers; the empty one is the runtime's choice.
+/// Allowed SELinux types. The empty type lets the runtime choose.
 const SE_LINUX_TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
-/// Prefix of the annotations that name AppArmor profiles of containers, as was done before there was a field for it.
+/// Prefix of the legacy per-container AppArmor annotations.
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
-/// Kinds of volumes that restricted lets pods have.
+/// Volume types that the restricted level allows.
 const RESTRICTED_VOLUMES: [&str; 9] = [
     "configMap",
     "csi",
@@ -55,53 +55,53 @@ const RESTRICTED_VOLUMES: [&str; 9] = [
     "secret",
 ];
 
-/// Finds what is wrong with a pod, by what is to be said.
+/// Returns the violation message if a pod fails the check.
 type Check = fn(&Value) -> Option<String>;
 
-/// Where a check of the baseline level counts.
-enum Counts {
+/// When a baseline check applies.
+enum Applies {
     /// In both levels.
     Always,
-    /// In its own level only: restricted has one of its own instead, which is no looser.
+    /// Only in baseline, because restricted has its own check that is at least as strict.
     InBaseline,
-    /// In both levels, for namespaces that want the checks of this minor version of Kubernetes or of a newer one.
+    /// In both levels, from this minor version of Kubernetes on.
     Since(u32),
 }
 
-/// In the order of the names that Kubernetes has for them.
-static BASELINE: &[(Check, Counts)] = &[
-    (app_armor, Counts::Always),
-    (added_capabilities, Counts::InBaseline),
-    (host_namespaces, Counts::Always),
-    (host_paths, Counts::InBaseline),
-    (host_ports, Counts::Always),
-    (handler_hosts, Counts::Since(34)),
-    (privileged, Counts::Always),
-    (unmasked_proc, Counts::InBaseline),
-    (se_linux, Counts::Always),
-    (seccomp_off, Counts::InBaseline),
-    (sysctls, Counts::Always),
-    (host_process, Counts::Always),
+/// Sorted by Kubernetes' check IDs.
+static BASELINE: &[(Check, Applies)] = &[
+    (app_armor, Applies::Always),
+    (added_capabilities, Applies::InBaseline),
+    (host_namespaces, Applies::Always),
+    (host_paths, Applies::InBaseline),
+    (host_ports, Applies::Always),
+    (handler_hosts, Applies::Since(34)),
+    (privileged, Applies::Always),
+    (unmasked_proc, Applies::InBaseline),
+    (se_linux, Applies::Always),
+    (seccomp_off, Applies::InBaseline),
+    (sysctls, Applies::Always),
+    (host_process, Applies::Always),
 ];
-/// What restricted asks for besides.
+/// The additional checks of the restricted level.
 static RESTRICTED: &[Check] = &[escalation, capabilities, unmasked_proc, volumes, non_root, user_zero, seccomp];
 
-/// Everything a level refuses in a pod, by the checks of a minor version of Kubernetes.
+/// Returns a pod's violations of `level`, as of Kubernetes `v1.<minor>`.
 pub(super) fn violations(level: Level, minor: u32, pod: &Value) -> Vec<String> {
     if level == Level::Privileged {
         return Vec::new();
     }
-    let counts = |when: &Counts| match when {
-        Counts::Always => true,
-        Counts::InBaseline => level == Level::Baseline,
-        Counts::Since(first) => minor >= *first,
+    let applies = |when: &Applies| match when {
+        Applies::Always => true,
+        Applies::InBaseline => level == Level::Baseline,
+        Applies::Since(first) => minor >= *first,
     };
-    let baseline = BASELINE.iter().filter(|(_, when)| counts(when)).map(|(check, _)| check);
+    let baseline = BASELINE.iter().filter(|(_, when)| applies(when)).map(|(check, _)| check);
     let restricted = RESTRICTED.iter().filter(|_| level == Level::Restricted);
     baseline.chain(restricted).filter_map(|check| check(pod)).collect()
 }
 
-/// All containers of a pod, those that are only there to debug it among them.
+/// All containers of a pod, including init and ephemeral ones.
 pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(move |list| items(&pod["spec"], list))
 }
@@ -112,7 +112,7 @@ fn contexts(pod: &Value) -> impl Iterator<Item = &Value> {
         .chain(containers(pod).map(|container| &container["securityContext"]))
 }
 
-fn ending(count: usize) -> &'static str {
+fn plural_suffix(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
@@ -122,44 +122,44 @@ fn quoted<T: Display>(items: impl IntoIterator<Item = T>) -> String {
 }
 
 /// `container "a"`, `containers "a", "b"`.
-fn told(noun: &str, names: &[&str]) -> String {
-    format!("{noun}{} {}", ending(names.len()), quoted(names))
+fn noun_list(noun: &str, names: &[&str]) -> String {
+    format!("{noun}{} {}", plural_suffix(names.len()), quoted(names))
 }
 
 /// `container "a" uses …`, `containers "a", "b" use …`.
 fn uses(noun: &str, names: &[&str], what: &str) -> String {
     let verb = if names.len() == 1 { "uses" } else { "use" };
-    format!("{} {verb} {what}", told(noun, names))
+    format!("{} {verb} {what}", noun_list(noun, names))
 }
 
-/// Names of the containers or volumes that are wrong.
-fn names<'a>(all: impl Iterator<Item = &'a Value>, wrong: impl Fn(&Value) -> bool) -> Vec<&'a str> {
-    all.filter(|one| wrong(one)).map(|one| one["name"].as_str().unwrap_or_default()).collect()
+/// Names of the violating containers or volumes.
+fn names<'a>(all: impl Iterator<Item = &'a Value>, violating: impl Fn(&Value) -> bool) -> Vec<&'a str> {
+    all.filter(|one| violating(one)).map(|one| one["name"].as_str().unwrap_or_default()).collect()
 }
 
-/// The containers that are wrong, as messages write them.
-fn named(pod: &Value, wrong: impl Fn(&Value) -> bool) -> Option<String> {
-    let names = names(containers(pod), wrong);
-    (!names.is_empty()).then(|| told("container", &names))
+/// The violating containers, formatted for a message.
+fn named(pod: &Value, violating: impl Fn(&Value) -> bool) -> Option<String> {
+    let names = names(containers(pod), violating);
+    (!names.is_empty()).then(|| noun_list("container", &names))
 }
 
-/// Who has a wrong security context, as messages write it: the pod, containers, or both.
-fn setters(pod: &Value, wrong: impl Fn(&Value) -> bool) -> Option<String> {
-    let whole = wrong(&pod["spec"]["securityContext"]).then(|| "pod".to_owned());
-    let containers = named(pod, |container| wrong(&container["securityContext"]));
+/// The pod and containers with a violating security context, formatted for a message.
+fn setters(pod: &Value, violating: impl Fn(&Value) -> bool) -> Option<String> {
+    let whole = violating(&pod["spec"]["securityContext"]).then(|| "pod".to_owned());
+    let containers = named(pod, |container| violating(&container["securityContext"]));
     let all: Vec<String> = whole.into_iter().chain(containers).collect();
     (!all.is_empty()).then(|| all.join(" and "))
 }
 
-/// Containers that do not say what they must, where the pod does not say it for them.
-fn silent(pod: &Value, says: impl Fn(&Value) -> bool) -> Option<String> {
+/// The containers that lack a required setting, unless the pod sets it.
+fn containers_without(pod: &Value, says: impl Fn(&Value) -> bool) -> Option<String> {
     if says(&pod["spec"]["securityContext"]) {
         return None;
     }
     named(pod, |container| !says(&container["securityContext"]))
 }
 
-/// The type of a profile of AppArmor or seccomp that does not confine.
+/// The type of an AppArmor or seccomp profile, if it is not a confining one.
 fn unconfined<'a>(context: &'a Value, profile: &str) -> Option<&'a str> {
     context[profile]["type"].as_str().filter(|kind| !matches!(*kind, "RuntimeDefault" | "Localhost"))
 }
@@ -174,14 +174,14 @@ fn app_armor(pod: &Value) -> Option<String> {
         (key.starts_with(APP_ARMOR_ANNOTATION) && !confines).then(|| format!("{key}={profile:?}"))
     });
     let annotations: BTreeSet<String> = annotations.collect();
-    let noted = (!annotations.is_empty()).then(|| format!("annotation{}", ending(annotations.len())));
+    let noted = (!annotations.is_empty()).then(|| format!("annotation{}", plural_suffix(annotations.len())));
     let setters = setters(pod, |context| unconfined(context, PROFILE).is_some());
     let setters: Vec<String> = setters.into_iter().chain(noted).collect();
     let values: Vec<&str> = kinds.into_iter().chain(annotations.iter().map(String::as_str)).collect();
     (!setters.is_empty()).then(|| {
         format!(
             "forbidden AppArmor profile{} ({} must not set AppArmor profile type to {})",
-            ending(values.len()),
+            plural_suffix(values.len()),
             setters.join(" and "),
             quoted(&values)
         )
@@ -192,7 +192,7 @@ fn added(container: &Value) -> impl Iterator<Item = &str> {
     items(&container["securityContext"]["capabilities"], "add").filter_map(Value::as_str)
 }
 
-/// What is to be said of containers that add other capabilities than these.
+/// The message for containers that add capabilities outside `allowed`.
 fn adds_beyond(pod: &Value, allowed: &[&str]) -> Option<String> {
     let beyond = |name: &&str| !allowed.contains(name);
     let names = named(pod, |container| added(container).any(|name| beyond(&name)))?;
@@ -201,8 +201,8 @@ fn adds_beyond(pod: &Value, allowed: &[&str]) -> Option<String> {
 }
 
 fn added_capabilities(pod: &Value) -> Option<String> {
-    let wrong = adds_beyond(pod, &BASELINE_CAPABILITIES)?;
-    Some(format!("non-default capabilities ({wrong})"))
+    let violating = adds_beyond(pod, &BASELINE_CAPABILITIES)?;
+    Some(format!("non-default capabilities ({violating})"))
 }
 
 fn host_namespaces(pod: &Value) -> Option<String> {
@@ -216,7 +216,7 @@ fn host_namespaces(pod: &Value) -> Option<String> {
 
 fn host_paths(pod: &Value) -> Option<String> {
     let names = names(items(&pod["spec"], "volumes"), |volume| !volume["hostPath"].is_null());
-    (!names.is_empty()).then(|| format!("hostPath volumes ({})", told("volume", &names)))
+    (!names.is_empty()).then(|| format!("hostPath volumes ({})", noun_list("volume", &names)))
 }
 
 fn ports_of_host(container: &Value) -> impl Iterator<Item = i64> {
@@ -227,12 +227,12 @@ fn host_ports(pod: &Value) -> Option<String> {
     let names = names(containers(pod), |container| ports_of_host(container).next().is_some());
     let ports: BTreeSet<String> = containers(pod).flat_map(ports_of_host).map(|port| port.to_string()).collect();
     let ports: Vec<String> = ports.into_iter().collect();
-    let what = format!("hostPort{} {}", ending(ports.len()), ports.join(", "));
+    let what = format!("hostPort{} {}", plural_suffix(ports.len()), ports.join(", "));
     (!names.is_empty()).then(|| format!("hostPort ({})", uses("container", &names, &what)))
 }
 
-/// Hosts that the probes and hooks of a container name: the node would ask them, from where it stands.
-fn hosts_asked(container: &Value) -> impl Iterator<Item = &str> {
+/// The hosts in a container's probes and lifecycle hooks. The node would connect to them from its own network.
+fn target_hosts(container: &Value) -> impl Iterator<Item = &str> {
     let probes = ["livenessProbe", "readinessProbe", "startupProbe"].into_iter().map(move |probe| &container[probe]);
     let hooks = ["postStart", "preStop"].into_iter().map(move |hook| &container["lifecycle"][hook]);
     let targets = probes.chain(hooks).flat_map(|handler| [&handler["httpGet"], &handler["tcpSocket"]]);
@@ -240,10 +240,10 @@ fn hosts_asked(container: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn handler_hosts(pod: &Value) -> Option<String> {
-    let names = names(containers(pod), |container| hosts_asked(container).next().is_some());
-    let hosts: BTreeSet<&str> = containers(pod).flat_map(hosts_asked).collect();
+    let names = names(containers(pod), |container| target_hosts(container).next().is_some());
+    let hosts: BTreeSet<&str> = containers(pod).flat_map(target_hosts).collect();
     let hosts: Vec<&str> = hosts.into_iter().collect();
-    let what = told("probe or lifecycle host", &hosts);
+    let what = noun_list("probe or lifecycle host", &hosts);
     (!names.is_empty()).then(|| format!("probe or lifecycle host ({})", uses("container", &names, &what)))
 }
 
@@ -259,7 +259,7 @@ fn unmasked_proc(pod: &Value) -> Option<String> {
     Some(format!("procMount ({names} must not set securityContext.procMount to \"Unmasked\")"))
 }
 
-/// The type in a security context that SELinux has not for containers.
+/// The SELinux type of a security context, if it is not allowed.
 fn foreign_type(context: &Value) -> Option<&str> {
     context["seLinuxOptions"]["type"].as_str().filter(|kind| !SE_LINUX_TYPES.contains(kind))
 }
@@ -271,16 +271,16 @@ fn se_linux(pod: &Value) -> Option<String> {
     let setters = setters(pod, is_wrong)?;
     let types: BTreeSet<&str> = contexts(pod).filter_map(foreign_type).collect();
     let types: Vec<&str> = types.into_iter().collect();
-    let mut wrong = Vec::new();
+    let mut violating = Vec::new();
     if !types.is_empty() {
-        wrong.push(told("type", &types));
+        violating.push(noun_list("type", &types));
     }
     for key in ["user", "role"] {
         if contexts(pod).any(|context| sets(context, key)) {
-            wrong.push(format!("{key} may not be set"));
+            violating.push(format!("{key} may not be set"));
         }
     }
-    Some(format!("seLinuxOptions ({setters} set forbidden securityContext.seLinuxOptions: {})", wrong.join("; ")))
+    Some(format!("seLinuxOptions ({setters} set forbidden securityContext.seLinuxOptions: {})", violating.join("; ")))
 }
 
 fn seccomp_off(pod: &Value) -> Option<String> {
@@ -292,8 +292,8 @@ fn seccomp_off(pod: &Value) -> Option<String> {
 
 fn sysctls(pod: &Value) -> Option<String> {
     let set = items(&pod["spec"]["securityContext"], "sysctls").filter_map(|sysctl| sysctl["name"].as_str());
-    let wrong: Vec<&str> = set.filter(|name| !SAFE_SYSCTLS.contains(name)).collect();
-    (!wrong.is_empty()).then(|| format!("forbidden sysctls ({})", wrong.join(", ")))
+    let violating: Vec<&str> = set.filter(|name| !SAFE_SYSCTLS.contains(name)).collect();
+    (!violating.is_empty()).then(|| format!("forbidden sysctls ({})", violating.join(", ")))
 }
 
 fn host_process(pod: &Value) -> Option<String> {
@@ -311,11 +311,11 @@ fn capabilities(pod: &Value) -> Option<String> {
         !items(&container["securityContext"]["capabilities"], "drop").any(|dropped| dropped == "ALL")
     };
     let keeps = named(pod, keeps).map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
-    let wrong: Vec<String> = keeps.into_iter().chain(adds_beyond(pod, &["NET_BIND_SERVICE"])).collect();
-    (!wrong.is_empty()).then(|| format!("unrestricted capabilities ({})", wrong.join("; ")))
+    let violating: Vec<String> = keeps.into_iter().chain(adds_beyond(pod, &["NET_BIND_SERVICE"])).collect();
+    (!violating.is_empty()).then(|| format!("unrestricted capabilities ({})", violating.join("; ")))
 }
 
-/// What a volume is made of, where restricted does not have it.
+/// The source types of a volume that restricted does not allow.
 fn foreign_sources(volume: &Value) -> impl Iterator<Item = &str> {
     let sources = volume.as_object().into_iter().flatten().filter(|(_, source)| !source.is_null());
     sources.map(|(key, _)| key.as_str()).filter(|key| *key != "name" && !RESTRICTED_VOLUMES.contains(key))
@@ -326,7 +326,7 @@ fn volumes(pod: &Value) -> Option<String> {
     let names = names(all(), |volume| foreign_sources(volume).next().is_some());
     let kinds: BTreeSet<&str> = all().flat_map(foreign_sources).collect();
     let kinds: Vec<&str> = kinds.into_iter().collect();
-    let what = told("restricted volume type", &kinds);
+    let what = noun_list("restricted volume type", &kinds);
     (!names.is_empty()).then(|| format!("restricted volume types ({})", uses("volume", &names, &what)))
 }
 
@@ -334,7 +334,7 @@ fn non_root(pod: &Value) -> Option<String> {
     if let Some(setters) = setters(pod, |context| context["runAsNonRoot"] == false) {
         return Some(format!("runAsNonRoot != true ({setters} must not set securityContext.runAsNonRoot=false)"));
     }
-    let names = silent(pod, |context| context["runAsNonRoot"] == true)?;
+    let names = containers_without(pod, |context| context["runAsNonRoot"] == true)?;
     Some(format!("runAsNonRoot != true (pod or {names} must set securityContext.runAsNonRoot=true)"))
 }
 
@@ -347,7 +347,7 @@ fn seccomp(pod: &Value) -> Option<String> {
     if let Some(off) = seccomp_off(pod) {
         return Some(off);
     }
-    let names = silent(pod, |context| context["seccompProfile"]["type"].is_string())?;
+    let names = containers_without(pod, |context| context["seccompProfile"]["type"].is_string())?;
     Some(format!(
         "seccompProfile (pod or {names} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \
          \"Localhost\")"

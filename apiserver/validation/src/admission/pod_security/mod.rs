@@ -1,4 +1,4 @@
-//! PodSecurity: the levels a namespace's labels ask for, enforced or warned of.
+//! The PodSecurity admission plugin: enforces, or warns about, the level in a namespace's labels.
 //! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
 
 mod checks;
@@ -10,19 +10,19 @@ use serde_json::Value;
 
 /// Prefix of the labels.
 const LABELS: &str = "pod-security.kubernetes.io";
-/// What may be done about pods below a level: they are refused, noted or warned of.
+/// The Pod Security modes.
 const MODES: [&str; 3] = ["enforce", "audit", "warn"];
-/// The minor version whose checks count where a namespace does not name one.
+/// The `latest` policy version, which is the default.
 const LATEST: u32 = u32::MAX;
 
-/// A level.
+/// A Pod Security Standard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Everything is allowed.
     Privileged,
-    /// No known way out of the container.
+    /// Prevents known privilege escalations.
     Baseline,
-    /// As tight as is good practice.
+    /// Follows pod hardening best practices.
     Restricted,
 }
 
@@ -51,13 +51,13 @@ fn minor_version(text: &str) -> Option<u32> {
     minor.parse().ok().filter(|_| is_plain)
 }
 
-/// The level a namespace asks for in a mode, and the minor version of Kubernetes whose checks it means.
+/// The level and policy version that a namespace sets for `mode`.
 fn wanted(namespace: &Value, mode: &str) -> (Level, u32) {
     let label = |key: String| namespace["metadata"]["labels"][key].as_str();
     let level = match label(format!("{LABELS}/{mode}")) {
         None => Level::Privileged,
         Some(text) => Level::parse(text).unwrap_or(match mode {
-            // A misspelt level protects no less than the one that was meant.
+            // Fail closed on a misspelled level.
             "enforce" => Level::Restricted,
             _ => Level::Privileged,
         }),
@@ -65,7 +65,7 @@ fn wanted(namespace: &Value, mode: &str) -> (Level, u32) {
     (level, label(format!("{LABELS}/{mode}-version")).and_then(minor_version).unwrap_or(LATEST))
 }
 
-/// What is wrong with the labels by which a namespace asks for levels.
+/// Validates a namespace's Pod Security labels.
 pub fn label_problems(namespace: &Value) -> Vec<Cause> {
     let labels = &namespace["metadata"]["labels"];
     let mut problems = Vec::new();
@@ -83,8 +83,8 @@ pub fn label_problems(namespace: &Value) -> Vec<Cause> {
     problems
 }
 
-/// Whether an update has to be held against the level of its namespace: where a pod gets containers that it did not have,
-/// or other images. Nothing else that the checks look at can change in a pod.
+/// Whether an update must be checked: only if it changes a pod's containers or images. The other checked fields are
+/// immutable.
 pub fn is_touched(row: &KindRow, new: &Value, old: &Value) -> bool {
     (row.group, row.plural) == ("", "pods") && !images(new).eq(images(old))
 }
@@ -93,7 +93,7 @@ fn images(pod: &Value) -> impl Iterator<Item = (&Value, &Value)> {
     checks::containers(pod).map(|container| (&container["name"], &container["image"]))
 }
 
-/// Refuses a pod below its namespace's level; gives the warnings for pods and for templates of pods.
+/// Rejects a pod that violates its namespace's enforced level. Returns the warnings for pods and pod templates.
 pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<String>, ApiError> {
     let (pod, is_template) = match (row.group, row.plural) {
         ("", "pods") => (object, false),
@@ -106,9 +106,10 @@ pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<Str
     }
     let violated = |mode: &str| {
         let (level, minor) = wanted(namespace, mode);
-        let wrong = checks::violations(level, minor, pod);
+        let violations_found = checks::violations(level, minor, pod);
         let version = if minor == LATEST { "latest".to_owned() } else { format!("v1.{minor}") };
-        (!wrong.is_empty()).then(|| format!("\"{}:{version}\": {}", level.as_str(), wrong.join(", ")))
+        (!violations_found.is_empty())
+            .then(|| format!("\"{}:{version}\": {}", level.as_str(), violations_found.join(", ")))
     };
     if let (false, Some(text)) = (is_template, violated("enforce")) {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_lets_pass_what_it_should() {
+    fn each_level_admits_compliant_pods() {
         let plain = json!({"containers": [{"name": "c"}]});
         let privileged = json!({"containers": [{"name": "c", "securityContext": {"privileged": true}}]});
         let tight = json!({
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn every_check_tells_who_is_wrong() {
+    fn every_check_names_its_violators() {
         let container = |name: &str, context: Value| json!({"name": name, "securityContext": context});
         let loose = |kind: &str| json!({"type": kind});
         for (level, mut object, expected) in [
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_nobody_understands_protect_and_are_told() {
+    fn invalid_labels_fail_closed_and_are_reported() {
         let plain = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}});
         let refusal = check(&pod::ROW, &plain, &namespace("enforce", "Restricted")).expect_err("counts as restricted");
         assert!(refusal.message.contains("violates PodSecurity \"restricted:latest\""), "{refusal}");
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_other_containers_and_images_make_an_update_worth_a_look() {
+    fn only_container_and_image_changes_are_rechecked() {
         let old = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "a"}]}});
         for (path, value, expected) in [
             ("/metadata/name", json!("q"), false),

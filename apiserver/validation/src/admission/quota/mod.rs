@@ -1,4 +1,4 @@
-//! ResourceQuota: what objects count for, and whether one more, or more of one, still fits.
+//! The ResourceQuota admission plugin: computes the usage of objects and checks it against a quota.
 //! <https://kubernetes.io/docs/concepts/policy/resource-quotas/>
 
 use super::{Amounts, amounts, items, pod_amounts};
@@ -6,17 +6,17 @@ use kubus_proto::quantity::Quantity;
 use kubus_proto::{ApiError, KindRow};
 use serde_json::{Map, Value, json};
 
-/// Kinds that are counted under their plain name: plurals of the core group.
+/// Core resources that are also counted without the `count/` prefix.
 const PLAIN_COUNTS: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
-/// Resources of pods that have a name of their own for requests.
+/// Resources whose bare name means `requests.<name>`.
 const OLD_NAMES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 
-/// What one object counts for.
+/// The quota usage of one object.
 pub fn charge(row: &KindRow, object: &Value) -> Amounts {
     let mut charge = Amounts::new();
     let mut one = |name: String| charge.insert(name, whole(1));
-    if (row.group, row.plural) == ("", "pods") && has_ended(object) {
+    if (row.group, row.plural) == ("", "pods") && is_terminal(object) {
         return Amounts::new();
     }
     one(count_name(row));
@@ -32,7 +32,7 @@ pub fn charge(row: &KindRow, object: &Value) -> Amounts {
     charge
 }
 
-/// The name under which any kind can be counted.
+/// The object count name of any kind: `count/<resource>[.<group>]`.
 fn count_name(row: &KindRow) -> String {
     if row.group.is_empty() { format!("count/{}", row.plural) } else { format!("count/{}.{}", row.plural, row.group) }
 }
@@ -41,8 +41,8 @@ fn whole(count: i64) -> Quantity {
     Quantity::from_milli(count.saturating_mul(1000))
 }
 
-/// A pod that has ended holds nothing any more.
-fn has_ended(pod: &Value) -> bool {
+/// A terminal pod uses no quota.
+fn is_terminal(pod: &Value) -> bool {
     matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
@@ -88,7 +88,7 @@ fn of_claim(spec: &Value) -> Amounts {
     charge
 }
 
-/// Whether a quota counts an object: its scopes are about pods, and one about claims.
+/// Whether an object matches a quota's scopes. `VolumeAttributesClass` applies to claims, and the others to pods.
 pub fn covers(quota: &Value, row: &KindRow, object: &Value) -> bool {
     let spec = &quota["spec"];
     let selected = items(&spec["scopeSelector"], "matchExpressions");
@@ -113,7 +113,7 @@ pub fn covers(quota: &Value, row: &KindRow, object: &Value) -> bool {
     }
 }
 
-/// The classes a claim has, is being given, and is to have.
+/// A claim's desired, current and target VolumeAttributesClass.
 fn classes_of(claim: &Value) -> Vec<&str> {
     let status = &claim["status"];
     let names = [
@@ -124,7 +124,7 @@ fn classes_of(claim: &Value) -> Vec<&str> {
     names.into_iter().filter_map(Value::as_str).filter(|name| !name.is_empty()).collect()
 }
 
-/// Whether an operator of a scope takes an object that has these classes.
+/// Whether a scope selector matches an object with these classes.
 fn selects(classes: &[&str], operator: &str, values: &[&str]) -> bool {
     let any = || classes.iter().any(|class| values.contains(class));
     match operator {
@@ -163,7 +163,7 @@ fn in_scope(spec: &Value, scope: &str, operator: &str, values: &[&str]) -> bool 
     }
 }
 
-/// What a quota's objects count for together, as far as it limits it.
+/// The total usage of the matching objects, for the resources that the quota limits.
 pub fn usage<'a>(quota: &Value, objects: impl Iterator<Item = (&'a KindRow, Value)>) -> Amounts {
     let mut used: Amounts = amounts(&quota["spec"]["hard"]).into_keys().map(|name| (name, Quantity::ZERO)).collect();
     for (row, object) in objects.filter(|(row, object)| covers(quota, row, object)) {
@@ -174,7 +174,7 @@ pub fn usage<'a>(quota: &Value, objects: impl Iterator<Item = (&'a KindRow, Valu
     used
 }
 
-/// Whether a quota limits anything that objects of a kind count for.
+/// Whether a quota limits any resource that this kind uses.
 pub fn is_about(quota: &Value, row: &KindRow) -> bool {
     let count = count_name(row);
     amounts(&quota["spec"]["hard"]).keys().any(|name| match (row.group, row.plural) {
@@ -194,7 +194,8 @@ pub fn is_about(quota: &Value, row: &KindRow) -> bool {
     })
 }
 
-/// What a quota has in use once `object` is there too; 403 where it does not fit, or does not say what it needs.
+/// Returns the quota's usage including a new `object`. Fails with 403 if it exceeds the quota or omits a required
+/// request or limit.
 pub fn admit(quota: &Value, used: &Amounts, row: &KindRow, object: &Value) -> Result<Amounts, ApiError> {
     if (row.group, row.plural) == ("", "pods") {
         let missing = missing(&amounts(&quota["spec"]["hard"]), &object["spec"]);
@@ -205,7 +206,7 @@ pub fn admit(quota: &Value, used: &Amounts, row: &KindRow, object: &Value) -> Re
     take(quota, used, row, object, &added(quota, row, &Value::Null, object))
 }
 
-/// What `new` takes of what a quota limits beyond what `old` does, in whose place it comes; null for a new object.
+/// The increase in limited usage from `old` to `new`. `old` is null on create.
 pub fn added(quota: &Value, row: &KindRow, old: &Value, new: &Value) -> Amounts {
     let hard = amounts(&quota["spec"]["hard"]);
     let before = if old.is_null() || !covers(quota, row, old) { Amounts::new() } else { charge(row, old) };
@@ -217,7 +218,7 @@ pub fn added(quota: &Value, row: &KindRow, old: &Value, new: &Value) -> Amounts 
     more.filter(|(_, more)| *more > Quantity::ZERO).collect()
 }
 
-/// What a quota has in use once `object` has taken what is `added`; 403 where that does not fit.
+/// Returns the quota's usage plus `added`. Fails with 403 if that exceeds the quota.
 pub fn take(
     quota: &Value,
     used: &Amounts,
@@ -255,7 +256,7 @@ fn refusal(quota: &Value, row: &KindRow, object: &Value, what: &str, why: &str) 
     ApiError::forbidden(row.group, row.plural, name, &format!("{what} quota: {quota}{why}"))
 }
 
-/// Amounts that the quota limits and containers do not give: `cpu for: a,b`.
+/// The limited resources that containers do not specify, as in `cpu for: a,b`.
 fn missing(hard: &Amounts, spec: &Value) -> Vec<String> {
     let mut missing = Vec::new();
     for limited in hard.keys() {
@@ -278,7 +279,7 @@ fn missing(hard: &Amounts, spec: &Value) -> Vec<String> {
     missing
 }
 
-/// A quota with its status.
+/// Returns the quota with its status set to `used`.
 pub fn with_status(quota: &Value, used: &Amounts) -> Value {
     let used: Map<String, Value> =
         used.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect();

@@ -1,4 +1,4 @@
-//! What counts, what fits, and what is said where it does not.
+//! Tests of quota usage, scopes and error messages.
 
 use super::*;
 use kubus_proto::kinds::{deployment, persistent_volume_claim, pod, service};
@@ -16,7 +16,7 @@ fn text(amounts: &Amounts) -> String {
 }
 
 #[test]
-fn objects_count_for_what_they_take() {
+fn object_usage_is_computed() {
     let ended = json!({"spec": {"containers": [{"name": "c"}]}, "status": {"phase": "Succeeded"}});
     for (row, object, expected) in [
         (
@@ -67,7 +67,7 @@ fn scopes_choose_pods() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_with_the_figures() {
+fn exceeded_quota_errors_list_the_amounts() {
     let quota = quota(json!({"hard": {"pods": "2", "requests.cpu": "1", "services": "5"}}));
     let there = [a_pod("a", json!({"requests": {"cpu": "600m"}}))];
     let used = usage(&quota, there.into_iter().map(|pod| (&pod::ROW, pod)));

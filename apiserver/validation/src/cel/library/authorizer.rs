@@ -1,4 +1,4 @@
-//! `authorizer`: what the sender of a request may do, or a service account.
+//! The `authorizer` library: checks the permissions of the requesting user or a service account.
 //! <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-authorizer-library>
 
 use super::{failed, opaque};
@@ -10,7 +10,7 @@ use cel::{DeclarationError, Env, ExecutionError};
 use std::fmt;
 use std::sync::Arc;
 
-/// What a check costs: as in Kubernetes an expression can afford two.
+/// The cost of a check. As in Kubernetes, an expression can afford two.
 const CHECK_UNITS: u64 = 350_000;
 
 /// The user that a check is about.
@@ -29,9 +29,9 @@ impl fmt::Debug for Subject {
     }
 }
 
-/// A resource that somebody may do something with.
+/// The user and resource of an authorization check.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Asked {
+pub struct ResourceRequest {
     subject: Subject,
     group: String,
     resource: String,
@@ -41,28 +41,28 @@ pub struct Asked {
 }
 
 opaque!(
-    /// Answers for one user.
+    /// The authorizer of one user.
     Authorizer(Subject), "kubernetes.authorization.Authorizer"
 );
 opaque!(
-    /// A path that is no resource.
+    /// A check of a non-resource URL.
     PathCheck((Subject, String)), "kubernetes.authorization.PathCheck"
 );
 opaque!(
-    /// A group, of which a resource is yet to be named.
+    /// A check with an API group but no resource yet.
     GroupCheck((Subject, String)), "kubernetes.authorization.GroupCheck"
 );
 opaque!(
-    /// A resource.
-    ResourceCheck(Asked), "kubernetes.authorization.ResourceCheck"
+    /// A check of a resource.
+    ResourceCheck(ResourceRequest), "kubernetes.authorization.ResourceCheck"
 );
 opaque!(
-    /// An answer.
-    Answer(Decision), "kubernetes.authorization.Decision"
+    /// The result of a check.
+    CheckDecision(Decision), "kubernetes.authorization.Decision"
 );
 
 pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
-    for kind in [Authorizer::TYPE, PathCheck::TYPE, GroupCheck::TYPE, ResourceCheck::TYPE, Answer::TYPE] {
+    for kind in [Authorizer::TYPE, PathCheck::TYPE, GroupCheck::TYPE, ResourceCheck::TYPE, CheckDecision::TYPE] {
         env.add_type(kind)?;
     }
     cel::add_member_overload!(env, fn path: (Authorizer, CelString) -> Result<PathCheck>)?;
@@ -72,12 +72,12 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_member_overload!(env, fn subresource: (ResourceCheck, CelString) -> ResourceCheck)?;
     cel::add_member_overload!(env, fn namespace: (ResourceCheck, CelString) -> ResourceCheck)?;
     cel::add_member_overload!(env, fn name: (ResourceCheck, CelString) -> ResourceCheck)?;
-    cel::add_member_overload!(env, fn check: (ResourceCheck, CelString) -> Result<Answer>)?;
-    cel::add_member_overload!(env, fn check_path: (PathCheck, CelString) -> Result<Answer>, name = "check")?;
-    cel::add_member_overload!(env, fn allowed: (Answer) -> CelBool)?;
-    cel::add_member_overload!(env, fn reason: (Answer) -> CelString)?;
-    cel::add_member_overload!(env, fn errored: (Answer) -> CelBool)?;
-    cel::add_member_overload!(env, fn error: (Answer) -> CelString)
+    cel::add_member_overload!(env, fn check: (ResourceCheck, CelString) -> Result<CheckDecision>)?;
+    cel::add_member_overload!(env, fn check_path: (PathCheck, CelString) -> Result<CheckDecision>, name = "check")?;
+    cel::add_member_overload!(env, fn allowed: (CheckDecision) -> CelBool)?;
+    cel::add_member_overload!(env, fn reason: (CheckDecision) -> CelString)?;
+    cel::add_member_overload!(env, fn errored: (CheckDecision) -> CelBool)?;
+    cel::add_member_overload!(env, fn error: (CheckDecision) -> CelString)
 }
 
 impl Authorizer {
@@ -86,9 +86,9 @@ impl Authorizer {
         Self(Subject(permissions))
     }
 
-    /// A resource that is yet to be asked about. The verb does not count.
+    /// Starts a check of the resource in `wanted`. Its verb is ignored.
     pub fn about(&self, wanted: &Attributes<'_>) -> ResourceCheck {
-        ResourceCheck(Asked {
+        ResourceCheck(ResourceRequest {
             subject: self.0.clone(),
             group: wanted.group.to_owned(),
             resource: wanted.resource.to_owned(),
@@ -99,7 +99,7 @@ impl Authorizer {
     }
 }
 
-/// Text that must not be empty.
+/// Requires a non-blank string argument.
 fn filled(what: &str, text: &CelString<'_>) -> Result<String, ExecutionError> {
     if text.inner().trim().is_empty() {
         return Err(failed(what, format!("{what} must not be empty")));
@@ -136,44 +136,44 @@ fn resource(check: &GroupCheck, resource: &CelString<'_>) -> Result<ResourceChec
 }
 
 fn subresource(check: &ResourceCheck, subresource: &CelString<'_>) -> ResourceCheck {
-    ResourceCheck(Asked { subresource: subresource.inner().to_owned(), ..check.0.clone() })
+    ResourceCheck(ResourceRequest { subresource: subresource.inner().to_owned(), ..check.0.clone() })
 }
 
 fn namespace(check: &ResourceCheck, namespace: &CelString<'_>) -> ResourceCheck {
-    ResourceCheck(Asked { namespace: namespace.inner().to_owned(), ..check.0.clone() })
+    ResourceCheck(ResourceRequest { namespace: namespace.inner().to_owned(), ..check.0.clone() })
 }
 
 fn name(check: &ResourceCheck, name: &CelString<'_>) -> ResourceCheck {
-    ResourceCheck(Asked { name: name.inner().to_owned(), ..check.0.clone() })
+    ResourceCheck(ResourceRequest { name: name.inner().to_owned(), ..check.0.clone() })
 }
 
-fn check(check: &ResourceCheck, verb: &CelString<'_>) -> Result<Answer, ExecutionError> {
+fn check(check: &ResourceCheck, verb: &CelString<'_>) -> Result<CheckDecision, ExecutionError> {
     budget::charge(CHECK_UNITS)?;
-    let Asked { subject, group, resource, subresource, namespace, name } = &check.0;
+    let ResourceRequest { subject, group, resource, subresource, namespace, name } = &check.0;
     let verb = verb.inner();
     let wanted = Attributes { verb, group, resource, subresource, namespace, name, ..Attributes::default() };
-    Ok(Answer(subject.0.check(&wanted)))
+    Ok(CheckDecision(subject.0.check(&wanted)))
 }
 
-fn check_path(check: &PathCheck, verb: &CelString<'_>) -> Result<Answer, ExecutionError> {
+fn check_path(check: &PathCheck, verb: &CelString<'_>) -> Result<CheckDecision, ExecutionError> {
     budget::charge(CHECK_UNITS)?;
     let (subject, path) = &check.0;
-    Ok(Answer(subject.0.check_path(verb.inner(), path)))
+    Ok(CheckDecision(subject.0.check_path(verb.inner(), path)))
 }
 
-fn allowed(answer: &Answer) -> CelBool {
-    CelBool::from(answer.0.allowed)
+fn allowed(decision: &CheckDecision) -> CelBool {
+    CelBool::from(decision.0.allowed)
 }
 
-fn reason(answer: &Answer) -> CelString<'static> {
-    CelString::from(answer.0.reason.clone())
+fn reason(decision: &CheckDecision) -> CelString<'static> {
+    CelString::from(decision.0.reason.clone())
 }
 
-/// Decisions are made on what is at hand, which cannot fail.
-fn errored(_: &Answer) -> CelBool {
+/// Decisions are made from local state and cannot fail.
+fn errored(_: &CheckDecision) -> CelBool {
     CelBool::from(false)
 }
 
-fn error(_: &Answer) -> CelString<'static> {
+fn error(_: &CheckDecision) -> CelString<'static> {
     CelString::from("")
 }

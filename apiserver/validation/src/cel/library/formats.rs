@@ -1,4 +1,4 @@
-//! `format`: forms of text that have a name, and what is wrong with a text that is not of one.
+//! The `format` library: validates strings against named formats.
 //! <https://kubernetes.io/docs/reference/using-api/cel/#kubernetes-format-library>
 
 use super::opaque;
@@ -13,14 +13,14 @@ use cel::parser::Macro;
 use cel::{DeclarationError, Env, ExecutionError};
 
 opaque!(
-    /// A form, by its name.
+    /// A named format.
     Format(&'static str), "kubernetes.NamedFormat"
 );
 
-/// What is wrong with a text; nothing if it is of the form.
+/// Returns the validation errors of a string.
 type Problems = fn(&str) -> Vec<String>;
 
-/// Every form by its name.
+/// All formats by name.
 static FORMATS: &[(&str, Problems)] = &[
     ("byte", |text| unless(has_format("byte", text), "invalid base64")),
     ("date", |text| unless(has_format("date", text), "invalid date")),
@@ -67,7 +67,7 @@ fn named(name: &CelString<'_>) -> CelOptional<'static> {
     }
 }
 
-/// What is wrong with a text, if anything.
+/// Returns the validation errors, or `optional.none()` for a valid string.
 fn validate(format: &Format, text: &CelString<'_>) -> Result<CelOptional<'static>, ExecutionError> {
     budget::charge_text(text.inner())?;
     let form = FORMATS.iter().find(|(name, _)| *name == format.0);

@@ -1,4 +1,4 @@
-//! `cel.bind` and the loops over two variables.
+//! `cel.bind` and two-variable comprehensions.
 
 use super::failed;
 use cel::common::ast::{
@@ -11,9 +11,9 @@ use cel::parser::{Macro, MacroExprHelper, ParseError};
 use cel::{DeclarationError, Env, ExecutionError};
 use std::collections::HashMap;
 
-/// Name of what a loop collects, as CEL's own macros have it.
+/// The accumulator variable, named as in CEL's own macros.
 const RESULT: &str = "@result";
-/// Name of the pair a loop over two variables is at.
+/// The iteration variable of a two-variable comprehension.
 const PAIR: &str = "@pair";
 const PAIRS: &str = "@pairs";
 const MERGED: &str = "@merged";
@@ -73,7 +73,7 @@ fn variable(helper: &MacroExprHelper<'_>, argument: &IdedExpr) -> Result<String,
     }
 }
 
-/// `cel.bind(name, value, expression)`: a loop over nothing, whose result is the expression.
+/// `cel.bind(name, value, expression)`: a comprehension over an empty list, whose result is the expression.
 fn bind(
     helper: &mut MacroExprHelper<'_>,
     target: &mut Option<IdedExpr>,
@@ -88,7 +88,7 @@ fn bind(
     Ok(Some(bound(helper, &name, value, result)))
 }
 
-/// What a loop does at each turn.
+/// The accumulator's initial value, the loop condition and the step of a comprehension.
 struct Loop {
     start: IdedExpr,
     condition: IdedExpr,
@@ -107,7 +107,7 @@ impl Loop {
         Self { start: literal(helper, all), condition, step }
     }
 
-    /// Collects the last of `inner`, where the one before it, if there is one, holds.
+    /// Collects the last expression of `inner`. The one before it, if any, is a filter.
     fn collected(helper: &mut MacroExprHelper<'_>, mut inner: Vec<IdedExpr>) -> Self {
         let item = inner.pop().unwrap_or_default();
         let (before, item) = (result(helper), list(helper, vec![item]));
@@ -123,7 +123,7 @@ impl Loop {
     }
 }
 
-/// `expression` with a name for a value.
+/// Binds `name` to `value` in `expression`.
 fn bound(helper: &mut MacroExprHelper<'_>, name: &str, value: IdedExpr, expression: IdedExpr) -> IdedExpr {
     let bound = ComprehensionExpr {
         iter_range: list(helper, Vec::new()),
@@ -138,7 +138,7 @@ fn bound(helper: &mut MacroExprHelper<'_>, name: &str, value: IdedExpr, expressi
     helper.next_expr(Expr::Comprehension(Box::new(bound)))
 }
 
-/// A loop over keys and values of a map, or indices and items of a list: over pairs, which are taken apart by name.
+/// Expands a two-variable comprehension into one over key-value or index-item pairs, and binds both names.
 fn over_two(
     helper: &mut MacroExprHelper<'_>,
     target: &mut Option<IdedExpr>,
@@ -172,7 +172,7 @@ fn over_two(
     Ok(Some(helper.next_expr(Expr::Comprehension(Box::new(over)))))
 }
 
-/// The maps that a loop over two variables makes, as one.
+/// Expands a two-variable comprehension that yields maps, and merges them.
 fn one_map(
     helper: &mut MacroExprHelper<'_>,
     target: &mut Option<IdedExpr>,
@@ -182,13 +182,13 @@ fn one_map(
     Ok(maps.map(|maps| call(helper, MERGED, vec![maps])))
 }
 
-/// A map with the entries of all maps of a list, which must not have keys in common.
+/// Merges a list of maps. Fails on a duplicate key.
 fn merged<'b, 'v>(arguments: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>, ExecutionError> {
-    let wrong = || ExecutionError::no_such_overload(MERGED, vec![]);
+    let failure = || ExecutionError::no_such_overload(MERGED, vec![]);
     let mut found = HashMap::new();
-    let mut maps = arguments[0].as_iterable().ok_or_else(wrong)?.iter();
+    let mut maps = arguments[0].as_iterable().ok_or_else(failure)?.iter();
     while let Some(map) = maps.next() {
-        for (key, value) in map.downcast_ref::<CelMap>().ok_or_else(wrong)?.inner() {
+        for (key, value) in map.downcast_ref::<CelMap>().ok_or_else(failure)?.inner() {
             if found.insert(key.clone(), value.clone_as_boxed()).is_some() {
                 return Err(failed("transformMapEntry", "insert failed: a key already exists"));
             }

@@ -21,7 +21,7 @@ use cel::common::types::CelString;
 use cel::common::value::CowVal;
 use cel::{DeclarationError, Env, ExecutionError, extensions};
 
-/// A type of values that Kubernetes adds: its name, and what stands behind it.
+/// Defines an opaque CEL type that wraps a Rust value.
 macro_rules! opaque {
     ($(#[$doc:meta])* $name:ident($inner:ty), $cel_name:literal) => {
         $(#[$doc])*
@@ -65,7 +65,7 @@ macro_rules! opaque {
 }
 use opaque;
 
-/// Everything expressions may use.
+/// Builds the CEL environment with all libraries.
 pub(super) fn environment() -> Result<Env, DeclarationError> {
     let mut env = Env::stdlib();
     env.add_extension(extensions::strings)?;
@@ -90,7 +90,7 @@ pub(super) fn environment() -> Result<Env, DeclarationError> {
     Ok(env)
 }
 
-/// An argument that an overload declared as text.
+/// Reads an argument that the overload declares as a string.
 fn as_text<'a>(argument: &'a CowVal<'_, '_>) -> Result<&'a str, ExecutionError> {
     let found = argument.downcast_ref::<CelString>().map(|text| text.inner());
     found.ok_or_else(|| ExecutionError::function_error("string", "not a string"))

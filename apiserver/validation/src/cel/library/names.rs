@@ -1,22 +1,22 @@
-//! The names of all functions, with the kinds of what they give: what is called must be one of them.
+//! The names and return types of all functions. The type checker rejects calls to any other.
 
 use crate::cel::check::Kind;
 
-type Gives = fn() -> Kind<'static>;
+type ReturnType = fn() -> Kind<'static>;
 
-const BOOL: Gives = || Kind::Bool;
-const INT: Gives = || Kind::Int;
-const DOUBLE: Gives = || Kind::Double;
-const TEXT: Gives = || Kind::Text;
-const BYTES: Gives = || Kind::Bytes;
-const TIME: Gives = || Kind::Time;
-const DURATION: Gives = || Kind::Duration;
-const TEXTS: Gives = || Kind::List(Box::new(Kind::Text));
-const LIST: Gives = || Kind::List(Box::new(Kind::Dyn));
-const ANY: Gives = || Kind::Dyn;
+const BOOL: ReturnType = || Kind::Bool;
+const INT: ReturnType = || Kind::Int;
+const DOUBLE: ReturnType = || Kind::Double;
+const TEXT: ReturnType = || Kind::Text;
+const BYTES: ReturnType = || Kind::Bytes;
+const TIME: ReturnType = || Kind::Time;
+const DURATION: ReturnType = || Kind::Duration;
+const TEXTS: ReturnType = || Kind::List(Box::new(Kind::Text));
+const LIST: ReturnType = || Kind::List(Box::new(Kind::Dyn));
+const ANY: ReturnType = || Kind::Dyn;
 
 /// Every function and method by its name.
-pub(in crate::cel) static FUNCTIONS: &[(&str, Gives)] = &[
+pub(in crate::cel) static FUNCTIONS: &[(&str, ReturnType)] = &[
     ("add", ANY),
     ("all", BOOL),
     ("allowed", BOOL),

@@ -1,4 +1,4 @@
-//! `ip` and `cidr`: addresses and networks.
+//! The `ip` and `cidr` libraries.
 
 use super::{failed, opaque};
 use cel::common::types::{CelBool, CelInt, CelString};
@@ -6,11 +6,11 @@ use cel::{DeclarationError, Env, ExecutionError};
 use std::net::IpAddr;
 
 opaque!(
-    /// An address.
+    /// An IP address.
     Ip(IpAddr), "net.IP"
 );
 opaque!(
-    /// A network: its address and the length of its prefix.
+    /// A CIDR: an address and a prefix length.
     Cidr((IpAddr, u8)), "net.CIDR"
 );
 
@@ -39,7 +39,7 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_member_overload!(env, fn prefix_length: (Cidr) -> CelInt)
 }
 
-/// Reads an address; one of version 4 written as one of version 6, and zones, are refused as in Kubernetes.
+/// Parses an IP address. Rejects IPv4-mapped IPv6 addresses and zones, as Kubernetes does.
 fn parse_ip(text: &str) -> Option<IpAddr> {
     match text.parse::<IpAddr>().ok()? {
         IpAddr::V6(address) if address.to_ipv4_mapped().is_some() => None,
@@ -56,8 +56,8 @@ fn parse_cidr(text: &str) -> Option<(IpAddr, u8)> {
 
 fn ip(text: &CelString<'_>) -> Result<Ip, ExecutionError> {
     let text = text.inner();
-    let wrong = || failed("ip", format!("IP Address {text:?} parse error during conversion from string"));
-    parse_ip(text).map(Ip).ok_or_else(wrong)
+    let failure = || failed("ip", format!("IP Address {text:?} parse error during conversion from string"));
+    parse_ip(text).map(Ip).ok_or_else(failure)
 }
 
 fn is_ip(text: &CelString<'_>) -> CelBool {
@@ -110,8 +110,8 @@ fn is_global_unicast(ip: &Ip) -> CelBool {
 
 fn cidr(text: &CelString<'_>) -> Result<Cidr, ExecutionError> {
     let text = text.inner();
-    let wrong = || failed("cidr", format!("network address parse error during conversion from string: {text:?}"));
-    parse_cidr(text).map(Cidr).ok_or_else(wrong)
+    let failure = || failed("cidr", format!("network address parse error during conversion from string: {text:?}"));
+    parse_cidr(text).map(Cidr).ok_or_else(failure)
 }
 
 fn is_cidr(text: &CelString<'_>) -> CelBool {
@@ -122,7 +122,7 @@ fn cidr_text(cidr: &Cidr) -> CelString<'static> {
     CelString::from(format!("{}/{}", cidr.0.0, cidr.0.1))
 }
 
-/// The first bits of an address.
+/// Masks an address to its first `length` bits.
 fn mask(address: IpAddr, length: u8) -> IpAddr {
     match address {
         IpAddr::V4(address) => {

@@ -1,4 +1,4 @@
-//! `quantity`: amounts such as `100m` and `1.5Gi`.
+//! The `quantity` library, for values such as `100m` and `1.5Gi`.
 
 use super::{failed, opaque};
 use cel::common::types::{CelBool, CelDouble, CelInt, CelString};
@@ -7,7 +7,7 @@ use kubus_proto::quantity::Quantity as Amount;
 use std::cmp::Ordering;
 
 opaque!(
-    /// An amount.
+    /// A resource quantity.
     Quantity(Amount), "kubernetes.Quantity"
 );
 

@@ -5,16 +5,16 @@ use crate::cel::budget;
 use cel::common::types::{CelBool, CelInt, CelString};
 use cel::{DeclarationError, Env, ExecutionError};
 
-/// A version, in the order that versions have: what stands behind a plus does not count.
+/// A version, ordered by SemVer precedence. Build metadata is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     numbers: [u64; 3],
-    /// A release comes after all that led to it.
+    /// A release sorts after its pre-releases.
     is_release: bool,
     steps: Vec<Step>,
 }
 
-/// A part of what stands behind a version's dash. Numbers come before words.
+/// A pre-release identifier. Numeric ones sort before alphanumeric ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
     Number(u64),
@@ -40,7 +40,7 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_member_overload!(env, fn compare_to: (Semver, Semver) -> CelInt)
 }
 
-/// A number without zeros in front.
+/// Parses a number without leading zeros.
 fn number(text: &str) -> Option<u64> {
     let is_plain = text.bytes().all(|b| b.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     if is_plain { text.parse().ok() } else { None }
@@ -98,8 +98,8 @@ fn semver(text: &CelString<'_>) -> Result<Semver, ExecutionError> {
 }
 
 fn semver_of(text: &CelString<'_>, normalize: &CelBool) -> Result<Semver, ExecutionError> {
-    let wrong = || failed("semver", format!("{:?} is no semantic version such as 1.2.3", text.inner()));
-    read(text, *normalize.inner())?.map(Semver).ok_or_else(wrong)
+    let failure = || failed("semver", format!("{:?} is not a semantic version such as 1.2.3", text.inner()));
+    read(text, *normalize.inner())?.map(Semver).ok_or_else(failure)
 }
 
 fn is_semver(text: &CelString<'_>) -> Result<CelBool, ExecutionError> {

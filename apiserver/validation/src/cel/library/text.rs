@@ -1,4 +1,4 @@
-//! `find` and `findAll`: what of a text matches a regular expression; and keys as JSON patches write them.
+//! The regex functions `find` and `findAll`, and `jsonpatch.escapeKey`.
 
 use super::{as_text, failed};
 use cel::common::types::{CelInt, CelList, CelString, INT_TYPE, STRING_TYPE};

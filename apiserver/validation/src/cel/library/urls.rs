@@ -7,7 +7,7 @@ use cel::{DeclarationError, Env, ExecutionError};
 use kubus_proto::path::query_pairs;
 use std::collections::{BTreeMap, HashMap};
 
-/// An address, read into its parts.
+/// The components of a URL.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Parts {
     scheme: String,
@@ -17,7 +17,7 @@ pub struct Parts {
 }
 
 opaque!(
-    /// An address.
+    /// A URL.
     Url(Parts), "kubernetes.URL"
 );
 
@@ -33,7 +33,7 @@ pub(super) fn extend(env: &mut Env) -> Result<(), DeclarationError> {
     cel::add_member_overload!(env, fn get_query: (Url) -> CelMap)
 }
 
-/// Reads an absolute address or an absolute path.
+/// Parses an absolute URL or an absolute path.
 fn parse(text: &str) -> Option<Parts> {
     if text.contains(|c: char| c.is_control() || c == ' ') {
         return None;
@@ -68,13 +68,13 @@ fn parse(text: &str) -> Option<Parts> {
 }
 
 fn url(text: &CelString<'_>) -> Result<Url, ExecutionError> {
-    let wrong = || {
+    let failure = || {
         failed(
             "url",
             format!("URL parse error during conversion from string: parse {:?}: invalid URI for request", text.inner()),
         )
     };
-    parse(text.inner()).map(Url).ok_or_else(wrong)
+    parse(text.inner()).map(Url).ok_or_else(failure)
 }
 
 fn is_url(text: &CelString<'_>) -> CelBool {
@@ -93,7 +93,7 @@ fn get_host(url: &Url) -> CelString<'static> {
     own(&url.0.host)
 }
 
-/// Host and port, brackets around an address of version 6 gone.
+/// Splits host and port, and strips the brackets of an IPv6 address.
 fn split_port(host: &str) -> (&str, &str) {
     match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, after)) => (address, after.strip_prefix(':').unwrap_or_default()),

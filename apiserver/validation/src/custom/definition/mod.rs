@@ -1,5 +1,5 @@
-//! CustomResourceDefinitions on their way into the store: what is left out, what is wrong, and what becomes of their
-//! names. <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>
+//! Defaulting, validation and status of CustomResourceDefinitions.
+//! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>
 
 mod names;
 mod status;
@@ -17,14 +17,14 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};
 
-/// Who says that a group of Kubernetes' own may be used.
+/// The annotation that approves a CRD in a protected Kubernetes group.
 const APPROVAL: &str = "api-approved.kubernetes.io";
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// Fills in what was left out.
+/// Sets a CRD's defaults.
 pub fn default(definition: &mut Value) {
     let Some(spec) = definition.get_mut("spec").and_then(Value::as_object_mut) else { return };
     if let Some(names) = defaulting::object(spec, "names") {
@@ -45,7 +45,7 @@ pub fn default(definition: &mut Value) {
     }
 }
 
-/// What is wrong with a definition, new or changed.
+/// Validates a new or updated CRD.
 pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
     let spec = &definition["spec"];
     let (group, plural) = (text(spec, "group"), text(&spec["names"], "plural"));
@@ -70,12 +70,12 @@ pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// What its author should know about a good definition.
+/// Returns the warnings for a valid CRD.
 pub fn warnings(definition: &Value) -> Vec<String> {
     versions::warnings(&definition["spec"])
 }
 
-/// Groups of Kubernetes' own need a word that somebody looked at them.
+/// A CRD under `k8s.io` or `kubernetes.io` needs the approval annotation.
 fn check_approval(definition: &Value, group: &str, causes: &mut Vec<Cause>) {
     let protected = ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
     if !protected {
@@ -95,7 +95,7 @@ fn check_approval(definition: &Value, group: &str, causes: &mut Vec<Cause>) {
     }
 }
 
-/// What an update may not change.
+/// Validates the immutable fields of a CRD update.
 pub fn check_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let mut frozen = vec!["group"];
     if is_established(old) {
@@ -116,14 +116,15 @@ pub fn check_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
             causes.push(invalid(format!("spec.names.{field}"), new.clone(), "field is immutable"));
         }
     }
-    // A bundle that is filled in later holds a new definition back; what is established may not lose a good one.
+    // A new CRD may get its `caBundle` later, but an established one may not replace a valid bundle with an invalid
+    // one.
     if is_established(old) && versions::check_bundle(old).is_none() {
         causes.extend(versions::check_bundle(new));
     }
     check_stored(new, &old["status"], causes);
 }
 
-/// Versions that objects may be stored in must stay defined.
+/// Every version in `status.storedVersions` must remain in `spec.versions`.
 pub fn check_stored(definition: &Value, status: &Value, causes: &mut Vec<Cause>) {
     let versions = definition["spec"]["versions"].as_array();
     for (i, stored) in status["storedVersions"].as_array().into_iter().flatten().enumerate() {

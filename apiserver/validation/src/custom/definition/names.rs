@@ -1,4 +1,4 @@
-//! Names of a custom kind: what they must look like.
+//! Validation of a CRD's group and names.
 
 use super::text;
 use crate::strategy::names::{dns_1035_label, dns_subdomain};

@@ -1,15 +1,14 @@
-//! What becomes of a definition's names: accepted, or refused because another definition was first.
+//! The status of a CRD: name conflicts, conditions and stored versions.
 
 use super::versions::check_bundle;
 use jiff::Timestamp;
 use kubus_proto::KIND_TABLE;
 use serde_json::{Value, json};
 
-/// Holds a definition until its objects are gone.
+/// Keeps a deleted CRD until its custom resources are gone.
 pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// Names that only one kind of a group may have, with the reason that is given where it is taken. Those that list
-/// names of one sort are compared with each other.
+/// The names that must be unique in a group, each with the reason of its conflict condition.
 const UNIQUE: [(&str, &str); 5] = [
     ("plural", "PluralConflict"),
     ("singular", "SingularConflict"),
@@ -18,7 +17,7 @@ const UNIQUE: [(&str, &str); 5] = [
     ("listKind", "ListKindConflict"),
 ];
 
-/// Whether a definition's names were accepted, which is when its objects are served.
+/// Whether the CRD is established, so that its resources are served.
 pub fn is_established(definition: &Value) -> bool {
     let conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
     conditions.into_iter().any(|condition| condition["type"] == "Established" && condition["status"] == "True")
@@ -49,14 +48,14 @@ pub fn update_status(definition: &mut Value, taken: Vec<Value>, now: Timestamp) 
     } else {
         ("True", "InitialNamesAccepted", "the initial names have been accepted")
     };
-    // What is established stays so.
+    // An established CRD stays established.
     if status == "True" || !is_established(definition) {
         set_condition(definition, "Established", status, reason, message, now);
     }
     store_versions(definition);
 }
 
-/// Lets a definition that is to be deleted wait for its objects.
+/// Adds the cleanup finalizer and the `Terminating` condition to a CRD that is about to be deleted.
 pub fn hold_for_objects(definition: &mut Value, now: Timestamp) {
     if !definition["metadata"]["deletionTimestamp"].is_null() {
         return;
@@ -72,7 +71,7 @@ pub fn hold_for_objects(definition: &mut Value, now: Timestamp) {
     set_condition(definition, "Terminating", "True", "InstanceDeletionPending", message, now);
 }
 
-/// The version objects are stored in is one of those they may be stored in.
+/// Adds the storage version to `status.storedVersions`.
 fn store_versions(definition: &mut Value) {
     let versions = definition["spec"]["versions"].as_array().into_iter().flatten();
     let storage =
@@ -109,7 +108,7 @@ fn set_condition(definition: &mut Value, kind: &str, status: &str, reason: &str,
     }
 }
 
-/// Names of one sort.
+/// The values of one field of `names`.
 fn names(all: &Value, sort: &str) -> Vec<String> {
     let one = |value: &Value| value.as_str().filter(|name| !name.is_empty()).map(str::to_owned);
     match &all[sort] {
@@ -118,15 +117,15 @@ fn names(all: &Value, sort: &str) -> Vec<String> {
     }
 }
 
-/// Sorts of names that are typed in the same places, so that they may not be alike.
-fn rivals(sort: &str) -> &'static [&'static str] {
+/// The name fields that share a namespace with `sort`.
+fn conflicting_fields(sort: &str) -> &'static [&'static str] {
     match sort {
         "kind" | "listKind" => &["kind", "listKind"],
         _ => &["plural", "singular", "shortNames"],
     }
 }
 
-/// Who has a name of this definition already, if anybody.
+/// Returns the reason and message of the first name conflict, if any.
 fn conflict(definition: &Value, mut taken: Vec<Value>) -> Option<(&'static str, String)> {
     let group = definition["spec"]["group"].as_str().unwrap_or_default();
     taken.extend(KIND_TABLE.iter().filter(|row| row.group == group).map(|row| {
@@ -135,8 +134,10 @@ fn conflict(definition: &Value, mut taken: Vec<Value>) -> Option<(&'static str, 
     }));
     let wanted = &definition["spec"]["names"];
     UNIQUE.iter().find_map(|(sort, reason)| {
-        let others: Vec<String> =
-            taken.iter().flat_map(|other| rivals(sort).iter().flat_map(|sort| names(other, sort))).collect();
+        let others: Vec<String> = taken
+            .iter()
+            .flat_map(|other| conflicting_fields(sort).iter().flat_map(|sort| names(other, sort)))
+            .collect();
         let name = names(wanted, sort).into_iter().find(|name| others.contains(name))?;
         Some((*reason, format!("{name:?} is already in use")))
     })

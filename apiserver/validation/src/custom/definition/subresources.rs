@@ -1,4 +1,4 @@
-//! Subresources, printer columns and selectable fields of a version: paths into its objects.
+//! Validation of the JSON paths in a CRD version: scale subresource, printer columns and selectable fields.
 
 use super::text;
 use crate::custom::schema::{Structural, Type};
@@ -11,7 +11,7 @@ use serde_json::Value;
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 /// Formats a column may have.
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
-/// Most selectable fields of a version.
+/// Maximum number of selectable fields of a version.
 const SELECTABLE_LIMIT: usize = 8;
 
 /// Whether a path is plain names joined with dots.
@@ -21,7 +21,7 @@ fn is_simple(path: &str) -> bool {
     path.strip_prefix('.').is_some_and(|rest| rest.split('.').all(good))
 }
 
-/// Checks where a Scale finds its parts.
+/// Validates the paths of the scale subresource.
 pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
     let scale = &version["subresources"]["scale"];
     if !scale.is_object() {
@@ -87,7 +87,7 @@ pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Vec<Cause>
     }
 }
 
-/// Checks selectable fields: plain values that the schema knows.
+/// Validates selectable fields, which must be scalars in the schema.
 pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cause>) {
     let fields = version["selectableFields"].as_array().map(Vec::as_slice).unwrap_or_default();
     let schema = Structural::parse(&version["schema"]["openAPIV3Schema"]);

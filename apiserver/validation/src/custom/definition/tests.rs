@@ -1,4 +1,4 @@
-//! Definitions as people write them: the documented one, and everything that can be wrong with it.
+//! Tests of CRD defaulting, validation and status.
 
 use super::*;
 use jiff::Timestamp;
@@ -41,7 +41,7 @@ fn defaults_are_those_of_kubernetes() {
 }
 
 #[test]
-fn wrong_definitions_are_told() {
+fn invalid_crds_are_rejected() {
     let no_schema = json!([{"name": "v1", "served": true, "storage": true}]);
     let column = |column: Value| {
         let mut version = crontab()["spec"]["versions"][0].clone();
@@ -146,7 +146,7 @@ fn wrong_definitions_are_told() {
 }
 
 #[test]
-fn what_is_established_stays() {
+fn established_crds_have_immutable_fields() {
     let mut old = with("/spec/scope", json!("Namespaced"));
     update_status(&mut old, Vec::new(), Timestamp::UNIX_EPOCH);
     for (pointer, value, expected) in [
@@ -191,7 +191,7 @@ fn names_are_accepted_at_once() {
 }
 
 #[test]
-fn a_bundle_that_is_yet_to_come_holds_a_definition_back() {
+fn an_invalid_ca_bundle_delays_establishment() {
     let conversion = |bundle: &str| {
         let client = json!({"url": "https://x.example.com/convert", "caBundle": bundle});
         json!({"strategy": "Webhook", "webhook": {"clientConfig": client, "conversionReviewVersions": ["v1"]}})

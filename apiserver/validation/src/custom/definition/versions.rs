@@ -1,4 +1,4 @@
-//! Versions of a custom kind, their schemas, and how objects get from one to another.
+//! Validation of a CRD's versions, schemas and conversion.
 
 use super::{subresources, text};
 use crate::custom::rules::check_rules;
@@ -11,7 +11,7 @@ use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::Value;
 use std::collections::HashSet;
 
-/// Versions of the ConversionReview that can be spoken.
+/// The supported ConversionReview versions.
 const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 fn schema_path(index: usize) -> String {
@@ -52,7 +52,7 @@ fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cau
     let found = check_schema(&schema_path(index), schema).causes;
     let good = found.is_empty();
     causes.extend(found);
-    // Rules are read only where the values they speak of are known.
+    // CEL rules can be type-checked only against a valid schema.
     if good {
         causes.extend(check_rules(&schema_path(index), &Structural::parse(schema)));
     }
@@ -61,13 +61,13 @@ fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cau
     subresources::check_selectable(path, version, causes);
 }
 
-/// What is suspicious in the schemas of a good spec.
+/// Returns the schema warnings of a valid spec.
 pub(super) fn warnings(spec: &Value) -> Vec<String> {
     let versions = spec["versions"].as_array().into_iter().flatten().enumerate();
     versions.flat_map(|(i, v)| check_schema(&schema_path(i), &v["schema"]["openAPIV3Schema"]).warnings).collect()
 }
 
-/// Checks how objects get from one version to another.
+/// Validates `spec.conversion`.
 pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
     let conversion = &spec.value["conversion"];
     let webhook = &conversion["webhook"];
@@ -104,7 +104,7 @@ pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// What is wrong with the authorities of the webhook that converts, if there is one.
+/// Validates the `caBundle` of the conversion webhook, if there is one.
 pub(super) fn check_bundle(definition: &Value) -> Option<Cause> {
     let client = &definition["spec"]["conversion"]["webhook"]["clientConfig"];
     crate::ca_bundle::check("spec.conversion.webhook.clientConfig", client)

@@ -1,4 +1,5 @@
-//! What values a schema takes beside their type: ranges, lengths, patterns, and schemas that must or must not hold too.
+//! The value validations of a schema: ranges, lengths, patterns, and the logical junctors `allOf`, `anyOf`, `oneOf` and
+//! `not`.
 
 use super::{Type, text, texts};
 use regex::Regex;
@@ -8,9 +9,9 @@ use std::collections::BTreeMap;
 /// A pattern, which compares by its text.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    /// As it is written.
+    /// The source text.
     pub text: String,
-    /// None for one that this program cannot read; its definition was refused.
+    /// `None` if it does not compile, in which case the CRD is rejected.
     pub regex: Option<Regex>,
 }
 
@@ -20,19 +21,20 @@ impl PartialEq for Pattern {
     }
 }
 
-/// What values are good, named as in OpenAPI. The schemas of `all_of` and its sisters are constraints again, with types and fields of their own.
+/// Value validations, named as in OpenAPI. The schemas in logical junctors are also `Constraints`, with their own types
+/// and properties.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[allow(missing_docs)]
 pub struct Constraints {
-    /// Only here for the nested ones, whose types are no part of the structure.
+    /// Set only in nested schemas, whose types are not structural.
     pub kind: Option<Type>,
-    /// Whether a nested one takes integers and text.
+    /// `x-kubernetes-int-or-string` of a nested schema.
     pub int_or_string: bool,
     /// Name of the format, empty for none.
     pub format: String,
-    /// The values there are.
+    /// The `enum` values.
     pub values: Vec<Value>,
-    /// What text must match.
+    /// The pattern that strings must match.
     pub pattern: Option<Pattern>,
     pub minimum: Option<f64>,
     pub maximum: Option<f64>,
@@ -46,20 +48,20 @@ pub struct Constraints {
     pub unique_items: bool,
     pub min_properties: Option<u64>,
     pub max_properties: Option<u64>,
-    /// Fields that must be there.
+    /// Required fields.
     pub required: Vec<String>,
     pub all_of: Vec<Constraints>,
     pub any_of: Vec<Constraints>,
     pub one_of: Vec<Constraints>,
     pub not: Option<Box<Constraints>>,
-    /// Fields, items and entries of a nested one.
+    /// The properties of a nested schema. `items` and `additional` are likewise only set there.
     pub properties: BTreeMap<String, Constraints>,
     pub items: Option<Box<Constraints>>,
     pub additional: Option<Box<Constraints>>,
 }
 
 impl Constraints {
-    /// Reads what a schema demands, without its structure.
+    /// Parses a schema's value validations, without its structure.
     pub(super) fn parse(schema: &Value) -> Self {
         let number = |key: &str| schema[key].as_f64();
         let count = |key: &str| schema[key].as_u64();
@@ -92,7 +94,7 @@ impl Constraints {
         }
     }
 
-    /// Reads one of the schemas in `allOf` and its sisters, whole.
+    /// Parses a schema in a logical junctor, including its structure.
     fn nested(schema: &Value) -> Self {
         let inner = |key: &str| schema[key].is_object().then(|| Box::new(Self::nested(&schema[key])));
         Self {
@@ -110,7 +112,7 @@ impl Constraints {
         }
     }
 
-    /// Whether nothing is demanded.
+    /// Whether there are no constraints.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -1,15 +1,15 @@
-//! Fills in what was left out, and drops nulls that stand for "not given".
+//! Applies schema defaults and prunes non-nullable nulls.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#defaulting-and-nullable>
 
 use super::{Additional, Structural};
 use serde_json::Value;
 
-/// Whether a value counts as not given: a null where none may be, but a default is.
+/// Whether a value is a non-nullable null with a default, and so counts as unset.
 fn is_absent(value: &Value, shape: &Structural) -> bool {
     value.is_null() && !shape.nullable && shape.default.is_some()
 }
 
-/// Drops nulls that may not be and have no default, then fills in every default.
+/// Prunes non-nullable nulls that have no default, then applies all defaults.
 pub fn fill_in(schema: &Structural, value: &mut Value) {
     drop_nulls(schema, value);
     fill(schema, value);

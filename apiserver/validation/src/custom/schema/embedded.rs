@@ -1,4 +1,4 @@
-//! Objects inside objects (`x-kubernetes-embedded-resource`) have apiVersion, kind and good metadata.
+//! Validates the `apiVersion`, `kind` and `metadata` of embedded resources (`x-kubernetes-embedded-resource`).
 
 use super::Structural;
 use crate::strategy::{NameRule, check_metadata};
@@ -6,10 +6,10 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required};
 use serde_json::{Value, json};
 
-/// Stands for a name that is yet to be given: whoever makes the object of the embedded one may do that.
+/// A placeholder, because an embedded resource need not have a name.
 const UNNAMED: &str = "unnamed";
 
-/// Checks every embedded object in a value that stands at `path`.
+/// Validates every embedded resource in the value at `path`.
 pub fn check_embedded(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     if schema.embedded && value.is_object() {
         check_one(path, value, causes);

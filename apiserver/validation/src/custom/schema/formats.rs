@@ -1,4 +1,5 @@
-//! Formats of text that schemas may name. <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation>
+//! The OpenAPI `format` values that CRD schemas support.
+//! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation>
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,7 @@ use regex::Regex;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
-/// A format: its name and what is of it.
+/// A format's name and validator.
 struct Format {
     name: &'static str,
     holds: fn(&str) -> bool,
@@ -19,15 +20,15 @@ const fn format(name: &'static str, holds: fn(&str) -> bool) -> Format {
     Format { name, holds }
 }
 
-/// Formats of text. A format that is not here takes everything.
+/// The string formats.
 static FORMATS: &[Format] = &[
     format("bsonobjectid", |text| text.len() == 24 && is_hex(text)),
     format("byte", |text| STANDARD.decode(text).is_ok()),
     format("cidr", is_cidr),
     format("creditcard", is_credit_card),
     format("date", |text| text.parse::<Date>().is_ok() && text.len() == 10),
-    format("date-time", is_moment),
-    format("datetime", is_moment),
+    format("date-time", is_date_time),
+    format("datetime", is_date_time),
     format("duration", |text| kubus_proto::duration::parse(text).is_some()),
     format("email", is_email),
     format("hexcolor", |text| {
@@ -53,7 +54,7 @@ static FORMATS: &[Format] = &[
     format("uuid5", |text| is_uuid(text, '5')),
 ];
 
-/// Formats of numbers, which are checked with them.
+/// The numeric formats, which `values` checks.
 const NUMBER_FORMATS: [&str; 4] = ["double", "float", "int32", "int64"];
 
 fn pattern(text: &str) -> Regex {
@@ -75,7 +76,7 @@ pub fn is_known(name: &str) -> bool {
     FORMATS.iter().any(|format| format.name == name) || NUMBER_FORMATS.contains(&name)
 }
 
-/// Whether text is of a format; of one nobody knows everything is.
+/// Whether `text` has the format. An unknown format accepts everything.
 pub fn matches(name: &str, text: &str) -> bool {
     FORMATS.iter().find(|format| format.name == name).is_none_or(|format| (format.holds)(text))
 }
@@ -84,8 +85,8 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
-fn is_moment(text: &str) -> bool {
-    // A space between date and time, which the reader takes, is no RFC 3339.
+fn is_date_time(text: &str) -> bool {
+    // The parser accepts a space between date and time, but RFC 3339 does not.
     text.parse::<Timestamp>().is_ok() && text.contains(['T', 't'])
 }
 
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_format_tells_good_from_bad() {
+    fn every_format_is_validated() {
         for (name, good, bad) in [
             ("bsonobjectid", "507f1f77bcf86cd799439011", "507f"),
             ("byte", "aGk=", "a!"),

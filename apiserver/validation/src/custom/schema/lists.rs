@@ -1,4 +1,4 @@
-//! Lists whose items are told apart hold no item twice.
+//! Rejects duplicate items in lists of type `set` and `map`.
 
 use super::{ListType, Structural};
 use kubus_proto::status::Cause;
@@ -6,7 +6,7 @@ use kubus_schema::causes::duplicate;
 use serde_json::{Map, Value};
 use std::collections::HashSet;
 
-/// Checks every list in a value that stands at `path`.
+/// Validates every list in the value at `path`.
 pub fn check_lists(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     match value {
         Value::Object(map) => {
@@ -46,7 +46,7 @@ fn check_list(list: &ListType, shape: Option<&Structural>, path: &str, items: &[
     }
 }
 
-/// The keys of an item; one that is left out and has a default counts as that.
+/// The keys of an item, with defaults for missing ones.
 fn identity(keys: &[String], shape: Option<&Structural>, item: &Value) -> Value {
     let mut found = Map::new();
     for key in keys {

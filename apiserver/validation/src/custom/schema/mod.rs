@@ -1,4 +1,4 @@
-//! Structural schemas: what the objects of a custom kind look like, read once from the definition.
+//! Structural schemas of custom resources, parsed once from the CRD.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>
 
 mod constraints;
@@ -60,10 +60,10 @@ impl Type {
     }
 }
 
-/// How a list's items are told apart.
+/// `x-kubernetes-list-type`: how list items are identified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ListType {
-    /// They are not: the list is one value.
+    /// The list is a single value.
     #[default]
     Atomic,
     /// By their values.
@@ -72,12 +72,12 @@ pub enum ListType {
     Map(Vec<String>),
 }
 
-/// What stands in a map beside its named fields.
+/// `additionalProperties`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Additional {
     /// Anything.
     Any,
-    /// Values of one shape.
+    /// Values with this schema.
     Schema(Box<Structural>),
 }
 
@@ -86,26 +86,26 @@ pub enum Additional {
 pub struct Rule {
     /// The expression.
     pub rule: String,
-    /// What is said when it does not hold.
+    /// The error message.
     pub message: String,
-    /// An expression that says it.
+    /// A CEL expression for the error message.
     pub message_expression: String,
-    /// `FieldValueInvalid` where nothing is said.
+    /// The field error's reason. Empty means `FieldValueInvalid`.
     pub reason: String,
-    /// Which field is meant, from the value on.
+    /// The field to report, relative to the value.
     pub field_path: String,
-    /// Whether a rule about the old value is also asked where there is none.
+    /// Whether a transition rule also runs when there is no old value.
     pub optional_old_self: bool,
 }
 
-/// The shape of a value.
+/// A node of a structural schema.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Structural {
-    /// Its type; none for what is an integer or a string, and for what is not said.
+    /// The type. `None` for int-or-string and untyped values.
     pub kind: Option<Type>,
     /// Whether it may be null.
     pub nullable: bool,
-    /// What it is where it is not given.
+    /// The default value.
     pub default: Option<Value>,
     /// Fields of an object.
     pub properties: BTreeMap<String, Structural>,
@@ -113,17 +113,17 @@ pub struct Structural {
     pub additional: Option<Additional>,
     /// Items of a list.
     pub items: Option<Box<Structural>>,
-    /// How a list's items are told apart.
+    /// `x-kubernetes-list-type`.
     pub list: ListType,
     /// Whether a map is one value, for server-side apply.
     pub atomic_map: bool,
-    /// Whether it holds a whole object with apiVersion, kind and metadata.
+    /// Whether this is an embedded resource, with `apiVersion`, `kind` and `metadata`.
     pub embedded: bool,
-    /// Whether it is a whole number or text.
+    /// Whether the value is an integer or a string.
     pub int_or_string: bool,
-    /// Whether fields that are not named stay.
+    /// Whether unknown fields are preserved instead of pruned.
     pub preserve_unknown: bool,
-    /// What values are good.
+    /// The value validations.
     pub constraints: Constraints,
     /// CEL rules.
     pub rules: Vec<Rule>,
@@ -179,7 +179,7 @@ impl Structural {
         }
     }
 
-    /// The shape of a field or entry; none where nothing is said of it.
+    /// The schema of a property or map entry, if there is one.
     pub fn field(&self, name: &str) -> Option<&Structural> {
         self.properties.get(name).or(match &self.additional {
             Some(Additional::Schema(schema)) => Some(schema),
@@ -187,12 +187,12 @@ impl Structural {
         })
     }
 
-    /// The shape's type as rules and messages name it.
+    /// The type name, as used in messages.
     pub fn type_name(&self) -> &'static str {
         self.kind.map_or("", Type::name)
     }
 
-    /// Whether the shape or one in it passes `test`.
+    /// Whether this node or any descendant passes `test`.
     pub fn any(&self, test: &dyn Fn(&Structural) -> bool) -> bool {
         let additional = match &self.additional {
             Some(Additional::Schema(schema)) => Some(schema),

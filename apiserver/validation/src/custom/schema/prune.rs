@@ -1,13 +1,13 @@
-//! Drops the fields a schema does not name, and tells which they were.
+//! Prunes the fields that are not in the schema.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>
 
 use super::{Additional, Structural};
 use serde_json::Value;
 
-/// What every whole object has, whether its schema says so or not.
+/// Fields that every root or embedded resource has, even if its schema omits them.
 const OBJECT_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
-/// Drops what `schema`, that of a whole object, does not name. Gives the paths of what is gone.
+/// Prunes a whole object and returns the paths of the removed fields.
 pub fn prune(schema: &Structural, object: &mut Value) -> Vec<String> {
     let mut gone = Vec::new();
     walk(schema, object, true, String::new(), &mut gone);

@@ -1,4 +1,4 @@
-//! Whether a schema is structural: every field has a type, and what must hold beside it says nothing about structure.
+//! Validates that a schema is structural: every field has a type, and logical junctors contain only value validations.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#specifying-a-structural-schema>
 
 use super::{ListType, Structural, Type, check_values, fill_in, is_known_format, prune};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// How deep schemas may nest.
 const DEPTH_LIMIT: usize = 64;
-/// What a structural schema cannot have, and what is said of it.
+/// Unsupported JSON Schema keywords, with their error messages.
 const UNSUPPORTED: &[(&str, &str)] = &[
     ("$ref", "$ref is not supported"),
     ("additionalItems", "additionalItems is not supported"),
@@ -17,7 +17,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("id", "id is not supported"),
     ("patternProperties", "patternProperties is not supported"),
 ];
-/// What belongs to the structure and may not stand in `allOf` and its sisters.
+/// Structural keywords, which are forbidden inside logical junctors.
 const STRUCTURE: &[&str] = &[
     "additionalProperties",
     "default",
@@ -33,10 +33,10 @@ const STRUCTURE: &[&str] = &[
     "x-kubernetes-preserve-unknown-fields",
     "x-kubernetes-validations",
 ];
-/// Schemas that must hold beside the structure.
+/// The logical junctors that hold a list of schemas.
 const JUNCTIONS: [&str; 3] = ["allOf", "anyOf", "oneOf"];
 
-/// Where a schema stands.
+/// The position of a schema node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Root,
@@ -44,16 +44,16 @@ enum Level {
     Field,
 }
 
-/// What is wrong with a definition's schema, and what its author should know.
+/// The errors and warnings of a CRD schema.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// What is wrong.
+    /// The field errors.
     pub causes: Vec<Cause>,
-    /// What is suspicious.
+    /// The warnings.
     pub warnings: Vec<String>,
 }
 
-/// Checks the schema that stands at `path`.
+/// Validates the schema at `path`.
 pub fn check_schema(path: &str, schema: &Value) -> Findings {
     let mut findings = Findings::default();
     walk(Level::Root, path, schema, 0, &mut findings);
@@ -65,8 +65,8 @@ fn walk(level: Level, path: &str, schema: &Value, depth: usize, findings: &mut F
         findings.causes.push(forbidden(path, format!("schemas may not nest deeper than {DEPTH_LIMIT}")));
         return;
     }
-    for (key, said) in UNSUPPORTED.iter().filter(|(key, _)| !schema[*key].is_null()) {
-        findings.causes.push(forbidden(format!("{path}.{key}"), said));
+    for (key, detail_text) in UNSUPPORTED.iter().filter(|(key, _)| !schema[*key].is_null()) {
+        findings.causes.push(forbidden(format!("{path}.{key}"), detail_text));
     }
     check_type(level, path, schema, &mut findings.causes);
     check_object(path, schema, &mut findings.causes);
@@ -178,7 +178,7 @@ fn check_array(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Items of a set are compared whole.
+/// Items of a set must be atomic.
 fn check_set(path: &str, items: &Value, causes: &mut Vec<Cause>) {
     let path = format!("{path}.items");
     if flag(items, "nullable") {
@@ -199,7 +199,7 @@ fn check_set(path: &str, items: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Items of a map are told apart by fields that are always there.
+/// The keys of a list of type `map` must be scalars that are required or have a default.
 fn check_keys(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     let items = &schema["items"];
     let path = format!("{path}.items");
@@ -271,7 +271,7 @@ fn check_constraints(path: &str, schema: &Value, findings: &mut Findings) {
     }
 }
 
-/// `allOf` and its sisters say nothing about structure, and speak only of fields that the structure has.
+/// Logical junctors may not contain structural keywords, and may refer only to fields in the structural schema.
 fn check_junctions(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     for key in JUNCTIONS {
         for (i, nested) in schema[key].as_array().into_iter().flatten().enumerate() {
@@ -284,7 +284,7 @@ fn check_junctions(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// The way generators write what is an integer or a string: `anyOf: [{type: integer}, {type: string}]`.
+/// Recognizes the int-or-string pattern of generators: `anyOf: [{type: integer}, {type: string}]`.
 fn is_int_or_string_choice(schema: &Value, key: &str, index: usize) -> bool {
     let is_choice = |any: &Value| any[0]["type"] == "integer" && any[1]["type"] == "string" && any[2].is_null();
     flag(schema, "x-kubernetes-int-or-string")
@@ -328,7 +328,7 @@ fn check_nested(path: &str, home: &str, nested: &Value, structure: &Value, exemp
     }
 }
 
-/// A default is a good value and has no field that would be dropped.
+/// A default must be valid and contain no field that would be pruned.
 fn check_default(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     if schema["default"].is_null() {
         return;
@@ -345,13 +345,13 @@ fn check_default(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     check_values(&shape, &path, &whole, causes);
 }
 
-/// As [`prune`], for a value that is no whole object.
+/// Like [`prune`], for a value that is not a resource root.
 fn prune_inner(shape: &Structural, value: &mut Value) -> Vec<String> {
     let holder = Structural { properties: [("x".to_owned(), shape.clone())].into(), ..Structural::default() };
     prune(&holder, &mut serde_json::json!({"x": value}))
 }
 
-/// `metadata` of the object itself is the server's; a schema may only say what names look like.
+/// The schema of the root's `metadata` may restrict only `name` and `generateName`.
 fn check_metadata_schema(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     if schema["type"] != "object" {
         let found = schema["type"].as_str().unwrap_or_default();

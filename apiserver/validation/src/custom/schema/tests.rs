@@ -1,4 +1,4 @@
-//! Schemas at work: tables of values and what is said of them.
+//! Tests of pruning, defaulting and validation with structural schemas.
 
 use super::*;
 use kubus_proto::status::Cause;
@@ -8,7 +8,7 @@ fn said(causes: &[Cause]) -> Vec<String> {
     causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect()
 }
 
-/// What is said of `value` by a schema whose field `v` has the shape `shape`.
+/// The errors for `value` in a field `v` with the schema `shape`.
 fn check(shape: &Value, value: &Value) -> Vec<String> {
     let schema = Structural::parse(&json!({"type": "object", "properties": {"v": shape}}));
     let mut causes = Vec::new();
@@ -18,7 +18,7 @@ fn check(shape: &Value, value: &Value) -> Vec<String> {
 }
 
 #[test]
-fn good_values_pass() {
+fn valid_values_pass() {
     for (shape, value) in [
         (json!({"type": "string"}), json!("x")),
         (json!({"type": "string", "nullable": true}), json!(null)),
@@ -55,7 +55,7 @@ fn good_values_pass() {
 }
 
 #[test]
-fn bad_values_are_told_as_kubernetes_tells_them() {
+fn value_errors_match_kubernetes() {
     let item = json!({"type": "object", "properties": {"name": {"type": "string"}, "port": {"type": "integer", "default": 80}}});
     let ports = json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name", "port"],
         "items": item});
@@ -197,7 +197,7 @@ fn schema() -> Structural {
 }
 
 #[test]
-fn defaults_fill_what_is_left_out() {
+fn defaults_are_applied() {
     for (given, expected) in [
         (json!({}), json!({"replicas": 1, "note": "none", "deep": {"a": "b"}})),
         (
@@ -220,7 +220,7 @@ fn defaults_fill_what_is_left_out() {
 }
 
 #[test]
-fn unknown_fields_are_dropped_and_told() {
+fn unknown_fields_are_pruned_and_reported() {
     let mut object = json!({"apiVersion": "a/v1", "kind": "K", "metadata": {"name": "x", "odd": 1}, "odd": 1, "spec": {
         "replicas": 1, "odd": 1, "ports": [{"port": 1, "odd": 1}], "limits": {"x": {"odd": 1}},
         "free": {"odd": 1, "known": {"a": "b", "odd": 1}}, "any": {"x": {"y": 1}},
@@ -249,7 +249,7 @@ fn unknown_fields_are_dropped_and_told() {
 }
 
 #[test]
-fn embedded_objects_have_type_and_good_metadata() {
+fn embedded_resources_are_validated() {
     let check = |template: Value| {
         let mut causes = Vec::new();
         check_embedded(&schema(), "", &json!({"spec": {"template": template}}), &mut causes);

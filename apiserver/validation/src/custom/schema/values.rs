@@ -1,21 +1,21 @@
-//! Whether a value is as its schema wants it: types, ranges, lengths, patterns, formats, required fields. Worded as
-//! Kubernetes words it.
+//! Validates a value against its schema: types, ranges, lengths, patterns, formats and required fields. The messages
+//! match Kubernetes.
 
 use super::{Additional, Constraints, Structural, Type, formats};
 use kubus_proto::status::Cause;
 use serde_json::Value;
 use std::collections::HashSet;
 
-/// Most causes that are told of one object.
+/// Maximum number of field errors per object.
 const CAUSES_LIMIT: usize = 256;
 
-/// Checks a value that stands at `path` (empty for the object itself).
+/// Validates the value at `path`, which is empty for the root.
 pub fn check_values(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     check(View::Shape(schema), path, value, causes);
     causes.truncate(CAUSES_LIMIT);
 }
 
-/// A shape, or one of the schemas that must hold beside it.
+/// A structural schema, or one nested in a logical junctor.
 #[derive(Clone, Copy)]
 enum View<'a> {
     Shape(&'a Structural),
@@ -77,7 +77,7 @@ fn invalid(path: &str, value: &Value, detail: &str) -> Cause {
     cause("FieldValueInvalid", path, format!("Invalid value: {value}: {} {detail}", place(path)))
 }
 
-/// `spec.replicas in body`, as messages name a place.
+/// Formats a path for a message: `spec.replicas in body`.
 fn place(path: &str) -> String {
     if path.is_empty() { "in body".to_owned() } else { format!("{path} in body") }
 }
@@ -114,7 +114,7 @@ fn fits(kind: Type, value: &Value) -> bool {
     }
 }
 
-/// 422's causes for one value and what is in it.
+/// Validates a value recursively.
 fn check(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     if value.is_null() && view.nullable() || causes.len() >= CAUSES_LIMIT {
         return;
@@ -148,7 +148,7 @@ fn check(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// Equal, and a whole float equal to its integer.
+/// Compares values, treating 1 and 1.0 as equal.
 fn same(a: &Value, b: &Value) -> bool {
     a == b || matches!((a.as_f64(), b.as_f64()), (Some(a), Some(b)) if a == b)
 }
@@ -249,21 +249,21 @@ fn check_map(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>)
     }
 }
 
-/// The schemas that must hold too. What Kubernetes says of them has no field.
+/// Validates the logical junctors. Kubernetes reports their errors without a field.
 fn junctions(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     let holds = |nested: &Constraints| {
         let mut own = Vec::new();
         check(View::Nested(nested), path, value, &mut own);
         own
     };
-    let mut say =
+    let mut report =
         |text: &str| causes.push(cause("FieldValueInvalid", "<nil>", format!("Invalid value: \"\": {path:?} {text}")));
-    let mut told = Vec::new();
+    let mut nested_causes = Vec::new();
     if !rules.any_of.is_empty() {
         let failures: Vec<Vec<Cause>> = rules.any_of.iter().map(holds).collect();
         if failures.iter().all(|failure| !failure.is_empty()) {
-            say("must validate at least one schema (anyOf)");
-            told.extend(failures.into_iter().min_by_key(Vec::len).unwrap_or_default());
+            report("must validate at least one schema (anyOf)");
+            nested_causes.extend(failures.into_iter().min_by_key(Vec::len).unwrap_or_default());
         }
     }
     if !rules.one_of.is_empty() {
@@ -271,22 +271,24 @@ fn junctions(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Ca
         match failures.iter().filter(|failure| failure.is_empty()).count() {
             1 => {}
             0 => {
-                say("must validate one and only one schema (oneOf). Found none valid");
-                told.extend(failures.into_iter().min_by_key(Vec::len).unwrap_or_default());
+                report("must validate one and only one schema (oneOf). Found none valid");
+                nested_causes.extend(failures.into_iter().min_by_key(Vec::len).unwrap_or_default());
             }
-            count => say(&format!("must validate one and only one schema (oneOf). Found {count} valid alternatives")),
+            count => {
+                report(&format!("must validate one and only one schema (oneOf). Found {count} valid alternatives"))
+            }
         }
     }
     if !rules.all_of.is_empty() {
         let failures: Vec<Vec<Cause>> = rules.all_of.iter().map(holds).collect();
         if failures.iter().any(|failure| !failure.is_empty()) {
             let none = failures.iter().all(|failure| !failure.is_empty());
-            say(&format!("must validate all the schemas (allOf){}", if none { ". None validated" } else { "" }));
-            told.extend(failures.into_iter().flatten());
+            report(&format!("must validate all the schemas (allOf){}", if none { ". None validated" } else { "" }));
+            nested_causes.extend(failures.into_iter().flatten());
         }
     }
     if rules.not.as_ref().is_some_and(|nested| holds(nested).is_empty()) {
-        say("must not validate the schema (not)");
+        report("must not validate the schema (not)");
     }
-    causes.extend(told);
+    causes.extend(nested_causes);
 }

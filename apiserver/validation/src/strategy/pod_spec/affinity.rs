@@ -63,7 +63,7 @@ fn validate_node_affinity(affinity: &NodeAffinity, path: &FieldPath<'_>, causes:
     }
 }
 
-/// Which nodes will do.
+/// Validates a node selector.
 pub fn validate_node_selector(selector: &NodeSelector, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let path = path.field("nodeSelectorTerms");
     if selector.node_selector_terms.is_empty() {

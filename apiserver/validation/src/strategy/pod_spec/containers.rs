@@ -11,15 +11,15 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{duplicate, forbidden, invalid, not_found, required};
 use std::collections::BTreeSet;
 
-/// What containers of a pod refer to.
+/// The pod-level context for validating a container.
 pub struct Scope<'a> {
-    /// The pod's good volumes.
+    /// The pod's valid volumes.
     pub volumes: &'a Volumes<'a>,
     /// Names of the pod's resource claims.
     pub claims: BTreeSet<&'a str>,
-    /// How long the pod may take to end.
+    /// The pod's termination grace period.
     pub grace_seconds: i64,
-    /// Its operating system, empty if it does not say.
+    /// The pod's `os.name`, or empty if unset.
     pub os: &'a str,
 }
 
@@ -136,7 +136,7 @@ fn as_container(ephemeral: &EphemeralContainer) -> Container {
     }
 }
 
-/// What is checked of every container.
+/// The checks shared by all container types.
 fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     match container.name.as_str() {
         "" => causes.push(required(path.field("name"), "")),
@@ -168,7 +168,7 @@ fn validate_common(container: &Container, scope: &Scope<'_>, path: &FieldPath<'_
     }
 }
 
-/// What is checked of a pod's containers but not of a template's.
+/// Image checks that apply to pods but not to templates.
 pub fn validate_images_of_pod(all: &[Container], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     for (i, container) in all.iter().enumerate() {
         let image = container.image.as_deref().unwrap_or_default();

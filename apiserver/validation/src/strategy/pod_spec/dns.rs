@@ -50,7 +50,7 @@ pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Ve
         causes.push(invalid(path_of_searches, json!(searches), detail));
     }
     for (i, search) in searches.iter().enumerate() {
-        // A lone dot is the root, and a final dot only says that nothing follows.
+        // `.` is the root domain, and a trailing dot is allowed.
         if search != "." {
             let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
             let name = name.trim_start_matches('-');

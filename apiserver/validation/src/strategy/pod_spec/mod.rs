@@ -1,4 +1,4 @@
-//! What is right in the spec of a pod, alone or in a template: its defaults, its validation, what an update may change.
+//! Defaulting, validation and update rules of a PodSpec, in a pod or in a template.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodSpec>
 
 mod affinity;
@@ -37,15 +37,15 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 
 const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
-/// What pods may do to less important ones.
+/// Allowed values of `preemptionPolicy`.
 pub const PREEMPTION_POLICIES: &[&str] = &["Never", "PreemptLowerPriority"];
 
-/// Text that may be left out.
+/// The string, or `""` if unset.
 pub fn text(value: &Option<String>) -> &str {
     value.as_deref().unwrap_or_default()
 }
 
-/// One cause for each problem with `value`.
+/// Adds an `Invalid value` error for each of `problems`.
 pub fn problems(path: &FieldPath<'_>, value: &str, problems: Vec<String>, causes: &mut Vec<Cause>) {
     causes.extend(problems.iter().map(|problem| invalid(path, value, problem)));
 }
@@ -58,14 +58,14 @@ fn not_negative(path: &FieldPath<'_>, value: impl Into<i64>, causes: &mut Vec<Ca
     }
 }
 
-/// A word out of a set; nothing is said of a word that was left out.
+/// Validates an optional enum.
 pub fn one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Vec<Cause>) {
     if let Some(value) = value.as_deref().filter(|value| !supported.contains(value)) {
         causes.push(not_supported(path, value, supported));
     }
 }
 
-/// A word out of a set that must be there.
+/// Validates a required enum.
 pub fn required_one_of(path: &FieldPath<'_>, value: &Option<String>, supported: &[&str], causes: &mut Vec<Cause>) {
     match text(value) {
         "" => causes.push(required(path, "")),
@@ -149,7 +149,7 @@ fn validate_names(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>)
     after.into_iter().for_each(|row| check(row, causes));
 }
 
-/// What the pod claims of devices: a claim, or a template of one, under a name of its own.
+/// Validates `resourceClaims`: each has a unique name and refers to either a claim or a template.
 fn validate_resource_claims(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     for (i, claim) in spec.resource_claims.iter().flatten().enumerate() {
         let path = path.index(i);

@@ -65,7 +65,7 @@ fn validate_propagation(mode: &Option<String>, privileged: bool, path: &FieldPat
     }
 }
 
-/// A path below where it starts: relative, and never upwards.
+/// Requires a relative path without `..`.
 pub fn validate_descending(target: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if target.starts_with('/') {
         causes.push(invalid(path, target, "must be a relative path"));
@@ -73,7 +73,7 @@ pub fn validate_descending(target: &str, path: &FieldPath<'_>, causes: &mut Vec<
     validate_no_backsteps(target, path, causes);
 }
 
-/// A path that never goes upwards.
+/// Requires a path without `..`.
 pub fn validate_no_backsteps(target: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if target.split('/').any(|part| part == "..") {
         causes.push(invalid(path, target, "must not contain '..'"));

@@ -18,15 +18,15 @@ pub fn validate_ports(ports: &[ContainerPort], path: &FieldPath<'_>, causes: &mu
         let path = path.index(i);
         let name = text(&port.name);
         if !name.is_empty() {
-            let wrong = port_name(name);
-            if wrong.is_empty() && !names.insert(name) {
+            let errors = port_name(name);
+            if errors.is_empty() && !names.insert(name) {
                 causes.push(duplicate(path.field("name"), name));
             }
-            problems(&path.field("name"), name, wrong, causes);
+            problems(&path.field("name"), name, errors, causes);
         }
         let number = |field: &str, value: i32, causes: &mut Vec<Cause>| {
-            let wrong = port_number(value.into());
-            causes.extend(wrong.iter().map(|problem| invalid(path.field(field), value, problem)));
+            let errors = port_number(value.into());
+            causes.extend(errors.iter().map(|problem| invalid(path.field(field), value, problem)));
         };
         match port.container_port {
             0 => causes.push(required(path.field("containerPort"), "")),
@@ -56,7 +56,7 @@ pub fn validate_host_ports(containers: &[Container], path: &FieldPath<'_>, cause
     }
 }
 
-/// A pod on its host's network has the ports it has.
+/// With `hostNetwork`, `hostPort` must equal `containerPort`.
 pub fn validate_host_network(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if spec.host_network != Some(true) {
         return;

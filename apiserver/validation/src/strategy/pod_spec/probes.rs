@@ -22,7 +22,7 @@ pub enum Kind {
     Startup,
 }
 
-/// The ways to ask or tell a container something; exactly one must be given.
+/// The actions of a probe or lifecycle hook. Exactly one must be set.
 #[derive(Default)]
 struct Handler<'a> {
     exec: Option<&'a ExecAction>,
@@ -35,7 +35,7 @@ struct Handler<'a> {
 impl Handler<'_> {
     fn validate(&self, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
         let mut count = 0;
-        // The first handler is checked; each one more is one too many.
+        // Validate the first handler and forbid any others.
         let mut first = |field: &'static str, causes: &mut Vec<Cause>| {
             count += 1;
             if count > 1 {
@@ -84,8 +84,8 @@ fn validate_http(action: &HTTPGetAction, path: &FieldPath<'_>, causes: &mut Vec<
     validate_port(&action.port, &path.field("port"), causes);
     required_one_of(&path.field("scheme"), &action.scheme, &["HTTP", "HTTPS"], causes);
     for header in action.http_headers.iter().flatten() {
-        let wrong = http_header(&header.name);
-        causes.extend(wrong.iter().map(|p| invalid(path.field("httpHeaders"), header.name.as_str(), p)));
+        let errors = http_header(&header.name);
+        causes.extend(errors.iter().map(|p| invalid(path.field("httpHeaders"), header.name.as_str(), p)));
     }
 }
 
@@ -132,8 +132,7 @@ pub fn validate_probe(probe: &Probe, kind: Kind, path: &FieldPath<'_>, causes: &
     }
 }
 
-/// `postStart`, `preStop` and `stopSignal`.
-/// `os` is the pod's operating system, empty if it does not say.
+/// Validates `postStart`, `preStop` and `stopSignal`. `os` is the pod's `os.name`, or empty if unset.
 pub fn validate_lifecycle(
     lifecycle: &Lifecycle,
     grace_seconds: i64,

@@ -10,7 +10,7 @@ pub fn qos_class(spec: &Value) -> &'static str {
     PodResources::from_json(spec).qos_class().as_str()
 }
 
-/// Whether two quantities are as much, however they are written.
+/// Whether two quantities are equal, regardless of format.
 pub fn same_amount(a: Quantity, b: Quantity) -> bool {
     a.partial_cmp(&b) == Some(Ordering::Equal)
 }

@@ -9,16 +9,16 @@ use kubus_proto::quantity::Quantity;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 
-/// Where a reference stands decides what it may refer to.
+/// Where a downward API reference is used, which decides the allowed fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// A variable.
+    /// An environment variable.
     Environment,
     /// A file in a volume.
     Volume,
 }
 
-/// Every field that can be referred to from somewhere.
+/// All pod fields that a `fieldRef` can name.
 const FIELDS: &[&str] = &[
     "metadata.annotations",
     "metadata.labels",

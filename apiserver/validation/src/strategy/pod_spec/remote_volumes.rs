@@ -1,4 +1,4 @@
-//! Validation of the sources of volumes that are somewhere on a network, one function a source.
+//! Validation of network volume sources, one function per source.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
 use super::problems;
@@ -14,7 +14,7 @@ use k8s_openapi::api::core::v1::{
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{forbidden, invalid, required};
 
-/// Largest number of a partition or of a unit.
+/// Maximum partition number or LUN.
 const NUMBER_LIMIT: i32 = 255;
 const DRIVER_LIMIT: usize = 63;
 
@@ -99,7 +99,7 @@ pub fn flocker(source: &FlockerVolumeSource, path: &FieldPath<'_>, causes: &mut 
     }
 }
 
-/// `fc`: targets with a unit, or identifiers of the world.
+/// `fc`: either `targetWWNs` with a `lun`, or `wwids`.
 pub fn fc(source: &FCVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let given = |list: &Option<Vec<String>>| list.as_ref().is_some_and(|list| !list.is_empty());
     let (targets, ids) = (given(&source.target_wwns), given(&source.wwids));
@@ -134,12 +134,12 @@ fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) 
         causes.push(kubus_schema::causes::too_long(path, DRIVER_LIMIT));
     }
     if !driver.is_empty() {
-        let wrong = crate::strategy::names::dns_subdomain(&driver.to_lowercase());
-        problems(path, driver, wrong, causes);
+        let errors = crate::strategy::names::dns_subdomain(&driver.to_lowercase());
+        problems(path, driver, errors, causes);
     }
 }
 
-/// `ephemeral`: a claim is made for each pod, so it must be right.
+/// `ephemeral`: the claim template must be a valid PersistentVolumeClaim.
 pub fn ephemeral(source: &EphemeralVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let path = path.field("volumeClaimTemplate");
     let Some(template) = &source.volume_claim_template else { return causes.push(required(path, "")) };

@@ -11,9 +11,9 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{duplicate, forbidden, invalid, not_found, required};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a container can ask for by a plain name.
+/// Standard container resource names.
 const CONTAINER_RESOURCES: &[&str] = &["cpu", "memory", "ephemeral-storage"];
-/// Plain names that mean something, but not in a container.
+/// Standard resource names that are not valid for containers.
 const OTHER_RESOURCES: &[&str] = &[
     "configmaps",
     "limits.cpu",
@@ -116,11 +116,11 @@ pub fn validate_container_resource(name: &str, path: &FieldPath<'_>, causes: &mu
     }
 }
 
-/// The name of anything that can be counted.
+/// Validates any resource name.
 pub fn validate_any_resource(name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
-    let wrong = qualified_name(name);
-    causes.extend(wrong.iter().map(|problem| invalid(path, name, problem)));
-    if wrong.is_empty() && !name.contains('/') && !is_of_containers(name) && !OTHER_RESOURCES.contains(&name) {
+    let errors = qualified_name(name);
+    causes.extend(errors.iter().map(|problem| invalid(path, name, problem)));
+    if errors.is_empty() && !name.contains('/') && !is_of_containers(name) && !OTHER_RESOURCES.contains(&name) {
         causes.push(invalid(path, name, "must be a standard resource type or fully qualified"));
     }
 }
@@ -134,7 +134,7 @@ fn is_native(name: &str) -> bool {
     name.split_once('/').is_none_or(|(domain, _)| domain == "kubernetes.io" || domain.ends_with(".kubernetes.io"))
 }
 
-/// Whether a node may promise more of it than it has.
+/// Whether the resource can be overcommitted, so that its request may be below its limit.
 pub fn overcommits(name: &str) -> bool {
     is_native(name) && !name.starts_with(HUGE_PAGES)
 }

@@ -20,7 +20,7 @@ fn validate_id(id: Option<i64>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
-/// A pod's security context, with what the pod shares.
+/// Validates a pod's security context and `shareProcessNamespace`.
 pub fn validate_pod_security(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if spec.share_process_namespace == Some(true) && spec.host_pid == Some(true) {
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
@@ -43,7 +43,7 @@ pub fn validate_pod_security(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut 
     validate_profiles(&context.seccomp_profile, &context.app_armor_profile, path, causes);
 }
 
-/// A pod whose users are not the host's shares nothing else with the host either.
+/// A pod with `hostUsers: false` may not use other host namespaces.
 pub fn validate_host_users(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if spec.host_users == Some(false) {
         let shared = [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)];

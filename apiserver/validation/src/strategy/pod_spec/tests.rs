@@ -1,9 +1,9 @@
-//! Wrong pod specs, each with what Kubernetes says of it.
+//! Invalid pod specs and their Kubernetes error messages.
 
 use super::*;
 use serde_json::{Value, json};
 
-/// What is said of a pod with this spec, after defaulting.
+/// The errors of a pod with this spec, after defaulting.
 fn said(mut spec: Value) -> Vec<String> {
     default_pod_spec(&mut spec);
     default_pod_only(&mut spec);
@@ -28,7 +28,7 @@ fn beside(fields: Value) -> Value {
 }
 
 #[test]
-fn a_rich_spec_is_right() {
+fn a_complex_spec_is_valid() {
     let spec = json!({
         "containers": [{"name": "c", "image": "x", "ports": [{"name": "web", "containerPort": 80, "hostPort": 8080}],
             "env": [{"name": "A", "value": "b"}, {"name": "L", "valueFrom": {"fieldRef": {"fieldPath": "metadata.labels['a']"}}},
@@ -56,7 +56,7 @@ fn a_rich_spec_is_right() {
 }
 
 #[test]
-fn wrong_specs_are_told_in_kubernetes_words() {
+fn pod_spec_errors_match_kubernetes() {
     let probe = |probe: Value| container(json!({"livenessProbe": probe}));
     let at = "spec.containers[0]";
     for (spec, expected) in [

@@ -31,9 +31,9 @@ pub fn validate_tolerations(tolerations: &[Toleration], path: &FieldPath<'_>, ca
         }
         match operator {
             "" | "Equal" => {
-                let wrong = label_value(value);
-                if !wrong.is_empty() {
-                    causes.push(invalid(path.field("operator"), value, wrong.join(";")));
+                let errors = label_value(value);
+                if !errors.is_empty() {
+                    causes.push(invalid(path.field("operator"), value, errors.join(";")));
                 }
             }
             "Exists" if !value.is_empty() => {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const MAY_CHANGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
-/// Most changed fields that an error names.
+/// Maximum number of changed fields that an error names.
 const CHANGES_LIMIT: usize = 20;
 
 /// Checks the spec of a changed pod against the old.
@@ -30,7 +30,7 @@ pub fn validate_pod_update(new: &PodSpec, old: &PodSpec, causes: &mut Vec<Cause>
     }
     validate_added_tolerations(new, old, &path.field("tolerations"), causes);
     validate_removed_gates(new, old, &path.field("schedulingGates"), causes);
-    // What may change is set back; whatever else differs may not.
+    // Reset the mutable fields. Any remaining difference is forbidden.
     let mut rest = new.clone();
     set_back_images(&mut rest.containers, &old.containers);
     if let (Some(new), Some(old)) = (&mut rest.init_containers, &old.init_containers) {
@@ -43,7 +43,7 @@ pub fn validate_pod_update(new: &PodSpec, old: &PodSpec, causes: &mut Vec<Cause>
         rest.termination_grace_period_seconds = old.termination_grace_period_seconds;
     }
     if old.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()) && only_adds_labels(new, old) {
-        // Until its gates are open, a pod may still be tied to fewer nodes.
+        // A pod with scheduling gates may still narrow its node selector.
         rest.node_selector.clone_from(&old.node_selector);
     }
     let (before, after) = (without_empties(&json!(old)), without_empties(&json!(rest)));
@@ -65,22 +65,22 @@ fn set_back_images(new: &mut [Container], old: &[Container]) {
     }
 }
 
-/// A deadline may be set or made shorter. False where nothing else is checked.
+/// `activeDeadlineSeconds` may be set or reduced. Returns false if validation should stop.
 fn validate_deadline(new: &PodSpec, old: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> bool {
     let path = path.field("activeDeadlineSeconds");
-    let wrong = match (new.active_deadline_seconds, old.active_deadline_seconds) {
+    let errors = match (new.active_deadline_seconds, old.active_deadline_seconds) {
         (Some(new), _) if !(0..=i64::from(i32::MAX)).contains(&new) => {
             Some(invalid(path, new, range(0, i32::MAX.into())))
         }
         (Some(new), Some(old)) if old < new => Some(invalid(path, new, "must be less than or equal to previous value")),
         (None, Some(_)) => {
-            // Kubernetes checks on after this one; what follows would only say it again.
+            // Kubernetes continues after this error, but would only repeat it.
             Some(invalid(path, Value::Null, "must not update from a positive integer to nil value"))
         }
         _ => None,
     };
-    let fine = wrong.is_none();
-    causes.extend(wrong);
+    let fine = errors.is_none();
+    causes.extend(errors);
     fine
 }
 

@@ -1,4 +1,4 @@
-//! Validation of the sources of volumes, one function a source.
+//! Validation of volume sources, one function per source.
 
 use super::mounts::{validate_descending, validate_no_backsteps};
 use super::{references, text};
@@ -32,7 +32,7 @@ fn validate_mode(mode: Option<i32>, path: &FieldPath<'_>, causes: &mut Vec<Cause
     }
 }
 
-/// The path of a file in a volume: relative, never upwards, and not in the place the volume's own files have.
+/// A file path in a volume must be relative and have no `..`. Names that start with `..` are reserved.
 fn validate_file(file: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if file.is_empty() {
         return causes.push(required(path, ""));
@@ -128,7 +128,7 @@ pub fn image(source: &ImageVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<
     super::one_of(&path.field("pullPolicy"), &source.pull_policy, &["Always", "IfNotPresent", "Never"], causes);
 }
 
-/// `projected`: each source is exactly one, and no two put a file in the same place.
+/// `projected`: each source has exactly one type, and file paths are unique.
 pub fn projected(source: &ProjectedVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     validate_mode(source.default_mode, &path.field("defaultMode"), causes);
     let mut files = BTreeSet::new();

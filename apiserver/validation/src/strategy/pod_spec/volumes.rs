@@ -9,10 +9,10 @@ use kubus_proto::status::Cause;
 use kubus_schema::causes::{duplicate, forbidden, required};
 use std::collections::BTreeMap;
 
-/// A pod's volumes that nothing is wrong with, by name. Mounts of others are "not found", as in Kubernetes.
+/// A pod's valid volumes, by name. Mounts of invalid ones are "not found", as in Kubernetes.
 pub type Volumes<'a> = BTreeMap<&'a str, &'a Volume>;
 
-/// Checks every volume and gives the good ones.
+/// Validates all volumes and returns the valid ones.
 pub fn validate_volumes<'a>(volumes: &'a [Volume], path: &FieldPath<'_>, causes: &mut Vec<Cause>) -> Volumes<'a> {
     let mut good = Volumes::new();
     for (i, volume) in volumes.iter().enumerate() {
@@ -32,7 +32,7 @@ pub fn validate_volumes<'a>(volumes: &'a [Volume], path: &FieldPath<'_>, causes:
     good
 }
 
-/// Exactly one source; only the first is looked into.
+/// Requires exactly one volume source. Only the first is validated.
 fn validate_source(volume: &Volume, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let mut count = 0;
     let mut one = |field: &'static str, check: &dyn Fn(&FieldPath<'_>, &mut Vec<Cause>)| {
@@ -43,7 +43,7 @@ fn validate_source(volume: &Volume, path: &FieldPath<'_>, causes: &mut Vec<Cause
             check(&path.field(field), causes);
         }
     };
-    // A source that is given is checked by a function, or only needs some fields.
+    // A source is validated either by a function or by a list of required fields.
     macro_rules! source {
         ($given:ident $field:literal by $check:expr) => {
             if let Some(given) = &volume.$given {

@@ -1,4 +1,4 @@
-//! What is checked of a service's addresses in the cluster and their families.
+//! Validation of a Service's cluster IPs and IP families.
 
 use super::NO_ADDRESS;
 use super::families::{IPV4, IPV6, family};
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const FAMILIES: &[&str] = &[IPV4, IPV6];
 const POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
-/// Most addresses a service has, one of each family.
+/// Maximum number of cluster IPs, one per family.
 const ADDRESSES_LIMIT: usize = 2;
 
 /// `clusterIP`, `clusterIPs`, `ipFamilies` and `ipFamilyPolicy`, which must fit each other.

@@ -1,4 +1,4 @@
-//! Which families of addresses a Service has: those it asks for, as far as the cluster has them, else the cluster's first.
+//! Chooses a Service's IP families: the requested ones that the cluster supports, or else the primary family.
 //! <https://kubernetes.io/docs/concepts/services-networking/dual-stack/#services>
 
 use super::{NO_ADDRESS, is_headless, kind, needs_address};
@@ -9,7 +9,7 @@ use kubus_schema::causes::invalid;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-/// The family that every cluster has, and which comes first.
+/// The primary family, which every cluster has.
 pub const IPV4: &str = "IPv4";
 /// The family that a dual-stack cluster has too.
 pub const IPV6: &str = "IPv6";
@@ -24,12 +24,12 @@ fn texts(service: &Value, key: &str) -> Vec<String> {
     all.filter_map(|text| text.as_str().map(str::to_owned)).collect()
 }
 
-/// Whether a service takes a second family where there is one.
+/// Whether the Service prefers or requires dual-stack.
 fn wants_both(service: &Value) -> bool {
     matches!(service["spec"]["ipFamilyPolicy"].as_str(), Some("PreferDualStack" | "RequireDualStack"))
 }
 
-/// What an update does not mention of the families stays; who wants one family only loses the second.
+/// Keeps the IP families and policy if an update omits them. A change to `SingleStack` drops the secondary family.
 pub fn keep(new: &mut Value, old: &Value) {
     if !needs_address(kind(new)) {
         return;
@@ -49,15 +49,15 @@ pub fn keep(new: &mut Value, old: &Value) {
     }
 }
 
-/// Completes the families of a service that is about to be stored, and says what is wrong with them on a cluster that has
-/// IPv6 or not. A service that would take both keeps what it has when the cluster changes, so `old` is what it was.
+/// Completes a Service's IP families and validates them against the cluster's. An unchanged `PreferDualStack` Service,
+/// compared with `old`, keeps its families when the cluster's change.
 pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     let is_same = |key: &str| service["spec"][key] == old["spec"][key];
     let stays = service["spec"]["ipFamilyPolicy"] == "PreferDualStack"
         && ["ipFamilyPolicy", "ipFamilies", "clusterIPs"].into_iter().all(is_same);
     if !needs_address(kind(service)) || stays {
-        return wrong;
+        return errors;
     }
     let path = FieldPath::root("spec");
     let (ips, mut families) = (texts(service, "clusterIPs"), texts(service, "ipFamilies"));
@@ -65,7 +65,7 @@ pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
     for (i, ip) in ips.iter().enumerate().skip(families.len()).filter(|(_, ip)| *ip != NO_ADDRESS) {
         let Ok(found) = ip.parse().map(family) else { continue };
         if !has(found) {
-            wrong.push(invalid(
+            errors.push(invalid(
                 path.field("clusterIPs").index(i),
                 json!(ips),
                 format!("{found} is not configured on this cluster"),
@@ -74,31 +74,31 @@ pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
         families.push(found.to_owned());
     }
     let selects = service["spec"]["selector"].as_object().is_some_and(|labels| !labels.is_empty());
-    // Nobody knows what is behind a service that selects nothing and has no address: it may be of either family.
+    // The endpoints of a headless Service without a selector may be of either family.
     let is_open = is_headless(service) && !selects;
     let policy = service["spec"]["ipFamilyPolicy"].clone();
     let policy_path = || path.field("ipFamilyPolicy");
     if !is_open {
         for (count, what) in [(ips.len(), "cluster IPs"), (families.len(), "IP families")] {
-            if count > 1 && !wants_both(service) && wrong.is_empty() {
+            if count > 1 && !wants_both(service) && errors.is_empty() {
                 let detail =
                     format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
-                wrong.push(invalid(policy_path(), policy.clone(), detail));
+                errors.push(invalid(policy_path(), policy.clone(), detail));
             }
         }
         for (i, family) in texts(service, "ipFamilies").iter().enumerate().filter(|(_, family)| !has(family)) {
-            wrong.push(invalid(path.field("ipFamilies").index(i), family.as_str(), "not configured on this cluster"));
+            errors.push(invalid(path.field("ipFamilies").index(i), family.as_str(), "not configured on this cluster"));
         }
         if policy == "RequireDualStack" && !has_ipv6 {
-            wrong.push(invalid(
+            errors.push(invalid(
                 policy_path(),
                 policy.clone(),
                 "this cluster is not configured for dual-stack services",
             ));
         }
     }
-    if !wrong.is_empty() {
-        return wrong;
+    if !errors.is_empty() {
+        return errors;
     }
     if families.is_empty() {
         families.push(IPV4.to_owned());
@@ -107,13 +107,13 @@ pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
     if families.len() == 1 && takes_second {
         families.push(if families[0] == IPV4 { IPV6 } else { IPV4 }.to_owned());
     }
-    let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return wrong };
+    let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return errors };
     spec.insert("ipFamilies".to_owned(), json!(families));
     if spec.get("ipFamilyPolicy").is_some_and(Value::is_null) {
         spec.remove("ipFamilyPolicy");
     }
     put(spec, "ipFamilyPolicy", if is_open { "RequireDualStack" } else { "SingleStack" });
-    wrong
+    errors
 }
 
 #[cfg(test)]
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_has_not_is_refused() {
+    fn unconfigured_ip_families_are_rejected() {
         for (spec, has_ipv6, expected) in [
             (json!({"clusterIPs": ["fd00::1"]}), false, "spec.clusterIPs[0]"),
             (json!({"ipFamilies": ["IPv6"]}), false, "spec.ipFamilies[0]"),
@@ -171,8 +171,8 @@ mod tests {
             (json!({"ipFamilies": ["IPv4", "IPv6"]}), true, "spec.ipFamilyPolicy"),
             (json!({"clusterIPs": ["10.96.0.7", "fd00::1"]}), true, "spec.ipFamilyPolicy"),
         ] {
-            let wrong = settle(&mut service(&spec), &Value::Null, has_ipv6);
-            let fields: Vec<&str> = wrong.iter().map(|cause| cause.field.as_str()).collect();
+            let errors = settle(&mut service(&spec), &Value::Null, has_ipv6);
+            let fields: Vec<&str> = errors.iter().map(|cause| cause.field.as_str()).collect();
             assert_eq!(fields, [expected], "{spec}");
         }
     }
@@ -184,7 +184,7 @@ mod tests {
         let mut same = old.clone();
         settle(&mut same, &old, true);
         assert_eq!(same, old);
-        // Who asks for it gets the second, and gives it back.
+        // The secondary family is added and released on request.
         let mut new = service(&json!({"ipFamilyPolicy": "RequireDualStack", "clusterIPs": ["10.96.0.7"]}));
         keep(&mut new, &old);
         settle(&mut new, &old, true);

@@ -1,4 +1,4 @@
-//! Service on its way into the store. Addresses and node ports are given out by the pipeline, which sees what is taken.
+//! The Service strategy. The request pipeline allocates cluster IPs and node ports, because that needs cluster state.
 //! <https://kubernetes.io/docs/concepts/services-networking/service/>
 
 mod addresses;
@@ -26,7 +26,7 @@ pub static STRATEGY: Strategy = Strategy {
     prepare_update: |new, old| {
         prepare::keep_status(new, old);
         update::keep_allocated(new, old);
-        update::drop_what_the_type_has_not(new, old);
+        update::drop_type_dependent_fields(new, old);
         update::normalize_addresses(new, old);
         families::keep(new, old);
     },
@@ -37,18 +37,18 @@ pub static STRATEGY: Strategy = Strategy {
     ..PLAIN
 };
 
-/// How long the affinity of a client lasts, in seconds.
+/// The default session affinity timeout.
 const AFFINITY_SECONDS: i64 = 10_800;
 
-/// What a headless service has in place of an address.
+/// The `clusterIP` of a headless Service.
 pub const NO_ADDRESS: &str = "None";
 
-/// Whether services of this type have an address in the cluster.
+/// Whether Services of this type have a cluster IP.
 pub fn needs_address(kind: &str) -> bool {
     matches!(kind, "ClusterIP" | "NodePort" | "LoadBalancer")
 }
 
-/// Whether a service has a port on every node for each of its own.
+/// Whether the Service needs node ports allocated.
 pub fn needs_node_ports(service: &Value) -> bool {
     let spec = &service["spec"];
     match kind(service) {
@@ -58,7 +58,7 @@ pub fn needs_node_ports(service: &Value) -> bool {
     }
 }
 
-/// Whether its load balancer asks nodes which of them have pods.
+/// Whether the Service needs a `healthCheckNodePort`.
 pub fn needs_health_port(service: &Value) -> bool {
     kind(service) == "LoadBalancer" && service["spec"]["externalTrafficPolicy"] == "Local"
 }
@@ -68,12 +68,12 @@ pub fn kind(service: &Value) -> &str {
     service["spec"]["type"].as_str().unwrap_or_default()
 }
 
-/// Whether a service has no address of its own by wish.
+/// Whether the Service is headless.
 pub fn is_headless(service: &Value) -> bool {
     service["spec"]["clusterIP"] == NO_ADDRESS
 }
 
-fn is_reached_from_outside(spec: &Map<String, Value>) -> bool {
+fn is_externally_accessible(spec: &Map<String, Value>) -> bool {
     let kind = spec.get("type").and_then(Value::as_str).unwrap_or_default();
     let external = spec.get("externalIPs").and_then(Value::as_array).is_some_and(|ips| !ips.is_empty());
     matches!(kind, "NodePort" | "LoadBalancer") || (kind == "ClusterIP" && external)
@@ -98,13 +98,13 @@ fn defaults(service: &mut Value) {
         if port.get("targetPort").is_none_or(|target| target == 0 || target == "") {
             port.insert("targetPort".to_owned(), number);
         }
-        // A port of nothing is no port.
+        // Zero means unset.
         if port.get("nodePort") == Some(&json!(0)) {
             port.remove("nodePort");
         }
     }
     let kind = spec["type"].as_str().unwrap_or_default().to_owned();
-    if is_reached_from_outside(spec) {
+    if is_externally_accessible(spec) {
         put_filled(spec, "externalTrafficPolicy", "Cluster");
     }
     if needs_address(&kind) {

@@ -1,4 +1,4 @@
-//! What is checked of every service.
+//! Service validation on create and update.
 
 use super::addresses::validate_addresses;
 use crate::strategy::labels::validate_labels;
@@ -18,12 +18,12 @@ const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"
 const AFFINITIES: &[&str] = &["ClientIP", "None"];
 const TRAFFIC_POLICIES: &[&str] = &["Cluster", "Local"];
 const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameNode", "PreferSameZone"];
-/// The port of every node's agent, which must not be balanced to the outside.
+/// The kubelet port, which a load balancer must not expose.
 const AGENT_PORT: i32 = 10_250;
-/// A day, the longest affinity, in seconds.
+/// Maximum session affinity timeout: one day.
 const AFFINITY_LIMIT_SECONDS: i32 = 86_400;
 
-/// A service after defaulting and preparation; addresses and node ports that are not there yet are given out later.
+/// Validates a Service after defaulting and preparation. Missing cluster IPs and node ports are allocated later.
 pub fn validate_service(service: &Service, causes: &mut Vec<Cause>) {
     let spec = service.spec.clone().unwrap_or_default();
     let path = FieldPath::root("spec");
@@ -97,14 +97,14 @@ fn validate_ports(ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<
                 }
             }
         }
-        let wrong = port_number(port.port.into());
-        causes.extend(wrong.iter().map(|problem| invalid(path.field("port"), port.port, problem)));
+        let errors = port_number(port.port.into());
+        causes.extend(errors.iter().map(|problem| invalid(path.field("port"), port.port, problem)));
         required_one_of(&path.field("protocol"), &port.protocol, PROTOCOLS, causes);
         let field = path.field("targetPort");
         match &port.target_port {
             Some(IntOrString::Int(number)) => {
-                let wrong = port_number((*number).into());
-                causes.extend(wrong.iter().map(|problem| invalid(field, *number, problem)));
+                let errors = port_number((*number).into());
+                causes.extend(errors.iter().map(|problem| invalid(field, *number, problem)));
             }
             Some(IntOrString::String(name)) => problems(&field, name, port_name(name), causes),
             None => {}
@@ -115,7 +115,7 @@ fn validate_ports(ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<
     }
 }
 
-/// No port and no node port twice; a service that is reached in the cluster only has no node ports.
+/// Ports and node ports must be unique, and a ClusterIP Service may not have node ports.
 fn validate_taken_ports(kind: &str, ports: &[ServicePort], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     let node_ports = || ports.iter().enumerate().filter_map(|(i, p)| Some((i, p, p.node_port.filter(|n| *n != 0)?)));
     if kind == "ClusterIP" {

@@ -1,4 +1,4 @@
-//! Services as they are stored, changed and refused.
+//! Tests of Service defaulting, validation and updates.
 
 use super::*;
 use kubus_proto::status::Cause;
@@ -75,7 +75,7 @@ fn updated(old: &Value, spec: Value) -> Value {
 }
 
 #[test]
-fn what_was_given_out_stays_while_it_is_needed() {
+fn allocated_values_are_kept_while_needed() {
     let ports = json!([{"name": "x", "port": 8080}]);
     let old = running("NodePort");
     let new = updated(&old, json!({"type": "NodePort", "ports": ports}));
@@ -99,7 +99,7 @@ fn what_was_given_out_stays_while_it_is_needed() {
 }
 
 #[test]
-fn an_address_may_not_change() {
+fn cluster_ip_is_immutable() {
     let old = running("ClusterIP");
     for (ip, expected) in
         [("10.96.0.6", vec!["Invalid spec.clusterIPs[0]"]), ("None", vec!["Invalid spec.clusterIPs[0]"])]
@@ -111,7 +111,7 @@ fn an_address_may_not_change() {
 }
 
 #[test]
-fn the_second_address_is_given_back_on_request_only() {
+fn the_secondary_cluster_ip_is_released_only_on_request() {
     let mut old = running("ClusterIP");
     old["spec"]["ipFamilyPolicy"] = json!("PreferDualStack");
     old["spec"]["ipFamilies"] = json!(["IPv4", "IPv6"]);

@@ -1,4 +1,4 @@
-//! What an update of a service leaves out is kept, what its new type has no use for goes, and the rest may not change.
+//! Service updates: keeps allocated values, drops fields that the new type does not use, and checks immutable fields.
 
 use super::{is_headless, kind, needs_address, needs_health_port, needs_node_ports};
 use crate::strategy::path::FieldPath;
@@ -23,7 +23,7 @@ fn node_port(port: &Value) -> i64 {
     port["nodePort"].as_i64().unwrap_or(0)
 }
 
-/// `clusterIP` is the first of `clusterIPs`; who changes only one of them means both.
+/// Keeps `clusterIP` and `clusterIPs[0]` in sync when a client sets only one.
 pub fn normalize_addresses(new: &mut Value, old: &Value) {
     let (first, all) = (ip(new).to_owned(), ips(new));
     let created = old.is_null();
@@ -51,7 +51,7 @@ pub fn normalize_addresses(new: &mut Value, old: &Value) {
     }
 }
 
-/// What the server gave out and the update does not mention stays.
+/// Keeps allocated cluster IPs and node ports that the update omits.
 pub fn keep_allocated(new: &mut Value, old: &Value) {
     if needs_address(kind(old)) && needs_address(kind(new)) {
         if ip(new).is_empty() {
@@ -80,8 +80,8 @@ pub fn keep_allocated(new: &mut Value, old: &Value) {
     }
 }
 
-/// A service of another type loses what that type has no use for, unless the update asks for it in so many words.
-pub fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
+/// After a type change, drops the fields that the new type does not use, unless the update also changed them.
+pub fn drop_type_dependent_fields(new: &mut Value, old: &Value) {
     let same = |new: &Value, key: &str| new["spec"][key] == old["spec"][key];
     let mut gone: Vec<&str> = Vec::new();
     let (was, is) = (kind(old), kind(new));
@@ -115,7 +115,7 @@ pub fn drop_what_the_type_has_not(new: &mut Value, old: &Value) {
     }
 }
 
-/// Addresses in the cluster stay for as long as the service has any.
+/// Cluster IPs and `loadBalancerClass` are immutable while the Service's type uses them.
 pub fn validate_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     let named = [new, old].iter().any(|service| kind(service) == "ExternalName");
@@ -137,7 +137,7 @@ pub fn validate_update(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     }
 }
 
-/// The first family stays, and who gives the second back says so.
+/// The primary family is immutable, and releasing the secondary one requires `SingleStack`.
 fn validate_release(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     let list = |service: &Value, key: &str| service["spec"][key].as_array().cloned().unwrap_or_default();
