@@ -10,7 +10,7 @@ use crate::backup::schedule::Schedule;
 use crate::pipeline::{Api, JoinHandler};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status};
-use crate::usage::{self, UsageBoard};
+use crate::usage::{self, UsageCache};
 use crate::{bootstrap, monitor};
 use anyhow::Context;
 use clap::Parser;
@@ -25,50 +25,59 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// What is logged where `KUBUS_LOG` does not say: Raft tells every vote and message at `info`.
+/// The default of `KUBUS_LOG`. openraft logs every vote and message at `info`.
 const LOG_FILTER: &str = "info,openraft=warn";
 
-/// The API server of a Kubus cluster, one replica of several.
+const EXAMPLES: &str = "Examples:
+  # Start the first replica of a new three-member cluster
+  kubus-apiserver --credentials apiserver-1.json --id 1 --members 1,2,3 --data-dir /var/lib/kubus/1
+
+  # Start a replica that waits to be added to an existing cluster
+  kubus-apiserver --credentials apiserver-4.json --id 4 --data-dir /var/lib/kubus/4
+
+  # Verify a backup file
+  kubus-apiserver backup cluster.backup";
+
+/// Run one replica of the Kubus API server
 #[derive(Debug, Parser)]
-#[command(name = "kubus-apiserver", version)]
+#[command(name = "kubus-apiserver", version, after_help = EXAMPLES)]
 struct Arguments {
-    /// File that lets this replica onto the bus.
+    /// NATS credentials file of this replica
     #[arg(long, value_name = "FILE")]
     credentials: PathBuf,
-    /// Raft id of this replica, never used by another one before.
+    /// Raft ID of this replica; it must never have been used by another one
     #[arg(long)]
     id: u64,
-    /// Raft ids of all replicas of a new cluster; an existing one knows its own. Without them this replica waits until the
-    /// others take it in.
+    /// Raft IDs of all replicas of a new cluster; ignored by an existing one. If omitted, this replica waits to be
+    /// added to a cluster
     #[arg(long, value_delimiter = ',')]
     members: Vec<u64>,
-    /// Keys that vouch for everybody on the bus, with what all control planes share beside them: lets other hosts join.
+    /// NATS operator keys, in the directory of the files that control planes share; enables other hosts to join
     #[arg(long, value_name = "FILE")]
     bus_authority: Option<PathBuf>,
-    /// How long the renewed tokens of nodes are valid.
+    /// Lifetime of renewed node tokens
     #[arg(long, value_name = "SECONDS", default_value_t = kubus_proto::credentials::LIFETIME_S)]
     credential_lifetime: u64,
-    /// Key that signs the tokens of service accounts (ECDSA P-256, PKCS#8, PEM), the same for all replicas. Without it
-    /// tokens are good for this replica alone, and until it ends.
+    /// Signing key for service account tokens (ECDSA P-256, PKCS#8, PEM), the same on all replicas. If omitted, tokens
+    /// are valid only on this replica and until it exits
     #[arg(long, value_name = "FILE")]
     service_account_key: Option<PathBuf>,
-    /// Backup that a new cluster begins with; a store that holds something already stays as it is.
+    /// Backup to initialize a new cluster from; ignored if the store already has data
     #[arg(long, value_name = "FILE", requires = "members")]
     restore: Option<PathBuf>,
-    /// Folder for everything this replica keeps.
+    /// Data directory of this replica
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// EncryptionConfiguration: which objects are encrypted on the disk, and the keys. The same for all replicas, and
-    /// best kept apart from the data folder.
+    /// EncryptionConfiguration for encryption at rest, the same on all replicas; keep it outside the data directory
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
-    /// Service addresses of a new cluster; an existing one keeps its own.
+    /// IPv4 Service CIDR of a new cluster; ignored by an existing one
     #[arg(long, value_name = "CIDR", default_value_t = kubus_proto::network::DEFAULT_SERVICE_CIDR)]
     service_cidr: ipnet::Ipv4Net,
-    /// Range of second addresses for services of a new cluster, which makes it dual-stack; an existing one stays as it is.
+    /// IPv6 Service CIDR, which makes a new cluster dual-stack; ignored by an existing one
     #[arg(long, value_name = "CIDR")]
     service_ipv6_cidr: Option<ipnet::Ipv6Net>,
-    /// How long events are kept after they were last written, in seconds; 0 for ever.
+    /// How long to retain Events after their last update; 0 keeps them forever
     #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
     event_ttl: u64,
     #[command(flatten)]
@@ -82,19 +91,19 @@ struct Arguments {
 /// The audit log, with the flags of kube-apiserver.
 #[derive(Debug, clap::Args)]
 struct AuditArguments {
-    /// Audit policy: how much is noted of which request.
+    /// Audit policy that selects what is logged
     #[arg(long, value_name = "FILE", requires = "audit_log_path")]
     audit_policy_file: Option<PathBuf>,
-    /// File for the audit log, `-` for standard output.
+    /// Audit log file, or `-` for standard output
     #[arg(long, value_name = "FILE", requires = "audit_policy_file")]
     audit_log_path: Option<PathBuf>,
-    /// Size in megabytes at which a new file of the audit log begins, 0 for never.
+    /// Size in megabytes at which the audit log is rotated; 0 disables rotation
     #[arg(long, value_name = "MB", default_value_t = 100)]
     audit_log_maxsize: u64,
-    /// Old files of the audit log that are kept, 0 for all.
+    /// Number of rotated audit logs to retain; 0 retains all
     #[arg(long, value_name = "N", default_value_t = 10)]
     audit_log_maxbackup: usize,
-    /// Days that old files of the audit log are kept, 0 for ever.
+    /// Days to retain rotated audit logs; 0 retains them forever
     #[arg(long, value_name = "DAYS", default_value_t = 30)]
     audit_log_maxage: u32,
 }
@@ -129,7 +138,7 @@ async fn run() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
     if let Err(error) = open_files::raise_limit() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "failed to raise the open file limit");
     }
     let bus = tokio::select! {
         bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
@@ -148,23 +157,26 @@ async fn run() -> anyhow::Result<()> {
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
     if let Some(path) = &arguments.service_account_key {
         let pem = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let key = SigningKey::from_pem(&pem).with_context(|| format!("cannot use {}", path.display()))?;
+        let key =
+            SigningKey::from_pem(&pem).with_context(|| format!("invalid service account key {}", path.display()))?;
         api = api.with_tokens(Tokens::new(key, credentials.certificate_authority.clone()));
     }
     if let Some(file) = &arguments.bus_authority {
         let mut join_handler = JoinHandler::load(file)?;
         join_handler.lifetime = Duration::from_secs(arguments.credential_lifetime);
-        // Without it other servers of the API cannot know that it is the API that asks.
+        // Without it, aggregated API servers do not trust the user headers.
         match join_handler.front_proxy() {
-            Ok(own) => api = api.with_aggregation(Aggregation::showing(own)),
-            Err(error) => tracing::warn!(%error, "other servers of the API will not believe this one"),
+            Ok(certificate) => api = api.with_aggregation(Aggregation::with_client_certificate(certificate)),
+            Err(error) => {
+                tracing::warn!(%error, "no front-proxy client certificate; cannot authenticate to aggregated API servers")
+            }
         }
         api = api.with_join_handler(join_handler);
     }
     let mut tasks = tokio::task::JoinSet::new();
-    let board = Arc::new(UsageBoard::default());
-    api = api.with_usage(board.clone());
-    tasks.spawn(usage::listen(bus.clone(), board));
+    let usage_cache = Arc::new(UsageCache::default());
+    api = api.with_usage(usage_cache.clone());
+    tasks.spawn(usage::listen(bus.clone(), usage_cache));
     let mut registry = metrics::registry();
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
@@ -208,8 +220,8 @@ async fn run() -> anyhow::Result<()> {
     let failure = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
-        reason = replica.failed() => Some(format!("the store cannot go on: {reason}")),
-        ended = &mut serving => Some(format!("the server ended: {ended:?}")),
+        reason = replica.failed() => Some(format!("the store failed: {reason}")),
+        ended = &mut serving => Some(format!("the request server exited: {ended:?}")),
     };
     tracing::info!("stopping");
     tasks.abort_all();
@@ -218,12 +230,12 @@ async fn run() -> anyhow::Result<()> {
         replica.stop().await;
         anyhow::bail!(failure);
     }
-    // What has begun is ended while the store still stands; then another replica is asked to lead.
+    // Finish the requests in flight while the store still runs, then transfer leadership.
     serving.await.context("the server failed")?;
     if let Some(auditor) = auditor {
         auditor.flush().await;
     }
     replica.shutdown().await;
-    // Answers may still be on their way out.
-    nats.flush().await.context("cannot send the last answers")
+    // Responses may still be buffered.
+    nats.flush().await.context("cannot flush the last responses")
 }

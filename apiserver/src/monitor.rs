@@ -50,7 +50,11 @@ impl Collector for Metrics {
         let members = self.members.borrow().clone();
         let count = |health| Some(members.iter().filter(|member| member.health == health).count() as i64);
         for (name, help, value) in [
-            ("kubus_raft_is_leader", "Whether this API server leads.", Some(i64::from(*self.leadership.borrow()))),
+            (
+                "kubus_raft_is_leader",
+                "Whether this API server is the Raft leader.",
+                Some(i64::from(*self.leadership.borrow())),
+            ),
             ("kubus_raft_members", "Members of the Raft cluster.", Some(members.len() as i64)),
             ("kubus_raft_members_healthy", "Members that respond and accept writes.", count(Health::Healthy)),
             ("kubus_raft_members_diverged", "Members whose state digest differs.", count(Health::Diverged)),

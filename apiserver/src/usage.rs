@@ -1,5 +1,8 @@
-//! What nodes and pods use, as their agents said last. It is kept in memory only: after a start it is there within one
-//! interval, and what is old is worth nothing.
+//! The latest resource usage that node agents have reported. It is kept only in memory, since agents report again
+//! within one interval.
+
+#[doc(hidden)]
+pub use crate::compat::usage::*;
 
 use futures::StreamExt;
 use kubus_client::{Bus, usage};
@@ -8,49 +11,49 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a node that says nothing more is believed to be using what it last said.
-const FRESH: Duration = Duration::from_millis(3 * USAGE_INTERVAL_MS);
+/// How long a report is valid.
+const MAX_AGE: Duration = Duration::from_millis(3 * USAGE_INTERVAL_MS);
 /// Pause before a subscription that failed is tried again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The newest usage of each node.
 #[derive(Default)]
-pub struct UsageBoard {
+pub struct UsageCache {
     nodes: Mutex<HashMap<String, (Instant, Arc<NodeUsage>)>>,
 }
 
-impl UsageBoard {
+impl UsageCache {
     fn lock(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<NodeUsage>)>> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what a node said at `now`.
+    /// Records a report that was received at `now`.
     pub fn put(&self, usage: NodeUsage, now: Instant) {
         let mut nodes = self.lock();
-        nodes.retain(|_, (heard, _)| now.duration_since(*heard) < FRESH);
+        nodes.retain(|_, (received, _)| now.duration_since(*received) < MAX_AGE);
         nodes.insert(usage.node.clone(), (now, Arc::new(usage)));
     }
 
-    /// What is known at `now`.
+    /// The reports that are still valid at `now`.
     pub fn all(&self, now: Instant) -> Vec<Arc<NodeUsage>> {
         let nodes = self.lock();
-        let fresh = nodes.values().filter(|(heard, _)| now.duration_since(*heard) < FRESH);
+        let fresh = nodes.values().filter(|(received, _)| now.duration_since(*received) < MAX_AGE);
         fresh.map(|(_, usage)| usage.clone()).collect()
     }
 }
 
-/// Listens for ever.
-pub async fn listen(bus: Bus, board: Arc<UsageBoard>) {
+/// Records the reports from the bus. Never returns.
+pub async fn listen(bus: Bus, cache: Arc<UsageCache>) {
     loop {
         match usage::subscribe(&bus).await {
             Ok(mut usages) => {
                 while let Some(usage) = usages.next().await {
-                    board.put(usage, Instant::now());
+                    cache.put(usage, Instant::now());
                 }
             }
-            Err(error) => tracing::warn!(%error, "cannot listen for what nodes use"),
+            Err(error) => tracing::warn!(%error, "failed to subscribe to node usage reports"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -60,18 +63,18 @@ mod tests {
 
     #[test]
     fn what_is_old_is_forgotten() {
-        let (board, start) = (UsageBoard::default(), Instant::now());
+        let (cache, start) = (UsageCache::default(), Instant::now());
         let said = |node: &str, at_ms| NodeUsage { node: node.to_owned(), at_ms, ..NodeUsage::default() };
-        board.put(said("n1", 1), start);
-        board.put(said("n1", 2), start + FRESH / 2);
-        board.put(said("n2", 3), start + FRESH);
+        cache.put(said("n1", 1), start);
+        cache.put(said("n1", 2), start + MAX_AGE / 2);
+        cache.put(said("n2", 3), start + MAX_AGE);
         let at = |now| {
-            let mut times: Vec<i64> = board.all(now).iter().map(|usage| usage.at_ms).collect();
+            let mut times: Vec<i64> = cache.all(now).iter().map(|usage| usage.at_ms).collect();
             times.sort_unstable();
             times
         };
-        assert_eq!(at(start + FRESH), [2, 3]);
-        assert_eq!(at(start + FRESH * 3 / 2), [3]);
-        assert_eq!(at(start + FRESH * 2), [0_i64; 0]);
+        assert_eq!(at(start + MAX_AGE), [2, 3]);
+        assert_eq!(at(start + MAX_AGE * 3 / 2), [3]);
+        assert_eq!(at(start + MAX_AGE * 2), [0_i64; 0]);
     }
 }

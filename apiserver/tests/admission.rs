@@ -1,8 +1,8 @@
-//! Quotas, ranges, classes and pod security as requests meet them.
+//! ResourceQuotas, LimitRanges, classes and Pod Security, through the whole pipeline.
 
 use crate::common::{Cluster, PODS, pod};
 use futures::future::join_all;
-use kubus_apiserver::quota_status;
+use kubus_apiserver::tasks::quota_status;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 

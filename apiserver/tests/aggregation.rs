@@ -1,6 +1,6 @@
-//! A version of a group that another server serves.
+//! A group version that an aggregated API server serves.
 
-use crate::common::{Answer, Cluster};
+use crate::common::{Cluster, Reply};
 use crate::hook::Hook;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 const METRICS: &str = "/apis/custom.metrics.k8s.io/v1beta1";
 const HITS: &str = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/default/pods/*/hits";
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
-/// How long a condition may take to come true on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for a condition, allowing for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An adapter for metrics, as far as this test asks it.
+/// A minimal metrics adapter.
 fn adapter(asked: &Value) -> Value {
     let hits = json!({"name": "pods/hits", "singularName": "", "namespaced": true, "kind": "MetricValueList", "verbs": ["get", "watch"]});
     match asked["path"].as_str() {
@@ -21,23 +21,23 @@ fn adapter(asked: &Value) -> Value {
     }
 }
 
-async fn eventually(cluster: &Cluster, path: &str, holds: impl Fn(&Answer) -> bool) -> Value {
+async fn eventually(cluster: &Cluster, path: &str, holds: impl Fn(&Reply) -> bool) -> Value {
     let start = Instant::now();
     loop {
         let answer = cluster.get(path).await;
         if holds(&answer) {
             return answer.body;
         }
-        assert!(start.elapsed() < PATIENCE, "{path} never came to it: {} {}", answer.code, answer.body);
+        assert!(start.elapsed() < TIMEOUT, "{path} never came to it: {} {}", answer.code, answer.body);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test]
-async fn another_server_answers_for_its_version() {
+async fn an_aggregated_api_server_serves_its_version() {
     let cluster = Cluster::new().await;
     let (_leads, leadership) = tokio::sync::watch::channel(true);
-    tokio::spawn(kubus_apiserver::aggregation::keeper::run(cluster.api.clone(), leadership));
+    tokio::spawn(kubus_apiserver::tasks::api_service_availability::run(cluster.api.clone(), leadership));
     let server = Hook::new(adapter).await;
     let port: u16 = server.url.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
     assert_eq!(cluster.get(HITS).await.code, 404);
@@ -45,9 +45,9 @@ async fn another_server_answers_for_its_version() {
         "group": "custom.metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
         "insecureSkipTLSVerify": true, "service": {"namespace": "default", "name": "adapter", "port": port}}});
     cluster.post(SERVICES, api).await.ok(201);
-    // Without its Service it cannot be reached, which is said at once and where people look.
+    // Without its Service it is unavailable, which the APIService reports at once.
     let name = format!("{SERVICES}/v1beta1.custom.metrics.k8s.io");
-    let reason = |answer: &Answer| answer.body["status"]["conditions"][0]["reason"].clone();
+    let reason = |answer: &Reply| answer.body["status"]["conditions"][0]["reason"].clone();
     eventually(&cluster, &name, |answer| reason(answer) == "ServiceNotFound").await;
     let refused = cluster.get(HITS).await;
     assert_eq!((refused.code, &refused.body["reason"]), (502, &json!("ServiceUnavailable")));
@@ -56,7 +56,7 @@ async fn another_server_answers_for_its_version() {
     cluster.post("/api/v1/namespaces/default/services", service).await.ok(201);
     eventually(&cluster, &name, |answer| reason(answer) == "Passed").await;
 
-    // It is found as everything else is.
+    // It appears in discovery.
     let groups = cluster.get("/apis").await.ok(200);
     let names: Vec<&Value> = groups["groups"].as_array().expect("groups").iter().map(|group| &group["name"]).collect();
     assert!(names.contains(&&json!("custom.metrics.k8s.io")), "{names:?}");
@@ -70,7 +70,7 @@ async fn another_server_answers_for_its_version() {
     let verbs = &found.expect("the group")["versions"][0]["resources"][0]["subresources"][0]["verbs"];
     assert_eq!(verbs, &json!(["get", "watch"]));
     cluster.get("/kubus/v1/kinds/custom.metrics.k8s.io/v1beta1/hits").await.fails(405);
-    // It hears who asks, and only from those who may.
+    // It receives the user's identity, and only authorized requests.
     assert_eq!(cluster.get(HITS).await.ok(200)["user"], "admin");
     assert_eq!(cluster.ask(Method::Get, HITS).identity("controllers-1").send().await.code, 200);
     let message = cluster.ask(Method::Get, HITS).user("jane", &[]).send().await.fails(403);

@@ -1,4 +1,4 @@
-//! CertificateSigningRequests: who asks is who sends, and only an approval decides.
+//! CertificateSigningRequests: the server records the requester, and only `approval` can approve or deny.
 
 use crate::common::Cluster;
 use base64::Engine;
@@ -48,7 +48,7 @@ async fn a_request_is_its_senders_and_decided_by_an_approval() {
     }
     let decided = cluster.get(&path).await.ok(200);
     assert!(decided["status"]["conditions"][0]["lastUpdateTime"].is_string());
-    // What was decided stays.
+    // A decision is final.
     let denied =
         json!({"metadata": {"name": "jane"}, "status": {"conditions": [{"type": "Denied", "status": "True"}]}});
     assert_eq!(cluster.put(&format!("{path}/approval"), denied).await.code, 422);

@@ -49,8 +49,8 @@ fn brief(event: &Value) -> String {
 
 #[tokio::test]
 async fn requests_leave_the_events_that_the_policy_wants() {
-    let folder = tempfile::tempdir().expect("folder");
-    let log = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().expect("folder");
+    let log = directory.path().join("audit.log");
     let (cluster, auditor) = cluster(&log).await;
     let map = json!({"metadata": {"name": "c"}, "data": {"k": "v"}});
     cluster.post(SECRETS, json!({"metadata": {"name": "s"}, "stringData": {"k": "hidden"}})).await.ok(201);

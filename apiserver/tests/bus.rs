@@ -5,11 +5,11 @@ use futures::StreamExt;
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::Api;
 use kubus_apiserver::server::Server;
-use kubus_apiserver::store::Local;
 use kubus_proto::chunk::Joiner;
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method};
 use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_storage::store::Local;
 use kubus_testbed::NatsServer;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long anything may take, in milliseconds.
-const PATIENCE_MS: u64 = 10_000;
+/// Timeout of every step.
+const TIMEOUT_MS: u64 = 10_000;
 
 async fn bus() -> (NatsServer, async_nats::Client) {
     let server = NatsServer::start(&[]);
@@ -26,7 +26,7 @@ async fn bus() -> (NatsServer, async_nats::Client) {
     (server, client)
 }
 
-/// Sends a request, again where it is lost as clients do, and joins its answer; `None` where nobody takes it.
+/// Sends a request, retrying as clients do, and reassembles its response; `None` if there is no responder.
 async fn ask(nats: &async_nats::Client, identity: &str, route: Route, request: &ApiRequest) -> Option<ApiResponse> {
     let attempts = async {
         loop {
@@ -36,7 +36,7 @@ async fn ask(nats: &async_nats::Client, identity: &str, route: Route, request: &
             }
         }
     };
-    tokio::time::timeout(Duration::from_millis(PATIENCE_MS), attempts).await.expect("an answer in time")
+    tokio::time::timeout(Duration::from_millis(TIMEOUT_MS), attempts).await.expect("an answer in time")
 }
 
 async fn attempt(nats: &async_nats::Client, identity: &str, route: Route, request: &ApiRequest) -> Option<ApiResponse> {
@@ -76,7 +76,7 @@ async fn reads_are_always_taken_and_writes_only_by_the_leader() {
         async move { server.serve(leadership, stop).await }
     });
     let list = ApiRequest::new(Method::Get, CONFIG_MAPS);
-    // Until the subscription stands there is nobody who answers.
+    // There is no responder until the subscription is established.
     while ask(&nats, "admin", Route::Read, &list).await.is_none() {
         tokio::task::yield_now().await;
     }

@@ -1,11 +1,11 @@
-//! What clients ask for before anything else, through the whole pipeline.
+//! API discovery through the whole pipeline.
 
 use crate::common::Cluster;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 
 #[tokio::test]
-async fn discovery_is_answered_in_the_form_that_was_asked_for() {
+async fn discovery_is_served_in_the_requested_format() {
     let cluster = Cluster::new().await;
     for (path, kind) in [
         ("/api", "APIVersions"),

@@ -1,5 +1,5 @@
-//! Walks the kinds table: every verb of every kind, and of its subresources, is refused to whoever has no right to it, in
-//! the words that name the right, and open to whoever has exactly that one.
+//! For every verb of every resource and subresource: a user without the permission gets a 403 that names it, and a user
+//! with only that permission is allowed.
 
 use crate::common::Cluster;
 use kubus_proto::kinds::{KIND_TABLE, KindRow, Verb, review};
@@ -25,12 +25,12 @@ impl Case {
         }
     }
 
-    /// Whom only this case is open to.
+    /// The user who is authorized only for this case.
     fn user(&self) -> String {
         format!("{}-{}.{}", self.verb.as_str(), self.resource().replace('/', "-"), self.row.group)
     }
 
-    /// Everybody may ask about itself.
+    /// Every user may create self reviews.
     fn is_open(&self) -> bool {
         [&review::SELF, &review::SELF_ACCESS, &review::SELF_RULES].iter().any(|row| std::ptr::eq(*row, self.row))
     }
@@ -40,7 +40,7 @@ impl Case {
         let one = ResourcePath::of(self.row, namespace, "x", self.subresource);
         let all = ResourcePath::of(self.row, namespace, "", "");
         let below = !self.subresource.is_empty();
-        // Tried out: the rights themselves are among what is asked about.
+        // A dry run, because roles and bindings are among the resources under test.
         let (one, all) = match self.verb {
             Verb::Get | Verb::List | Verb::Watch => (one, all),
             _ => (format!("{one}?dryRun=All"), format!("{all}?dryRun=All")),
@@ -65,17 +65,17 @@ impl Case {
         }
     }
 
-    async fn ask(&self, cluster: &Cluster, user: &str) -> crate::common::Answer {
+    async fn ask(&self, cluster: &Cluster, user: &str) -> crate::common::Reply {
         let (method, path) = self.request();
         let ask = cluster.ask(method, &path).user(user, &[]).body(&self.body());
         ask.content_type("application/merge-patch+json").send().await
     }
 
-    /// What is said to whom the right is missing.
+    /// The message for a user without the permission.
     fn denial(&self, user: &str) -> String {
         let scope = match (self.row.namespaced, self.row.plural, self.verb) {
             (true, ..) => "in the namespace \"default\"",
-            // A namespace lies in itself.
+            // A Namespace counts as being in itself.
             (false, "namespaces", Verb::Create | Verb::List | Verb::Watch) => "at the cluster scope",
             (false, "namespaces", _) => "in the namespace \"x\"",
             (false, ..) => "at the cluster scope",
@@ -124,7 +124,7 @@ async fn every_verb_of_every_kind_has_its_authorization() {
         if case.is_open() {
             continue;
         }
-        // Somebody with another right: the next case's, which is another verb or another resource.
+        // The next case's user, who has a permission for another verb or resource.
         let other = cases[(i + 1) % cases.len()].user();
         for user in ["nobody", &other] {
             let closed = case.ask(&cluster, user).await;

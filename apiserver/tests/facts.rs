@@ -43,7 +43,7 @@ fn collection(object: &Value) -> String {
     }
 }
 
-async fn create(cluster: &Cluster, sent: &Value) -> crate::common::Answer {
+async fn create(cluster: &Cluster, sent: &Value) -> crate::common::Reply {
     let path = format!("{}?fieldValidation=Strict", collection(sent));
     cluster.ask(Method::Post, &path).body(sent).send().await
 }

@@ -1,9 +1,9 @@
 //! Objects that were stored with their empty values.
 
 use crate::common::{Cluster, deployment};
-use kubus_apiserver::state::{Action, Draft, Key, Op, RequestId, Require, State, Transaction};
-use kubus_apiserver::store::{Consensus, Local};
 use kubus_proto::kinds::deployment::ROW;
+use kubus_storage::state::{Action, Draft, Key, Op, RequestId, Require, State, Transaction};
+use kubus_storage::store::{Consensus, Local};
 use serde_json::json;
 use std::sync::Arc;
 

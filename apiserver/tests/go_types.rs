@@ -1,8 +1,8 @@
 //! The generated table of Go types covers the schemas that are learnt from the Rust types.
 
-use kubus_apiserver::schema::{Schema, Shape};
 use kubus_proto::KIND_TABLE;
 use kubus_proto::go_types::{Form, Table};
+use kubus_schema::{Schema, Shape};
 use std::collections::BTreeSet;
 
 fn form_of(message: &str, name: &str) -> Option<&'static Form> {
@@ -52,7 +52,7 @@ fn check(schema: &Schema, shape: &Shape, form: &Form, place: &str, seen: &mut BT
 fn every_field_of_every_kind_has_a_protobuf_number() {
     let mut seen = BTreeSet::new();
     for row in KIND_TABLE.iter().filter(|row| row.verbs.contains(&kubus_proto::Verb::Create)) {
-        let schema = (kubus_apiserver::behaviour::of(row).schema)();
+        let schema = (kubus_validation::strategy::of(row).schema)();
         let message = Table::whole().of_kind(&row.api_version(), row.kind).expect(row.kind);
         check(schema, &Shape::Struct(schema.root), &Form::Message(message), row.kind, &mut seen);
     }

@@ -23,10 +23,10 @@ pub struct Hook {
     asked: Arc<Mutex<Vec<Value>>>,
 }
 
-type Answer = dyn Fn(&Value) -> Value + Send + Sync;
+type Reply = dyn Fn(&Value) -> Value + Send + Sync;
 
 impl Hook {
-    /// Starts one that answers with what `answer` makes of a request.
+    /// Starts a webhook that computes each response from the request.
     pub async fn new(answer: impl Fn(&Value) -> Value + Send + Sync + 'static) -> Self {
         let authority_key = KeyPair::generate().expect("key");
         let mut authority = CertificateParams::new(Vec::new()).expect("params");
@@ -51,18 +51,18 @@ impl Hook {
         Self { url: format!("https://127.0.0.1:{port}"), ca_bundle, asked }
     }
 
-    /// How to find it.
+    /// Its `clientConfig`.
     pub fn client(&self) -> Value {
         json!({"url": self.url, "caBundle": self.ca_bundle})
     }
 
-    /// What it was asked.
+    /// The requests that it received.
     pub fn asked(&self) -> Vec<Value> {
         self.asked.lock().expect("asked").clone()
     }
 }
 
-async fn serve(listener: TcpListener, tls: TlsAcceptor, answer: Arc<Answer>, asked: Arc<Mutex<Vec<Value>>>) {
+async fn serve(listener: TcpListener, tls: TlsAcceptor, answer: Arc<Reply>, asked: Arc<Mutex<Vec<Value>>>) {
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
         let (tls, answer, asked) = (tls.clone(), answer.clone(), asked.clone());
@@ -72,7 +72,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, answer: Arc<Answer>, ask
                 let (answer, asked) = (answer.clone(), asked.clone());
                 async move {
                     let user = request.headers().get("x-remote-user").and_then(|user| user.to_str().ok());
-                    // Who reads sends no body; then the question is its head.
+                    // A GET has no body, so its head is recorded instead.
                     let head = json!({"path": request.uri().path(), "user": user});
                     let body = request.into_body().collect().await.expect("body").to_bytes();
                     let review = if body.is_empty() { head } else { serde_json::from_slice(&body).expect("JSON") };
@@ -89,7 +89,7 @@ async fn serve(listener: TcpListener, tls: TlsAcceptor, answer: Arc<Answer>, ask
     }
 }
 
-/// An answer to an AdmissionReview.
+/// A response to an AdmissionReview.
 pub fn reviewed(review: &Value, response: Value) -> Value {
     let mut response = response;
     response["uid"] = review["request"]["uid"].clone();

@@ -1,6 +1,6 @@
-//! What a request must not get beyond its right, its name or its first attempt.
+//! A request cannot reach beyond its permissions, the object that it names, or what its first attempt selected.
 
-use crate::common::{Answer, Cluster, pod};
+use crate::common::{Cluster, Reply, pod};
 use kubus_proto::codec;
 use kubus_proto::event::Changes;
 use kubus_proto::request::Method;
@@ -8,14 +8,14 @@ use serde_json::json;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-fn names(answer: &Answer) -> Vec<String> {
+fn names(answer: &Reply) -> Vec<String> {
     assert_eq!(answer.code, 200);
     let changes: Changes = codec::decode(&answer.bytes).expect("changes");
     changes.changes.into_iter().map(|change| change.name).collect()
 }
 
 #[tokio::test]
-async fn a_watch_of_one_name_is_answered_with_that_name_only() {
+async fn a_watch_of_one_name_returns_only_that_name() {
     let server = Cluster::new().await;
     server.pod("user", "n1").await;
     for name in ["kube-root-ca.crt", "other"] {

@@ -1,12 +1,12 @@
 //! Field ownership and server-side apply through the whole pipeline.
 
-use crate::common::{Answer, CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
+use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment, pod};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 
 const APPLY: &str = "application/apply-patch+yaml";
 
-async fn apply(cluster: &Cluster, path: &str, config: Value) -> Answer {
+async fn apply(cluster: &Cluster, path: &str, config: Value) -> Reply {
     cluster.ask(Method::Patch, path).content_type(APPLY).body(&config).send().await
 }
 
@@ -41,7 +41,7 @@ async fn every_way_of_writing_has_its_owner() {
     let entry = &made["metadata"]["managedFields"][0];
     assert_eq!((&entry["apiVersion"], &entry["fieldsType"]), (&json!("apps/v1"), &json!("FieldsV1")));
     let spec = &owned(&made, "creator")["f:spec"];
-    // Defaults are the creator's too; what only the server writes is nobody's.
+    // The creator also owns the defaults. Fields that only the server writes have no owner.
     assert_eq!(
         spec["f:strategy"],
         json!({"f:type": {}, "f:rollingUpdate": {".": {}, "f:maxSurge": {}, "f:maxUnavailable": {}}})
@@ -71,7 +71,7 @@ async fn every_way_of_writing_has_its_owner() {
         json!({"f:metadata": {"f:annotations": annotations}, "f:status": {"f:replicas": {}}})
     );
     assert_eq!(reported["metadata"]["generation"], 2, "for the replicas, not for the annotation");
-    // Nothing changes: nothing is written, whoever writes it.
+    // A no-op is not written, for any manager.
     let same = cluster.put(&format!("{path}?fieldManager=other"), reported.clone()).await.ok(200);
     assert_eq!(same, reported);
     let without = json!({"metadata": {"managedFields": [{}]}});
@@ -86,7 +86,7 @@ async fn what_is_bound_keeps_its_owners() {
     let cluster = Cluster::new().await;
     let pod_path = format!("{PODS}?fieldManager=creator");
     let made = cluster.post(&pod_path, pod("p")).await.ok(201);
-    // What admission adds is nobody's.
+    // Fields that admission adds have no owner.
     assert_eq!(owned(&made, "creator")["f:spec"].get("f:tolerations"), None);
     assert_eq!(owned(&made, "creator")["f:spec"].get("f:volumes"), None);
     let binding = json!({"target": {"kind": "Node", "name": "n1"}});

@@ -1,8 +1,9 @@
-//! Random patches against a plain reference: each language as its document tells it, slowly and without thought of copies.
+//! Random patches against a naive reference implementation of each patch type's specification.
 
-use kubus_apiserver::patch::{PatchKind, apply_patch};
 use kubus_proto::kinds::deployment;
 use kubus_proto::merge_keys::{MergeType, Rule, of_kind};
+use kubus_schema::patch::PatchKind;
+use kubus_validation::strategy::apply_patch;
 use proptest::prelude::*;
 use serde_json::{Map, Value, json};
 

@@ -138,7 +138,7 @@ async fn streams_are_opened_on_the_pods_node() {
     }
     cluster.get(&format!("{PODS}/web/log")).await.fails(406);
     assert_eq!(cluster.get(&format!("{PODS}/web/exec")).await.fails(400), "Upgrade request required");
-    // Whether ports may be forwarded is asked before any port is known.
+    // Port forwarding is authorized before any port is known.
     let answer = open("web/portforward").await;
     let ticket: StreamTicket = codec::decode(&answer.bytes).expect("ticket");
     assert_eq!((ticket.node.as_str(), ticket.session.as_str()), ("n1", ""));

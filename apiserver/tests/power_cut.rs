@@ -2,8 +2,8 @@
 //! root and FUSE.
 
 use crate::lossy_disk::{Files, LossyDisk};
-use kubus_apiserver::store::SledDisk;
-use kubus_apiserver::store::disk::{Batch, Disk};
+use kubus_storage::store::SledDisk;
+use kubus_storage::store::disk::{Batch, Disk};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;

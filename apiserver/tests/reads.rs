@@ -1,10 +1,10 @@
 //! get, list and watch: forms, selectors, pages, revisions, and what goes wrong.
 
 use crate::common::{CONFIG_MAPS, Cluster, PODS};
-use kubus_apiserver::state::Limits;
 use kubus_proto::event::{ChangeType, Changes};
 use kubus_proto::request::Method;
 use kubus_proto::server_status::BOOTSTRAP_ROLES_PATH;
+use kubus_storage::state::Limits;
 use serde_json::{Value, json};
 
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
@@ -152,7 +152,7 @@ async fn lists_come_as_tables_and_as_metadata() {
 }
 
 #[tokio::test]
-async fn a_watch_answers_with_what_was_missed() {
+async fn a_watch_returns_the_missed_changes() {
     let cluster = Cluster::new().await;
     let first = cluster.config_map("a", json!({"app": "web"})).await;
     let version = first["metadata"]["resourceVersion"].as_str().expect("version").to_owned();
@@ -180,7 +180,7 @@ async fn a_watch_answers_with_what_was_missed() {
 }
 
 #[tokio::test]
-async fn other_paths_are_answered() {
+async fn non_resource_paths_are_served() {
     let cluster = Cluster::new().await;
     let version = cluster.get("/version").await.ok(200);
     assert_eq!((&version["major"], &version["minor"]), (&json!("1"), &json!("36")));

@@ -1,4 +1,4 @@
-//! Exactly once: a retried request is answered, not repeated; writers of one object all get their turn.
+//! Exactly once: a retried request gets its original response, and all writers of one object make progress.
 
 use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};
 use kubus_proto::request::Method;
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 #[tokio::test]
-async fn a_retried_write_is_answered_again() {
+async fn a_retried_write_gets_the_same_response() {
     let cluster = Cluster::new().await;
     cluster.config_map("a", json!({})).await;
     cluster.config_map("b", json!({})).await;
@@ -27,7 +27,7 @@ async fn a_retried_write_is_answered_again() {
         let ask = || cluster.ask(method, &path).id(id).content_type(content_type).body(&body).send();
         let first = ask().await;
         assert!(first.code < 300, "{method:?} {path}: {}", first.body);
-        // Whatever happens in between, the answer stays the same.
+        // The response stays the same whatever happens in between.
         cluster.merge(&format!("{CONFIG_MAPS}/a"), json!({"data": {"other": path}})).await.ok(200);
         let second = ask().await;
         assert_eq!((first.code, first.body), (second.code, second.body), "{method:?} {path}");

@@ -1,4 +1,4 @@
-//! Reviews: who somebody is and what they may do.
+//! Token, subject and access reviews.
 
 use crate::common::Cluster;
 use kubus_proto::request::Method;
@@ -18,7 +18,7 @@ async fn cluster() -> Cluster {
 }
 
 #[tokio::test]
-async fn whoever_asks_learns_what_it_may_do() {
+async fn users_can_review_their_own_access() {
     let cluster = cluster().await;
     let ask = async |attributes: Value| {
         let path = format!("{AUTHORIZATION}/selfsubjectaccessreviews");
@@ -88,7 +88,7 @@ async fn who_may_ask_about_others_learns_what_they_may_do() {
     let mut elsewhere = about("jane", &[], "get");
     elsewhere["spec"]["resourceAttributes"]["namespace"] = json!("other");
     cluster.post(&local, elsewhere).await.fails(422);
-    // Not everybody may ask.
+    // Creating a review requires permission.
     let asked = cluster.ask(Method::Post, &path).user("jane", &[]).body(&about("joe", &[], "get")).send().await;
     assert!(
         asked

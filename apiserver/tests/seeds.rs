@@ -153,9 +153,9 @@ async fn old_manifests_may_leave_out_what_was_optional() {
     }
 }
 
-/// Misspelt kinds and fields are told with the word that was meant.
+/// The error for a misspelt kind or field suggests the right one.
 #[tokio::test]
-async fn misspelt_fields_are_told_with_the_right_word() {
+async fn misspelt_fields_get_a_suggestion() {
     let pod = |container: Value| json!({"metadata": {"name": "a"}, "spec": {"containers": [container]}});
     let variable = |source: Value| json!({"name": "c", "image": "x", "env": [{"name": "v", "valueFrom": source}]});
     let affinity = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [

@@ -1,4 +1,4 @@
-//! Services and what they are given: no address and no node port twice, whoever asks at the same time.
+//! Allocation for Services: no cluster IP or node port is assigned twice, even to concurrent requests.
 
 use crate::common::Cluster;
 use futures::future::join_all;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
-/// Services that are made at the same time.
+/// Number of Services that are created concurrently.
 const AT_ONCE: usize = 300;
 
 fn service(name: &str, spec: Value) -> Value {
@@ -38,7 +38,7 @@ async fn nothing_is_given_out_twice() {
     assert_eq!((addresses.len(), ports.len()), (AT_ONCE, AT_ONCE));
     assert!(ports.iter().all(|port| (30_000..=32_767).contains(port)));
     assert!(!addresses.contains("10.96.0.1"), "the address of the Service kubernetes");
-    // Many want the same: one gets it.
+    // Of many requests for the same address, one succeeds.
     let same = join_all((0..20).map(|i| {
         let body = service(&format!("t{i}"), json!({"clusterIP": "10.96.0.77"}));
         cluster.post(SERVICES, body)
@@ -57,7 +57,7 @@ async fn what_a_service_no_longer_has_others_may_have() {
     let message = cluster.post(SERVICES, service("b", chosen.clone())).await.fails(422);
     assert!(message.contains("failed to allocate IP 10.96.0.9: provided IP is already allocated"), "{message}");
     assert!(message.contains("spec.ports[0].nodePort: Invalid value: 30009: provided port is already allocated"));
-    // Another type: the port goes, the address stays.
+    // A change of type releases the node port and keeps the cluster IP.
     let path = format!("{SERVICES}/a");
     let plain = cluster.merge(&path, json!({"spec": {"type": "ClusterIP"}})).await.ok(200);
     assert_eq!((address(&plain), &plain["spec"]["ports"][0]["nodePort"]), (address(&first), &json!(null)));
@@ -93,7 +93,7 @@ async fn a_service_gets_node_ports_when_it_needs_them() {
     spec["ports"] = json!([{"name": "x", "port": 80}]);
     let again = cluster.put(&path, json!({"metadata": {"name": "a"}, "spec": spec})).await.ok(200);
     assert_eq!(again["spec"], balanced["spec"]);
-    // Tried out only, nothing is taken.
+    // A dry run allocates nothing.
     let dry = format!("{SERVICES}?dryRun=All");
     let tried = cluster.ask(Method::Post, &dry).body(&service("d", json!({"clusterIP": "10.96.0.50"}))).send().await;
     assert_eq!(address(&tried.ok(201)), "10.96.0.50");
@@ -158,7 +158,7 @@ async fn in_a_dual_stack_cluster_services_have_two_addresses_if_they_wish() {
     let message = cluster.post(SERVICES, service("b", taken)).await.fails(422);
     assert!(message.contains("provided IP is already allocated"), "{message}");
 
-    // A service that was there before stays as it is until somebody asks; who gives an address back can have another.
+    // An existing Service stays single-stack until it is updated. A released address can be replaced by another.
     let path = format!("{SERVICES}/early");
     let same = cluster.merge(&path, json!({"metadata": {"labels": {"a": "b"}}})).await.ok(200);
     assert_eq!(addresses(&same), addresses(&early));

@@ -1,4 +1,4 @@
-//! Parts of objects with paths of their own, and kinds of which nothing is stored.
+//! Subresources, and kinds that are not stored.
 
 use crate::common::{Cluster, DEPLOYMENTS, PODS, deployment, pod};
 use kubus_proto::request::Method;
@@ -83,7 +83,7 @@ async fn who_writes_a_status_may_note_something_in_the_metadata() {
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": "u"});
     let noted = json!({"metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}, "finalizers": ["example.com/a"],
         "ownerReferences": [owner]}});
-    // Which of these fields are stored: as many kinds, as many habits.
+    // Kinds differ in which of these fields they store.
     for (path, expected) in [
         ("/api/v1/nodes/n1", [true, true, true, true]),
         (&format!("{SERVICES}/web"), [true, true, true, true]),
@@ -117,5 +117,5 @@ async fn component_statuses_are_made_when_they_are_asked_for() {
     assert_eq!(message, "componentstatuses \"nope\" not found");
     let table =
         cluster.ask(Method::Get, path).accept("application/json;as=Table;g=meta.k8s.io;v=v1").send().await.ok(200);
-    assert_eq!(table["rows"][1]["cells"], json!(["scheduler", "Unhealthy", "", "nobody leads"]));
+    assert_eq!(table["rows"][1]["cells"], json!(["scheduler", "Unhealthy", "", "no leader is elected"]));
 }

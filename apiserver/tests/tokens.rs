@@ -1,4 +1,4 @@
-//! Tokens: who gets one, whom it lets in, and when it no longer does.
+//! Tokens: how they are issued, which user they authenticate, and when they become invalid.
 
 use crate::common::{Cluster, PODS, pod};
 use base64::Engine;
@@ -57,7 +57,7 @@ fn claims(token: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_token_lets_its_account_in_as_far_as_its_rights_go() {
+async fn a_token_has_the_permissions_of_its_account() {
     let cluster = cluster().await;
     let body = json!({"spec": {"expirationSeconds": 700}});
     let answer = cluster.post(&format!("{ACCOUNTS}/robot/token"), body).await.ok(201);
@@ -75,7 +75,7 @@ async fn a_token_lets_its_account_in_as_far_as_its_rights_go() {
         "nodes is forbidden: User \"system:serviceaccount:default:robot\" cannot list resource \"nodes\" in API group \
          \"\" at the cluster scope"
     );
-    // The admin may act with it too; nobody else on the bus.
+    // The admin may also present it, but no other NATS identity.
     let on_behalf = |identity: &'static str| {
         let ask = cluster.ask(Method::Get, "/api/v1/nodes").bearer(token).identity(identity);
         async move { ask.send().await.code }
@@ -148,7 +148,7 @@ async fn a_token_dies_with_what_it_is_bound_to() {
     }
     assert_eq!(claims(&of_pod)["kubernetes.io"]["pod"]["uid"], pod["metadata"]["uid"]);
     cluster.delete(&format!("{PODS}/web"), json!({"gracePeriodSeconds": 0})).await.ok(200);
-    // Its namesake is somebody else.
+    // A new account with the same name has another uid.
     robot_pod(&cluster, "web", "n1").await;
     cluster.delete(&format!("{SECRETS}/box"), Value::Null).await.ok(200);
     assert_eq!((lets_in(&cluster, &of_pod).await, lets_in(&cluster, &of_box).await), (401, 401));
@@ -163,7 +163,7 @@ async fn a_token_dies_with_what_it_is_bound_to() {
 }
 
 #[tokio::test]
-async fn forged_and_foreign_tokens_let_nobody_in() {
+async fn forged_and_foreign_tokens_are_rejected() {
     let cluster = cluster().await;
     let good = token(&cluster, json!({})).await;
     let parts: Vec<&str> = good.split('.').collect();
@@ -239,7 +239,7 @@ async fn a_token_in_a_secret_lives_as_long_as_the_secret() {
     assert_eq!(lets_in(&cluster, &token).await, 200);
     cluster.delete(&format!("{SECRETS}/old"), Value::Null).await.ok(200);
     assert_eq!(lets_in(&cluster, &token).await, 401);
-    // Who may write Secrets and not read them gets no account by writing one.
+    // A user who may write Secrets but not read them cannot get a token by writing one.
     let rules = json!([{"verbs": ["create", "delete"], "apiGroups": [""], "resources": ["secrets"]}]);
     let_jane(&cluster, "writer", rules).await;
     let mut unread = body.clone();
@@ -255,7 +255,7 @@ async fn a_token_in_a_secret_lives_as_long_as_the_secret() {
 }
 
 #[tokio::test]
-async fn acting_as_somebody_else_needs_the_right_to() {
+async fn impersonation_needs_permission() {
     let cluster = cluster().await;
     let user = |name: &str, groups: &[&str]| UserInfo {
         name: name.to_owned(),
@@ -278,10 +278,10 @@ async fn acting_as_somebody_else_needs_the_right_to() {
     );
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users", "serviceaccounts"]}]);
     let_jane(&cluster, "actor", rules).await;
-    // The rights are the other's, and only those.
+    // Only the impersonated user's permissions apply.
     ask("jane", &[], user("system:serviceaccount:default:robot", &[])).await.ok(200);
     assert!(ask("jane", &[], user("joe", &[])).await.fails(403).contains("User \"joe\" cannot list"));
-    // The group is another right.
+    // Impersonating a group is a separate permission.
     assert_eq!(
         ask("jane", &[], user("joe", &["system:masters"])).await.fails(403),
         "groups \"system:masters\" is forbidden: User \"jane\" cannot impersonate resource \"groups\" in API group \"\" \
@@ -292,7 +292,7 @@ async fn acting_as_somebody_else_needs_the_right_to() {
     let admin = cluster.ask(Method::Get, PODS).acting_as(user("joe", &[]));
     assert!(admin.send().await.fails(403).contains("User \"joe\" cannot list"));
     let node = cluster.ask(Method::Get, PODS).identity("node:n1").acting_as(user("root", &["system:masters"]));
-    assert!(node.send().await.fails(403).contains("cannot speak for another user"));
+    assert!(node.send().await.fails(403).contains("cannot act on behalf of another user"));
     let anonymous = cluster.ask(Method::Get, PODS).on_behalf(Default::default()).acting_as(user("joe", &[]));
     assert!(anonymous.send().await.fails(403).contains("User \"system:anonymous\" cannot impersonate"));
 }

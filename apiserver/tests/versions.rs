@@ -1,4 +1,4 @@
-//! Older versions and other groups: what is sent to them is stored in the stored version, and answered in theirs.
+//! Older versions and other groups: objects are stored in the storage version and returned in the request's.
 
 use crate::common::{Cluster, DEPLOYMENTS};
 use kubus_proto::request::Method;

@@ -1,4 +1,4 @@
-//! create, update, patch and delete: what is stored, what is answered, what is refused.
+//! create, update, patch and delete: what is stored, returned and rejected.
 
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment, pod};
 use kubus_proto::request::{Method, OBJECT_LIMIT_BYTES};

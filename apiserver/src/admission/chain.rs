@@ -4,7 +4,7 @@ use super::dynamic::Operation;
 use super::plugin::{Output, Plugin, Step};
 use super::plugins::PLUGINS;
 use super::{Request, guard};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::{Op, State};
@@ -18,7 +18,7 @@ pub fn mutate(request: &Request<'_>, object: &mut Value) -> Result<Vec<String>, 
         Step::Reinvoke(hook) => hook(request, object, &mut output),
         _ => Ok(()),
     })?;
-    if output.remarks.changed {
+    if output.outcome.changed {
         request.strategy.decode_mutated(object)?;
         if request.operation == Operation::Create {
             // A container that a webhook added needs its token and limits too.
@@ -120,6 +120,6 @@ fn run_mutators(
 
 /// Hands the annotations to the audit log and returns the warnings.
 fn finish(request: &Request<'_>, output: Output) -> Vec<String> {
-    output.remarks.annotations.iter().for_each(|(key, value)| request.caller.notes.add(key, value));
-    output.remarks.warnings
+    output.outcome.annotations.iter().for_each(|(key, value)| request.caller.notes.add(key, value));
+    output.outcome.warnings
 }

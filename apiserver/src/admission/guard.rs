@@ -3,7 +3,7 @@
 use super::Request;
 use super::dynamic::Operation;
 use crate::authenticate::Caller;
-use crate::authorize::{self, Attributes, Sight};
+use crate::authorize::{self, Attributes, Context};
 use crate::objects::name_of;
 use kubus_proto::ApiError;
 use serde_json::Value;
@@ -15,7 +15,7 @@ pub struct Write<'a> {
     /// What the request was authorized as.
     pub wanted: Attributes<'a>,
     /// The state that authorization decides on.
-    pub sight: &'a Sight<'a>,
+    pub sight: &'a Context<'a>,
     /// The stored object; `None` for a create.
     pub old: Option<&'a Value>,
     /// The object as it will be stored.
@@ -45,5 +45,5 @@ pub(super) fn run(
 ) -> Result<(), ApiError> {
     let (caller, wanted) = (request.caller, request.attributes);
     let old = (request.operation == Operation::Update).then_some(request.old);
-    request.access.see(request.state, |sight| hook(&Write { caller, wanted, sight, old, new }))
+    request.access.with_context(request.state, |sight| hook(&Write { caller, wanted, sight, old, new }))
 }

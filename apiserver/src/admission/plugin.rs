@@ -1,9 +1,9 @@
 //! What an admission plugin consists of.
 
-use super::dynamic::policies::Seen;
-use super::dynamic::{Operation, Remarks};
+use super::dynamic::policies::PolicyResults;
+use super::dynamic::{Operation, Outcome};
 use super::{Request, guard};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::{ApiError, KindRow};
 use kubus_storage::state::{Op, State};
 use serde_json::Value;
@@ -68,11 +68,11 @@ pub enum Step {
 #[derive(Default)]
 pub struct Output {
     /// Warnings and audit annotations, and whether a webhook or policy changed the object.
-    pub remarks: Remarks,
+    pub outcome: Outcome,
     /// Operations that must commit together with the write.
     pub ops: Vec<Op>,
     /// What each mutating policy saw, for its reinvocation.
-    pub seen_by_policies: Seen,
+    pub policy_results: PolicyResults,
 }
 
 impl Plugin {

@@ -4,7 +4,7 @@ use super::dynamic::{Operation, Write};
 use crate::authenticate::Caller;
 use crate::authorize::{Access, Attributes};
 use crate::objects::name_of;
-use crate::webhook::memo::Memo;
+use crate::webhook::cache::ResponseCache;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{KindRow, Verb};
 use kubus_storage::state::State;
@@ -32,7 +32,7 @@ pub struct Request<'a> {
     /// The index of roles and bindings.
     pub access: &'a Arc<Access>,
     /// The responses of the webhooks called so far.
-    pub memo: &'a Memo,
+    pub memo: &'a ResponseCache,
     /// Whether nothing will be stored.
     pub dry_run: bool,
     /// The `fieldManager` and `fieldValidation` parameters, by name.

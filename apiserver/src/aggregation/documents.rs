@@ -1,6 +1,6 @@
-//! Puts what other servers serve into the documents of discovery.
+//! Adds aggregated API servers to the discovery documents.
 
-use super::Known;
+use super::DiscoveredServer;
 use crate::discovery::Document;
 use serde_json::{Value, json};
 
@@ -17,8 +17,8 @@ pub fn without_watch(list: &mut Value) {
     }
 }
 
-/// The document at `path`, with the versions of `known` in it; `own` is what is served here.
-pub fn extend(path: &str, own: Option<Document>, known: &[Known]) -> Option<Document> {
+/// Adds the group versions of `known` to `own`, the local discovery document at `path`.
+pub fn extend(path: &str, own: Option<Document>, known: &[DiscoveredServer]) -> Option<Document> {
     let Some(rest) = path.strip_prefix("/apis") else { return own };
     let mut own = own;
     if rest.is_empty() {
@@ -26,38 +26,41 @@ pub fn extend(path: &str, own: Option<Document>, known: &[Known]) -> Option<Docu
         let aggregated = document.value["kind"] == "APIGroupDiscoveryList";
         let name = |group: &Value| if aggregated { group["metadata"]["name"].clone() } else { group["name"].clone() };
         let groups = document.value[if aggregated { "items" } else { "groups" }].as_array_mut()?;
-        for one in known {
-            let group = one.remote.group.as_str();
-            let place = groups.iter().position(|found| name(found) == group).unwrap_or_else(|| {
+        for server in known {
+            let group = server.remote.group.as_str();
+            let index = groups.iter().position(|found| name(found) == group).unwrap_or_else(|| {
                 groups.push(if aggregated {
                     json!({"metadata": {"name": group, "creationTimestamp": null}, "versions": []})
                 } else {
-                    json!({"name": group, "versions": [], "preferredVersion": listed(one)})
+                    json!({"name": group, "versions": [], "preferredVersion": legacy_version(server)})
                 });
                 groups.len() - 1
             });
             if group == super::METRICS_GROUP
-                && let Some(versions) = groups[place]["versions"].as_array_mut()
+                && let Some(versions) = groups[index]["versions"].as_array_mut()
             {
-                versions.retain(|built_in| built_in["version"] != one.remote.version.as_str());
+                versions.retain(|built_in| built_in["version"] != server.remote.version.as_str());
             }
-            add(&mut groups[place]["versions"], if aggregated { discovered(one) } else { listed(one) });
+            add(
+                &mut groups[index]["versions"],
+                if aggregated { aggregated_version(server) } else { legacy_version(server) },
+            );
         }
         return own;
     }
     let group = rest.trim_start_matches('/');
-    for one in known.iter().filter(|one| one.remote.group == group) {
+    for server in known.iter().filter(|server| server.remote.group == group) {
         let document = own.get_or_insert_with(|| Document {
             value: json!({"kind": "APIGroup", "apiVersion": "v1", "name": group, "versions": [],
-                "preferredVersion": listed(one)}),
+                "preferredVersion": legacy_version(server)}),
             content_type: "",
         });
-        add(&mut document.value["versions"], listed(one));
+        add(&mut document.value["versions"], legacy_version(server));
     }
     own
 }
 
-/// A version that is served here is not another server's.
+/// Adds a version unless it is served locally.
 fn add(versions: &mut Value, version: Value) {
     let Some(versions) = versions.as_array_mut() else { return };
     if !versions.iter().any(|known| known["version"] == version["version"]) {
@@ -65,41 +68,41 @@ fn add(versions: &mut Value, version: Value) {
     }
 }
 
-fn listed(one: &Known) -> Value {
-    let version = &one.remote.version;
-    json!({"groupVersion": format!("{}/{version}", one.remote.group), "version": version})
+fn legacy_version(server: &DiscoveredServer) -> Value {
+    let version = &server.remote.version;
+    json!({"groupVersion": format!("{}/{version}", server.remote.group), "version": version})
 }
 
-/// `APIVersionDiscovery`: a server that does not answer has no resources, and clients are told that this is old.
-fn discovered(one: &Known) -> Value {
-    let (group, version) = (&one.remote.group, &one.remote.version);
-    let Some(list) = &one.resources else {
+/// An `APIVersionDiscovery`. An unavailable server has no resources and is marked stale.
+fn aggregated_version(server: &DiscoveredServer) -> Value {
+    let (group, version) = (&server.remote.group, &server.remote.version);
+    let Some(list) = &server.resources else {
         return json!({"version": version, "freshness": "Stale"});
     };
     let mut resources: Vec<Value> = Vec::new();
     for resource in list["resources"].as_array().into_iter().flatten() {
-        let (plural, part) = resource["name"].as_str().unwrap_or_default().split_once('/').map_or_else(
+        let (plural, subresource) = resource["name"].as_str().unwrap_or_default().split_once('/').map_or_else(
             || (resource["name"].as_str().unwrap_or_default(), None),
-            |(plural, part)| (plural, Some(part)),
+            |(plural, subresource)| (plural, Some(subresource)),
         );
         let own = |key: &str, inherited: &str| resource[key].as_str().unwrap_or(inherited).to_owned();
         let kind = json!({"group": own("group", group), "version": own("version", version), "kind": resource["kind"]});
-        let place = resources.iter().position(|known| known["resource"] == plural).unwrap_or_else(|| {
+        let index = resources.iter().position(|known| known["resource"] == plural).unwrap_or_else(|| {
             let scope = if resource["namespaced"] == true { "Namespaced" } else { "Cluster" };
-            // A part may come without what it is a part of.
+            // A subresource may be listed without its parent resource.
             resources.push(
                 json!({"resource": plural, "scope": scope, "responseKind": {"group": "", "version": "", "kind": ""},
                 "singularResource": "", "verbs": []}),
             );
             resources.len() - 1
         });
-        let found = &mut resources[place];
-        match part {
-            Some(part) => {
-                let part = json!({"subresource": part, "responseKind": kind, "verbs": resource["verbs"]});
+        let found = &mut resources[index];
+        match subresource {
+            Some(subresource) => {
+                let subresource = json!({"subresource": subresource, "responseKind": kind, "verbs": resource["verbs"]});
                 match found["subresources"].as_array_mut() {
-                    Some(parts) => parts.push(part),
-                    None => found["subresources"] = json!([part]),
+                    Some(subresources) => subresources.push(subresource),
+                    None => found["subresources"] = json!([subresource]),
                 }
             }
             None => {
@@ -122,10 +125,13 @@ mod tests {
     use super::super::Remote;
     use super::*;
 
-    fn known(group: &str, version: &str, resources: Option<Value>) -> Known {
+    fn known(group: &str, version: &str, resources: Option<Value>) -> DiscoveredServer {
         let (group, version) = (group.to_owned(), version.to_owned());
         let (namespace, service) = ("default".to_owned(), "s".to_owned());
-        Known { remote: Remote { group, version, namespace, service, port: 443, authorities: None }, resources }
+        DiscoveredServer {
+            remote: Remote { group, version, namespace, service, port: 443, authorities: None },
+            resources,
+        }
     }
 
     fn document(value: Value) -> Option<Document> {

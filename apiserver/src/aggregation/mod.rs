@@ -1,23 +1,23 @@
-//! Versions of API groups that other servers in the cluster serve: an APIService names the Service, and requests go on to
-//! it with the name of who asks.
+//! The aggregation layer. An APIService names the Service that serves a group version, and requests for it are proxied
+//! there with the user's identity.
 //! <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>
 
 mod documents;
 mod identity;
 mod proxy;
 pub(crate) mod remote;
-mod wanted;
+mod request_info;
 mod watches;
 
 #[doc(hidden)]
 pub use crate::compat::aggregation::*;
 pub use documents::{extend, without_watch};
-pub use identity::{FRONT_PROXY, trust_of_others};
-pub use proxy::Sent;
+pub use identity::{FRONT_PROXY, authentication_config_map};
+pub use proxy::ProxyRequest;
 pub use remote::{Remote, find};
-pub use wanted::Wanted;
+pub use request_info::RequestInfo;
 
-use crate::webhook::trust::{OwnCertificate, Trust};
+use crate::webhook::tls::{ClientCertificate, TlsConfigs};
 use arc_swap::ArcSwap;
 use serde_json::Value;
 use std::sync::Arc;
@@ -25,54 +25,54 @@ use tokio::sync::Semaphore;
 
 /// The one built-in group that an APIService can take over, as metrics-server does.
 pub(crate) const METRICS_GROUP: &str = "metrics.k8s.io";
-/// Most requests that are passed on at a time.
+/// Maximum number of concurrently proxied requests.
 const IN_FLIGHT_LIMIT: usize = 256;
 
-/// What an apiserver knows of the others, and how it speaks with them.
+/// The client for aggregated API servers, and their last discovery results.
 pub struct Aggregation {
-    trust: Trust,
+    tls_configs: TlsConfigs,
     in_flight: Semaphore,
-    known: ArcSwap<Vec<Known>>,
+    discovered: ArcSwap<Vec<DiscoveredServer>>,
     pub(crate) watches: watches::Watches,
 }
 
-/// A server as it was seen last.
+/// The last discovery result of an aggregated API server.
 #[derive(Clone, Debug)]
-pub struct Known {
-    /// Which one.
+pub struct DiscoveredServer {
+    /// The server.
     pub remote: Remote,
-    /// Its `APIResourceList`; none while it does not answer.
+    /// Its `APIResourceList`; `None` while it is unavailable.
     pub resources: Option<Value>,
 }
 
 impl Default for Aggregation {
     fn default() -> Self {
-        Self::with(Trust::default())
+        Self::with(TlsConfigs::default())
     }
 }
 
 impl Aggregation {
-    /// The same with a certificate by which the others know that users' names can be believed.
-    pub fn showing(own: OwnCertificate) -> Self {
-        Self::with(Trust::showing(own))
+    /// Authenticates to aggregated API servers with a front-proxy client certificate.
+    pub fn with_client_certificate(certificate: ClientCertificate) -> Self {
+        Self::with(TlsConfigs::with_client_certificate(certificate))
     }
 
-    fn with(trust: Trust) -> Self {
+    fn with(tls_configs: TlsConfigs) -> Self {
         Self {
-            trust,
+            tls_configs,
             in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
-            known: ArcSwap::default(),
+            discovered: ArcSwap::default(),
             watches: watches::Watches::default(),
         }
     }
 
-    /// All there are, as they were seen last.
-    pub fn known(&self) -> Arc<Vec<Known>> {
-        self.known.load_full()
+    /// All aggregated API servers, as of the last availability check.
+    pub fn discovered(&self) -> Arc<Vec<DiscoveredServer>> {
+        self.discovered.load_full()
     }
 
     /// Replaces the result of the last availability check.
-    pub(crate) fn set_known(&self, known: Vec<Known>) {
-        self.known.store(Arc::new(known));
+    pub(crate) fn set_discovered(&self, discovered: Vec<DiscoveredServer>) {
+        self.discovered.store(Arc::new(discovered));
     }
 }

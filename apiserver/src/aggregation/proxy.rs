@@ -1,4 +1,4 @@
-//! Sends one request to another server and gives back what it says.
+//! Proxies a request to an aggregated API server.
 
 use super::{Aggregation, Remote};
 use crate::webhook::USER_AGENT;
@@ -13,75 +13,80 @@ use kubus_proto::user::UserInfo;
 use kubus_storage::state::State;
 use std::time::Duration;
 
-/// Longest answer, in bytes.
-const ANSWER_LIMIT_BYTES: usize = 32 * 1024 * 1024;
-/// How long an answer may take, a little less than the request itself may.
-const PATIENCE: Duration = Duration::from_secs(25);
+/// Maximum size of a response body.
+const RESPONSE_LIMIT_BYTES: usize = 32 * 1024 * 1024;
+/// Timeout of a proxied request; slightly shorter than that of the incoming one.
+const TIMEOUT: Duration = Duration::from_secs(25);
 
-/// What is sent.
-pub struct Sent<'a> {
+/// A request to proxy.
+pub struct ProxyRequest<'a> {
     /// The method.
     pub method: Method,
     /// The path.
     pub path: &'a str,
-    /// The query, empty for none.
+    /// The query string; may be empty.
     pub query: &'a str,
-    /// What the answer should be, as HTTP has it.
+    /// The `Accept` header.
     pub accept: &'a str,
-    /// What the body is.
+    /// The content type that the client sent.
     pub content_type: &'a str,
-    /// JSON, empty for none.
+    /// The body as JSON; may be empty.
     pub body: Vec<u8>,
-    /// Who asks.
+    /// The authenticated user.
     pub user: &'a UserInfo,
 }
 
 impl Aggregation {
-    /// Sends a request on; the error says what stands in the way.
-    pub async fn pass(&self, remote: &Remote, sent: Sent<'_>, state: &State) -> Result<Response<Bytes>, String> {
-        self.forward(remote, sent, state, |response| collect(response, ANSWER_LIMIT_BYTES)).await
+    /// Proxies a request and reads the whole response.
+    pub async fn proxy(
+        &self,
+        remote: &Remote,
+        request: ProxyRequest<'_>,
+        state: &State,
+    ) -> Result<Response<Bytes>, String> {
+        self.forward(remote, request, state, |response| collect(response, RESPONSE_LIMIT_BYTES)).await
     }
 
-    /// Sends a watch on. Returns its stream, or else the whole response that refused it.
+    /// Proxies a watch. Returns its stream, or the whole response if that is an error.
     pub(crate) async fn watch(
         &self,
         remote: &Remote,
-        sent: Sent<'_>,
+        request: ProxyRequest<'_>,
         state: &State,
     ) -> Result<Result<Incoming, Response<Bytes>>, String> {
         let read = |response: Response<Incoming>| async {
             if response.status().is_success() {
                 Ok(Ok(response.into_body()))
             } else {
-                collect(response, ANSWER_LIMIT_BYTES).await.map(Err)
+                collect(response, RESPONSE_LIMIT_BYTES).await.map(Err)
             }
         };
-        self.forward(remote, sent, state, read).await
+        self.forward(remote, request, state, read).await
     }
 
     async fn forward<T, F: Future<Output = Result<T, ExchangeError>>>(
         &self,
         remote: &Remote,
-        sent: Sent<'_>,
+        request: ProxyRequest<'_>,
         state: &State,
         read: impl FnOnce(Response<Incoming>) -> F,
     ) -> Result<T, String> {
         let Ok(_permit) = self.in_flight.try_acquire() else {
-            return Err("too many requests are passed on".to_owned());
+            return Err("too many requests to aggregated API servers are in flight".to_owned());
         };
         let host = service_host(state, &remote.namespace, &remote.service)?;
         let name = format!("{}.{}.svc", remote.service, remote.namespace);
-        let tls = self.trust.of(remote.authorities.as_deref()).map_err(|error| error.to_string())?;
+        let tls = self.tls_configs.of(remote.authorities.as_deref()).map_err(|error| error.to_string())?;
         let server = Server { host, port: remote.port, name };
-        let request = sent.request(&server.name).map_err(|error| error.to_string())?;
-        let answer = async { read(send(&server, tls, request).await?).await };
-        let answer = tokio::time::timeout(PATIENCE, answer).await;
-        answer.map_err(|_| "context deadline exceeded".to_owned())?.map_err(|error| error.to_string())
+        let request = request.into_http(&server.name).map_err(|error| error.to_string())?;
+        let response = async { read(send(&server, tls, request).await?).await };
+        let response = tokio::time::timeout(TIMEOUT, response).await;
+        response.map_err(|_| "context deadline exceeded".to_owned())?.map_err(|error| error.to_string())
     }
 }
 
-impl Sent<'_> {
-    fn request(self, host: &str) -> Result<Request<Full<Bytes>>, http::Error> {
+impl ProxyRequest<'_> {
+    fn into_http(self, host: &str) -> Result<Request<Full<Bytes>>, http::Error> {
         let separator = if self.query.is_empty() { "" } else { "?" };
         let mut request = Request::builder()
             .method(self.method.verb().to_uppercase().as_str())
@@ -90,7 +95,7 @@ impl Sent<'_> {
             .header(header::USER_AGENT, USER_AGENT)
             .header(header::ACCEPT, accepted(self.accept));
         if !self.body.is_empty() {
-            request = request.header(header::CONTENT_TYPE, told(self.content_type));
+            request = request.header(header::CONTENT_TYPE, body_content_type(self.content_type));
         }
         let user = self.user;
         request = request.header("x-remote-user", HeaderValue::from_bytes(user.name.as_bytes())?);
@@ -111,14 +116,14 @@ impl Sent<'_> {
     }
 }
 
-/// The forms of JSON that a client takes: answers become the bus' own form on their way.
+/// The JSON media types that the client accepts. Only JSON can be re-encoded for the bus.
 fn accepted(accept: &str) -> String {
     let json: Vec<&str> = accept.split(',').map(str::trim).filter(|form| form.starts_with(JSON)).collect();
     if json.is_empty() { JSON.to_owned() } else { json.join(",") }
 }
 
-/// The name of a body that was read and is JSON now, whatever it was; patches keep theirs.
-fn told(content_type: &str) -> &str {
+/// The body has been re-encoded as JSON. Only patches keep their content type.
+fn body_content_type(content_type: &str) -> &str {
     if content_type.contains("patch") { content_type } else { JSON }
 }
 
@@ -134,7 +139,7 @@ mod tests {
             extra: [("acme.com/project".to_owned(), vec!["x".to_owned()])].into(),
             ..UserInfo::default()
         };
-        let sent = Sent {
+        let request = ProxyRequest {
             method: Method::Patch,
             path: "/apis/g/v1/things/a",
             query: "dryRun=All",
@@ -143,7 +148,7 @@ mod tests {
             body: b"{}".to_vec(),
             user: &user,
         };
-        let request = sent.request("things.default.svc").expect("a request");
+        let request = request.into_http("things.default.svc").expect("a request");
         assert_eq!(
             (request.method().as_str(), request.uri().to_string()),
             ("PATCH", "/apis/g/v1/things/a?dryRun=All".into())
@@ -162,6 +167,6 @@ mod tests {
         ] {
             assert_eq!(text(name), expected, "{name}");
         }
-        assert_eq!((accepted("*/*").as_str(), told("application/yaml")), (JSON, JSON));
+        assert_eq!((accepted("*/*").as_str(), body_content_type("application/yaml")), (JSON, JSON));
     }
 }

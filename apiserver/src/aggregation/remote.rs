@@ -1,11 +1,11 @@
 //! Reads APIServices that name a Service.
 
-use crate::webhook::{Endpoint, Place};
+use crate::webhook::{Address, Endpoint};
 use kubus_proto::kinds::api_service;
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
-/// A server that serves a version of a group.
+/// An aggregated API server for one group version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
     /// The group.
@@ -18,15 +18,15 @@ pub struct Remote {
     pub service: String,
     /// Port of its Service.
     pub port: u16,
-    /// PEM of the authorities that vouch for it, empty for the system's; none where any certificate is taken.
+    /// The CA bundle in PEM; empty for the system's CAs, `None` to skip verification.
     pub authorities: Option<Vec<u8>>,
 }
 
 impl Remote {
-    /// Reads an APIService; none for a version that is served here.
+    /// Reads an APIService; `None` if it is served locally.
     pub fn of(api: &Value) -> Option<Self> {
         let spec = &api["spec"];
-        let Endpoint { place: Place::Service { namespace, name, port, .. }, ca_bundle } = Endpoint::of(spec) else {
+        let Endpoint { place: Address::Service { namespace, name, port, .. }, ca_bundle } = Endpoint::of(spec) else {
             return None;
         };
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -45,13 +45,13 @@ impl Remote {
         format!("{}.{}", self.version, self.group)
     }
 
-    /// Where its resources are.
+    /// The path of its group version.
     pub fn path(&self) -> String {
         format!("/apis/{}/{}", self.group, self.version)
     }
 }
 
-/// The server behind a path, where that is another one.
+/// The aggregated API server that serves `path`, if any.
 pub fn find(state: &State, path: &str) -> Option<Remote> {
     let mut parts = path.strip_prefix("/apis/")?.split('/');
     let (group, version) = (parts.next()?, parts.next()?);
@@ -59,7 +59,7 @@ pub fn find(state: &State, path: &str) -> Option<Remote> {
     Remote::of(&object.decode().ok()?)
 }
 
-/// All that `state` names.
+/// All aggregated API servers in `state`.
 pub fn all(state: &State) -> Vec<Remote> {
     let objects = state.list(&api_service::ROW.resource_key(), None, None);
     objects.filter_map(|(_, object)| Remote::of(&object.decode().ok()?)).collect()

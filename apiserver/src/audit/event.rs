@@ -1,8 +1,8 @@
-//! A record of a request, and the line it becomes.
+//! The record of a request, and its serialization as an audit event.
 //! <https://kubernetes.io/docs/reference/config-api/apiserver-audit.v1/#audit-k8s-io-v1-Event>
 
-use super::notes::Annotations;
-use super::policy::{Level, Stage, Terms};
+use super::annotations::Annotations;
+use super::policy::{AuditConfig, Level, Stage};
 use crate::authenticate::Caller;
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -13,26 +13,26 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// What a record takes beside its bodies, in bytes.
+/// Estimated size of a record without its bodies.
 const RECORD_BYTES: usize = 1_024;
 
-/// Everything an event is made of, as far as it is known.
+/// The data of one event, as far as it is known.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
-    pub terms: Terms,
+    pub config: AuditConfig,
     pub stage: Stage,
     pub audit_id: String,
     /// Path and query.
     pub uri: String,
     pub verb: &'static str,
-    /// Who asks; none where nobody knows.
+    /// `None` until the request is authenticated.
     pub caller: Option<Arc<Caller>>,
     pub user_agent: String,
-    /// The objects it is about, if it is about objects.
+    /// `None` for a non-resource request.
     pub reference: Option<Reference>,
-    /// MessagePack, as the answer.
+    /// MessagePack, like `response`.
     pub request: Bytes,
-    /// HTTP code, 0 where there is no answer yet.
+    /// The HTTP status; 0 until there is a response.
     pub code: u16,
     pub response: Bytes,
     pub received: Timestamp,
@@ -106,7 +106,7 @@ struct Event<'a> {
     annotations: &'a Annotations,
 }
 
-/// What a body says about the object in it, read without the rest.
+/// The kind and metadata of a body, decoded without the rest.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Head {
@@ -127,18 +127,18 @@ fn user(info: &UserInfo) -> User<'_> {
     User { username: &info.name, uid: &info.uid, groups: &info.groups, extra: &info.extra }
 }
 
-/// As Kubernetes writes times to the microsecond.
+/// Formats a Kubernetes `MicroTime`.
 fn micro_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string()
 }
 
 impl Record {
-    /// About how much memory it takes, in bytes.
+    /// Approximate memory use.
     pub fn bytes(&self) -> usize {
         RECORD_BYTES + self.request.len() + self.response.len()
     }
 
-    /// Its line, which ends with a line feed.
+    /// The event as one line of JSON, with its newline.
     pub fn line(&self) -> Vec<u8> {
         let (sender, acts_as) = match self.caller.as_deref() {
             Some(Caller { actor: Some(actor), user: other, .. }) => (Some(user(actor)), Some(user(other))),
@@ -149,7 +149,7 @@ impl Record {
         let event = Event {
             kind: "Event",
             api_version: "audit.k8s.io/v1",
-            level: self.terms.level,
+            level: self.config.level,
             audit_id: &self.audit_id,
             stage: self.stage,
             request_uri: &self.uri,
@@ -166,26 +166,26 @@ impl Record {
             stage_timestamp: micro_time(self.at),
             annotations: &self.annotations,
         };
-        // Texts, numbers and values that were decoded before: nothing that JSON has no form for.
+        // Cannot fail: all fields are strings, numbers or JSON values.
         let mut line = serde_json::to_vec(&event).unwrap_or_default();
         line.push(b'\n');
         line
     }
 
-    /// How it ended: the code, and what a Status in the answer says.
+    /// `responseStatus`: the code, and the fields of a `Status` in the response.
     fn status(&self) -> Value {
         if self.code == 0 {
             return Value::Null;
         }
-        let says_status = self.code >= 400 || self.verb.starts_with("delete");
+        let may_be_status = self.code >= 400 || self.verb.starts_with("delete");
         let is_status =
             || codec::decode::<Head>(&self.response).is_ok_and(|head| head.kind.as_deref() == Some("Status"));
         let mut status = json!({"metadata": {}});
-        if says_status && is_status() {
-            let said: Value = codec::decode(&self.response).unwrap_or_default();
+        if may_be_status && is_status() {
+            let sent: Value = codec::decode(&self.response).unwrap_or_default();
             for key in ["status", "message", "reason", "details"] {
-                if !said[key].is_null() {
-                    status[key] = said[key].clone();
+                if !sent[key].is_null() {
+                    status[key] = sent[key].clone();
                 }
             }
         }
@@ -193,13 +193,13 @@ impl Record {
         status
     }
 
-    /// A body, where the level says that it is noted.
+    /// Decodes a body if the audit level is at least `level`.
     fn object(&self, level: Level, body: &[u8]) -> Value {
-        if self.terms.level < level || body.is_empty() {
+        if self.config.level < level || body.is_empty() {
             return Value::Null;
         }
         let mut object: Value = codec::decode(body).unwrap_or_default();
-        if self.terms.omit_managed_fields {
+        if self.config.omit_managed_fields {
             managed_fields::take(&mut object);
             let items = object.get_mut("items").and_then(Value::as_array_mut);
             items.into_iter().flatten().for_each(|item| drop(managed_fields::take(item)));
@@ -209,17 +209,17 @@ impl Record {
 }
 
 impl Reference {
-    /// With what the body says of the object and the path does not.
+    /// Fills the fields that the path lacks from the request body.
     fn completed(mut self, body: &[u8]) -> Self {
         let Some(metadata) = codec::decode::<Head>(body).ok().and_then(|head| head.metadata) else { return self };
-        for (own, said) in [
+        for (own, sent) in [
             (&mut self.namespace, metadata.namespace),
             (&mut self.name, metadata.name),
             (&mut self.uid, metadata.uid),
             (&mut self.resource_version, metadata.resource_version),
         ] {
             if own.is_empty() {
-                *own = said.unwrap_or_default();
+                *own = sent.unwrap_or_default();
             }
         }
         self
@@ -239,7 +239,7 @@ pub(super) mod tests {
         };
         let body = json!({"metadata": {"name": "web", "uid": "u", "managedFields": [{}]}, "spec": {"replicas": 1}});
         Record {
-            terms: Terms { level: Level::Request, omitted: Vec::new(), omit_managed_fields: true },
+            config: AuditConfig { level: Level::Request, omitted: Vec::new(), omit_managed_fields: true },
             stage: Stage::ResponseComplete,
             audit_id: "id".into(),
             uri: "/apis/apps/v1/namespaces/default/deployments?dryRun=All".into(),
@@ -287,9 +287,9 @@ pub(super) mod tests {
         let refusal = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
             "message": "no", "reason": "Forbidden", "details": {"kind": "pods"}, "code": 403});
         let response = codec::encode(&refusal).expect("encodes").into();
-        let terms = Terms { level: Level::Metadata, ..record().terms };
+        let config = AuditConfig { level: Level::Metadata, ..record().config };
         let event: Value =
-            serde_json::from_slice(&Record { code: 403, response, terms, ..record() }.line()).expect("JSON");
+            serde_json::from_slice(&Record { code: 403, response, config, ..record() }.line()).expect("JSON");
         let expected = json!({"metadata": {}, "status": "Failure", "message": "no", "reason": "Forbidden",
             "details": {"kind": "pods"}, "code": 403});
         assert_eq!(event["responseStatus"], expected);

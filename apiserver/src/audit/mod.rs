@@ -1,17 +1,19 @@
-//! The audit log: who asked for what, when, and what came of it, as Kubernetes writes it: one `audit.k8s.io/v1` Event in
-//! JSON a line. <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>
+//! The audit log, in Kubernetes' format: one `audit.k8s.io/v1` Event as JSON per line.
+//! <https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/>
 //!
-//! A request only fills in a record on its way; a thread of its own makes the lines and writes them. What it cannot keep up
-//! with is dropped, counted and said, since a disk that is slow must not stop the cluster.
+//! A request only fills in a record; a separate thread serializes and writes it. If that thread falls behind, events
+//! are dropped, counted and reported, because a slow disk must not stop the cluster.
 
+mod annotations;
 mod event;
-mod notes;
 pub mod policy;
 mod trail;
 mod writer;
 
+#[doc(hidden)]
+pub use crate::compat::audit::*;
+pub use annotations::SharedAnnotations;
 pub use kubus_client::log_file::{FileLimits, OpenError};
-pub use notes::Notes;
 pub use trail::Trail;
 
 use event::Record;
@@ -21,14 +23,14 @@ use std::path::Path;
 use std::sync::Arc;
 use writer::Writer;
 
-/// The audit log of one apiserver: its policy and where its lines go.
+/// The audit log of one API server: its policy and its writer.
 pub struct Auditor {
     policy: Policy,
     writer: Writer,
 }
 
 impl Auditor {
-    /// Notes what `policy` wants in the file at `path`, or on standard output where that is `-`; counts in `registry`.
+    /// Logs what `policy` selects to `path`, or to standard output if that is `-`. Adds metrics to `registry`.
     pub fn start(
         policy: Policy,
         path: &Path,
@@ -39,12 +41,12 @@ impl Auditor {
         Ok(Arc::new(Self { policy, writer }))
     }
 
-    /// Returns when everything that was noted before is written.
+    /// Waits until all earlier events are written.
     pub async fn flush(&self) {
         self.writer.flush().await;
     }
 
-    fn note(&self, record: Record) {
+    fn log(&self, record: Record) {
         self.writer.send(record);
     }
 }

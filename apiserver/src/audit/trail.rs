@@ -1,9 +1,9 @@
-//! One request on its way: what is learnt of it, and its events at the stages that the policy wants.
+//! Collects the audit record of one request, and logs it at the stages that the policy selects.
 
 use super::Auditor;
+use super::annotations::{Annotations, SharedAnnotations};
 use super::event::{Record, Reference};
-use super::notes::{Annotations, Notes};
-use super::policy::{Level, Stage, Target, Terms};
+use super::policy::{AuditConfig, Level, Stage, Target};
 use crate::authenticate::Caller;
 use crate::authorize::{Attributes, verb_of};
 use bytes::Bytes;
@@ -13,12 +13,12 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, ApiResponse, Verb};
 use std::sync::Arc;
 
-/// Code of a request that was given up before it was answered.
-const GIVEN_UP: u16 = 504;
-/// Code of one that the server failed over.
-const FAILED: u16 = 500;
+/// The status logged for a request that was cancelled before its response.
+const CANCELLED: u16 = 504;
+/// The status logged for a request whose handler panicked.
+const PANICKED: u16 = 500;
 
-/// Follows a request; nothing where there is no audit log, or once it is known that nothing is noted of it.
+/// The audit state of a request. Empty if auditing is off, or once the policy has excluded the request.
 #[derive(Default)]
 pub struct Trail(Option<Box<Open>>);
 
@@ -26,15 +26,15 @@ struct Open {
     auditor: Arc<Auditor>,
     method: Method,
     record: Record,
-    notes: Notes,
-    /// Whether the policy was asked.
-    is_known: bool,
-    /// Whether the answer is only the beginning of what was asked for.
-    lasts: bool,
+    notes: SharedAnnotations,
+    /// Whether the policy was evaluated.
+    is_evaluated: bool,
+    /// Whether the response only starts a stream.
+    is_long_running: bool,
 }
 
 impl Trail {
-    /// Begins with what can be seen from outside.
+    /// Starts a record from the raw request.
     pub fn begin(auditor: Option<&Arc<Auditor>>, request: &mut ApiRequest) -> Self {
         let Some(auditor) = auditor else { return Self(None) };
         let mut uri = request.path.clone();
@@ -44,7 +44,7 @@ impl Trail {
         }
         let own = std::mem::take(&mut request.audit_id);
         let record = Record {
-            terms: Terms { level: Level::None, omitted: Vec::new(), omit_managed_fields: false },
+            config: AuditConfig { level: Level::None, omitted: Vec::new(), omit_managed_fields: false },
             stage: Stage::RequestReceived,
             audit_id: if own.is_empty() { request.id.to_string() } else { own },
             uri,
@@ -59,25 +59,25 @@ impl Trail {
             at: Timestamp::UNIX_EPOCH,
             annotations: Annotations::new(),
         };
-        let (auditor, method, notes) = (auditor.clone(), request.method, Notes::kept());
-        Self(Some(Box::new(Open { auditor, method, record, notes, is_known: false, lasts: false })))
+        let (auditor, method, notes) = (auditor.clone(), request.method, SharedAnnotations::enabled());
+        Self(Some(Box::new(Open { auditor, method, record, notes, is_evaluated: false, is_long_running: false })))
     }
 
-    /// Where the pipeline adds what it has to say.
-    pub fn notes(&self) -> Notes {
+    /// The handle through which the pipeline adds annotations.
+    pub fn notes(&self) -> SharedAnnotations {
         self.0.as_ref().map(|open| open.notes.clone()).unwrap_or_default()
     }
 
-    /// The sender is known.
-    pub fn sent_by(&mut self, caller: &Arc<Caller>) {
+    /// Records the authenticated user.
+    pub fn set_caller(&mut self, caller: &Arc<Caller>) {
         if let Some(open) = &mut self.0 {
             open.record.caller = Some(caller.clone());
         }
     }
 
-    /// It is about objects.
-    pub fn about(&mut self, path: &ResourcePath, verb: Verb, wanted: &Attributes<'_>) {
-        let lasts = verb == Verb::Watch
+    /// Records the target of a resource request.
+    pub fn set_resource(&mut self, path: &ResourcePath, verb: Verb, attributes: &Attributes<'_>) {
+        let is_long_running = verb == Verb::Watch
             || matches!(path.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy")
             || (path.subresource == "log" && self.0.as_ref().is_some_and(|open| open.record.uri.contains("follow=")));
         let reference = || Reference {
@@ -89,62 +89,68 @@ impl Trail {
             subresource: path.subresource.clone(),
             ..Reference::default()
         };
-        self.known(verb.as_str(), Target::Resource(wanted), lasts, reference);
+        self.apply_policy(verb.as_str(), Target::Resource(attributes), is_long_running, reference);
     }
 
-    /// It is about a path that is no resource, or about what such a path stands for.
-    pub fn about_path(&mut self, target: Target<'_>) {
+    /// Records the target of a request whose path is not that of a resource.
+    pub fn set_path(&mut self, target: Target<'_>) {
         let Some(open) = &self.0 else { return };
         let (verb, reference) = match target {
-            Target::Resource(wanted) => {
+            Target::Resource(attributes) => {
                 let reference = Reference {
-                    // The only such path is that of batches of bindings.
+                    // The binding batch is the only such path that stands for a resource.
                     resource: "pods",
                     api_version: "v1".to_owned(),
-                    subresource: wanted.subresource.to_owned(),
+                    subresource: attributes.subresource.to_owned(),
                     ..Reference::default()
                 };
                 ("create", Some(reference))
             }
             Target::Path(_) => (open.record.verb, None),
         };
-        self.known(verb, target, false, || reference.unwrap_or_default());
+        self.apply_policy(verb, target, false, || reference.unwrap_or_default());
     }
 
-    /// Asks the policy; from here on nothing is followed that it does not want.
-    fn known(&mut self, verb: &'static str, target: Target<'_>, lasts: bool, reference: impl FnOnce() -> Reference) {
+    /// Evaluates the policy, and stops recording if it excludes the request.
+    fn apply_policy(
+        &mut self,
+        verb: &'static str,
+        target: Target<'_>,
+        is_long_running: bool,
+        reference: impl FnOnce() -> Reference,
+    ) {
         let Some(open) = &mut self.0 else { return };
         let caller = open.record.caller.as_deref();
-        let terms = open.auditor.policy.terms(caller.map(Caller::sender), verb, target);
-        open.is_known = true;
-        if terms.level == Level::None {
+        let config = open.auditor.policy.evaluate(caller.map(Caller::sender), verb, target);
+        open.is_evaluated = true;
+        if config.level == Level::None {
             self.0 = None;
             return;
         }
         open.record.verb = verb;
-        open.record.terms = terms;
+        open.record.config = config;
         open.record.reference = matches!(target, Target::Resource(_)).then(reference);
-        open.lasts = lasts;
+        open.is_long_running = is_long_running;
         if open.reaches(Stage::RequestReceived) {
-            open.auditor.note(open.record.clone());
+            open.auditor.log(open.record.clone());
         }
     }
 
-    /// It is answered.
+    /// Records the response and logs the last event.
     pub fn end(mut self, response: &ApiResponse) {
-        // Documents with a type of their own are no objects.
+        // A document with its own content type is not an API object.
         let body = if response.content_type.is_empty() { response.body.clone() } else { Bytes::new() };
         self.finish(response.code, body);
     }
 
-    /// What was refused before anybody looked into it (a wrong token, say) is about what its path says.
-    fn guess(&mut self) {
-        let Some(open) = self.0.as_ref().filter(|open| !open.is_known) else { return };
+    /// Derives the target from the URL, for a request that failed before it was parsed, such as one with a bad token.
+    fn infer_target(&mut self) {
+        let Some(open) = self.0.as_ref().filter(|open| !open.is_evaluated) else { return };
         let (uri, method) = (open.record.uri.clone(), open.method);
         let (path, query) = uri.split_once('?').unwrap_or((&uri, ""));
-        let Some(path) = ResourcePath::parse(path) else { return self.about_path(Target::Path(path)) };
+        let Some(path) = ResourcePath::parse(path) else { return self.set_path(Target::Path(path)) };
         let verb = verb_of(method, &path, query.contains("watch="));
-        let wanted = Attributes {
+        let attributes = Attributes {
             verb: verb.as_str(),
             group: path.group(),
             resource: path.row.plural,
@@ -153,17 +159,18 @@ impl Trail {
             name: &path.name,
             ..Attributes::default()
         };
-        self.about(&path, verb, &wanted);
+        self.set_resource(&path, verb, &attributes);
     }
 
     fn finish(&mut self, code: u16, body: Bytes) {
-        self.guess();
+        self.infer_target();
         let Some(mut open) = self.0.take() else { return };
-        let begins = open.lasts && code < 400;
+        let begins = open.is_long_running && code < 400;
         open.record.code = code;
-        // A body is kept no longer than it may be needed: a refusal, or a deletion, is a Status that says more.
-        let is_told = code >= 400 || open.method == Method::Delete || open.record.terms.level == Level::RequestResponse;
-        open.record.response = if is_told && !begins { body } else { Bytes::new() };
+        // Keep the body only if it is logged or may be a Status, as for an error or a delete.
+        let needs_body =
+            code >= 400 || open.method == Method::Delete || open.record.config.level == Level::RequestResponse;
+        open.record.response = if needs_body && !begins { body } else { Bytes::new() };
         let stage = match code {
             _ if std::thread::panicking() => Stage::Panic,
             _ if begins => Stage::ResponseStarted,
@@ -171,22 +178,22 @@ impl Trail {
         };
         if open.reaches(stage) {
             let Open { auditor, record, .. } = *open;
-            auditor.note(record);
+            auditor.log(record);
         }
     }
 }
 
 impl Drop for Trail {
-    /// A request that is dropped has no answer: its sender has waited too long, or the server failed.
+    /// A trail is dropped without a response when its request times out or panics.
     fn drop(&mut self) {
-        self.finish(if std::thread::panicking() { FAILED } else { GIVEN_UP }, Bytes::new());
+        self.finish(if std::thread::panicking() { PANICKED } else { CANCELLED }, Bytes::new());
     }
 }
 
 impl Open {
-    /// Whether a stage is noted; the record is of that stage then.
+    /// Advances the record to `stage`. Returns false if the policy omits that stage.
     fn reaches(&mut self, stage: Stage) -> bool {
-        if self.record.terms.omitted.contains(&stage) {
+        if self.record.config.omitted.contains(&stage) {
             return false;
         }
         self.record.stage = stage;

@@ -1,5 +1,5 @@
-//! The thread that makes lines of records and writes them. It takes what has gathered at intervals, so that handing a
-//! record over wakes nobody.
+//! The thread that serializes and writes audit records. It drains its queue at intervals, so that a busy server does
+//! not wake it for each record.
 
 use super::event::Record;
 use kubus_client::log_file::{FileLimits, LogFile, OpenError};
@@ -12,14 +12,14 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Most records that wait.
+/// Maximum number of queued records.
 const QUEUE_COUNT: usize = 10_000;
-/// Most memory they may take, in bytes; bodies are among them where the policy wants them.
+/// Maximum memory of the queued records, including their bodies.
 const QUEUE_BYTES: usize = 64 << 20;
 /// Pause between two writes.
-const GATHER_INTERVAL: Duration = Duration::from_millis(20);
-/// How often it is said that something was lost.
-const SAY_INTERVAL: Duration = Duration::from_secs(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Minimum interval between log messages about lost events.
+const LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stopping server waits for the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,7 +28,7 @@ enum Message {
     Flush(oneshot::Sender<()>),
 }
 
-/// Hands records to the thread. The thread ends when this is dropped, having written everything.
+/// Queues records for the thread. After this is dropped, the thread writes the remaining records and exits.
 pub(super) struct Writer {
     queue: SyncSender<Message>,
     counts: Arc<Counts>,
@@ -36,7 +36,7 @@ pub(super) struct Writer {
 
 #[derive(Default)]
 struct Counts {
-    /// Memory of what waits, in bytes.
+    /// Memory of the queued records.
     waiting_bytes: AtomicUsize,
     written: Counter,
     lost: Counter,
@@ -52,10 +52,10 @@ impl Writer {
         metrics.register("event", "Audit events written", counts.written.clone());
         metrics.register(
             "error",
-            "Audit events lost: there were too many, or they could not be written",
+            "Audit events dropped because the queue was full or a write failed",
             counts.lost.clone(),
         );
-        let thread = Thread { file, records, counts: counts.clone(), said: (Instant::now(), 0) };
+        let thread = Thread { file, records, counts: counts.clone(), last_report: (Instant::now(), 0) };
         std::thread::Builder::new()
             .name("audit".to_owned())
             .spawn(move || thread.run())
@@ -63,7 +63,7 @@ impl Writer {
         Ok(Self { queue, counts })
     }
 
-    /// Takes a record; never waits.
+    /// Queues a record, or drops it if the queue is full. Never blocks.
     pub fn send(&self, record: Record) {
         let bytes = record.bytes();
         let waiting = self.counts.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -76,17 +76,17 @@ impl Writer {
 
     /// Waits until everything that was sent before is written.
     pub async fn flush(&self) {
-        let (done, told) = oneshot::channel();
+        let (done, flushed) = oneshot::channel();
         let queue = self.queue.clone();
         let flush = async {
             // The queue may be full for a moment.
             let sent = tokio::task::spawn_blocking(move || queue.send(Message::Flush(done)).is_ok()).await;
             if sent.unwrap_or_default() {
-                _ = told.await;
+                _ = flushed.await;
             }
         };
         if tokio::time::timeout(FLUSH_TIMEOUT, flush).await.is_err() {
-            tracing::warn!("the audit log is not written in time");
+            tracing::warn!("timed out flushing the audit log");
         }
     }
 }
@@ -95,8 +95,8 @@ struct Thread {
     file: LogFile,
     records: Receiver<Message>,
     counts: Arc<Counts>,
-    /// When it was last said how many were lost, and how many that were.
-    said: (Instant, u64),
+    /// When losses were last logged, and their total at that time.
+    last_report: (Instant, u64),
 }
 
 impl Thread {
@@ -121,13 +121,13 @@ impl Thread {
                 next = self.records.try_recv();
             };
             self.write(&mut lines, &mut count);
-            // Whoever waits may have gone.
+            // The waiter may have timed out.
             flushed.into_iter().for_each(|done| _ = done.send(()));
-            self.say();
+            self.report_losses();
             if ended {
                 break;
             }
-            std::thread::sleep(GATHER_INTERVAL);
+            std::thread::sleep(BATCH_INTERVAL);
         }
     }
 
@@ -140,17 +140,17 @@ impl Thread {
             Ok(()) => _ = self.counts.written.inc_by(count),
             Err(error) => {
                 self.counts.lost.inc_by(count);
-                tracing::debug!(%error, count, "audit events cannot be written");
+                tracing::debug!(%error, count, "failed to write audit events");
             }
         }
     }
 
-    fn say(&mut self) {
-        let (at, before) = self.said;
+    fn report_losses(&mut self) {
+        let (at, before) = self.last_report;
         let lost = self.counts.lost.get();
-        if lost > before && (before == 0 || at.elapsed() >= SAY_INTERVAL) {
-            tracing::error!(lost = lost - before, in_all = lost, "audit events were lost");
-            self.said = (Instant::now(), lost);
+        if lost > before && (before == 0 || at.elapsed() >= LOSS_REPORT_INTERVAL) {
+            tracing::error!(lost = lost - before, total = lost, "audit events were lost");
+            self.last_report = (Instant::now(), lost);
         }
     }
 }
@@ -168,8 +168,8 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_lost_and_counted() {
-        let folder = tempfile::tempdir().expect("folder");
-        let path = folder.path().join("pipe");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("pipe");
         nix::unistd::mkfifo(&path, Mode::S_IRWXU).expect("a pipe");
         let flags = OFlag::O_NONBLOCK.bits();
         let mut pipe = OpenOptions::new().read(true).write(true).custom_flags(flags).open(&path).expect("opens");

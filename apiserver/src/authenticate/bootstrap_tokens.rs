@@ -1,7 +1,10 @@
 //! Bootstrap tokens: `<id>.<secret>`, held in Secrets of `kube-system`, for nodes that are about to join.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 
-use super::tokens::{TokenError, authenticated, same, secret_text};
+#[doc(hidden)]
+pub use crate::compat::bootstrap_tokens::*;
+
+use super::tokens::{TokenError, authenticated, constant_time_eq, secret_text};
 use jiff::Timestamp;
 use kubus_proto::kinds::secret;
 use kubus_proto::user::UserInfo;
@@ -15,19 +18,19 @@ const GROUP: &str = "system:bootstrappers";
 /// Lengths of the token's two parts.
 const LENGTHS: (usize, usize) = (6, 16);
 
-/// Id and secret of a token that has the form of one.
+/// Splits a well-formed token into its id and secret.
 fn parts(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
     let fine = |text: &str| text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
     ((id.len(), secret.len()) == LENGTHS && fine(id) && fine(secret)).then_some((id, secret))
 }
 
-/// Whether a token has the form of one.
-pub fn is_one(token: &str) -> bool {
+/// Whether `token` has the format of a bootstrap token.
+pub fn is_bootstrap_token(token: &str) -> bool {
     parts(token).is_some()
 }
 
-/// The user of a token that a Secret holds.
+/// Authenticates a token against its Secret.
 pub fn check(token: &str, state: &State, now: Timestamp) -> Result<UserInfo, TokenError> {
     let (id, secret) = parts(token).ok_or(TokenError::Unknown)?;
     let key = Key::new(secret::ROW.resource_key(), NAMESPACE, format!("{SECRET_PREFIX}{id}"));
@@ -36,13 +39,13 @@ pub fn check(token: &str, state: &State, now: Timestamp) -> Result<UserInfo, Tok
     let good = held["type"] == SECRET_TYPE
         && held["metadata"]["deletionTimestamp"] == Value::Null
         && field("token-id") == id
-        && same(&field("token-secret"), secret)
+        && constant_time_eq(&field("token-secret"), secret)
         && field("usage-bootstrap-authentication") == "true";
     if !good {
         return Err(TokenError::Unknown);
     }
     let expiration = field("expiration");
-    // An expiration that cannot be read has passed.
+    // An invalid expiration counts as expired.
     if !expiration.is_empty() && !expiration.parse::<Timestamp>().is_ok_and(|end| now < end) {
         return Err(TokenError::Expired);
     }

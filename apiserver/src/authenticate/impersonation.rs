@@ -1,12 +1,12 @@
-//! Acting as somebody else: what right each part of that needs, and who it makes one.
+//! User impersonation: the permissions that it requires and the resulting user.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/>
 
 use super::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, service_accounts};
-use crate::authorize::{self, Attributes, Sight, rbac::index::SERVICE_ACCOUNT_PREFIX};
+use crate::authorize::{self, Attributes, Context, rbac::index::SERVICE_ACCOUNT_PREFIX};
 use kubus_proto::user::UserInfo;
 use kubus_proto::{ApiError, Reason};
 
-/// API group of the rights to give uids and extra keys.
+/// API group of the permissions to impersonate uids and extra fields.
 const GROUP: &str = "authentication.k8s.io";
 
 /// Namespace and name of a service account's user name.
@@ -15,12 +15,13 @@ fn service_account(name: &str) -> Option<(&str, &str)> {
     (!namespace.is_empty() && !name.is_empty()).then_some((namespace, name))
 }
 
-/// The user that `actor` acts as, where it may. `part` is the part of Kubus that `actor` is, none for a user.
+/// Authorizes `actor` to impersonate `wanted` and returns the resulting user. `component` is `None` unless `actor` is a
+/// Kubus component.
 pub fn impersonate(
-    part: Option<authorize::components::Role>,
+    component: Option<authorize::components::Role>,
     actor: &UserInfo,
     wanted: &UserInfo,
-    sight: &Sight<'_>,
+    context: &Context<'_>,
 ) -> Result<UserInfo, ApiError> {
     if wanted.name.is_empty() {
         let text = "requested a group, uid or extra key without impersonating a user";
@@ -40,7 +41,7 @@ pub fn impersonate(
         needed.push(Attributes { group: GROUP, resource: "uids", name: &wanted.uid, ..base });
     }
     for attributes in &needed {
-        let decision = authorize::decide(part, actor, attributes, sight);
+        let decision = authorize::decide(component, actor, attributes, context);
         if !decision.allowed {
             return Err(authorize::forbidden(&actor.name, attributes, &decision.reason));
         }
@@ -48,7 +49,7 @@ pub fn impersonate(
     Ok(completed(wanted))
 }
 
-/// The user with the groups that nobody needs to name.
+/// Adds the user's implicit groups.
 fn completed(wanted: &UserInfo) -> UserInfo {
     let mut user = wanted.clone();
     if let (true, Some((namespace, _))) = (user.groups.is_empty(), service_account(&user.name)) {

@@ -1,5 +1,5 @@
-//! Signed tokens in the compact form of RFC 7515, with ES256 and nothing else: what a token says of its own algorithm
-//! decides nothing.
+//! JSON Web Signatures in compact form (RFC 7515). Only ES256 is accepted; a token's header never selects the
+//! algorithm.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -11,9 +11,9 @@ use ring::signature::{
 use serde_json::{Value, json};
 
 const ALGORITHM: &str = "ES256";
-/// The largest token that is looked at, in bytes.
+/// Maximum size of a token.
 const TOKEN_LIMIT_BYTES: usize = 16 * 1024;
-/// What comes before the point in a P-256 public key's DER form.
+/// The DER prefix before the point of a P-256 public key.
 const PUBLIC_KEY_HEAD: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce,
     0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
@@ -24,30 +24,30 @@ const COORDINATE_BYTES: usize = 32;
 /// A key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// It is not PEM with a private key in it.
+    /// The file has no PEM private key.
     #[error("not a PEM file with one PRIVATE KEY (PKCS#8)")]
     Pem,
-    /// It is no key on the curve P-256.
+    /// The key is not on the curve P-256.
     #[error("not an ECDSA key on P-256: {0}")]
     Key(String),
-    /// The system gives no random numbers.
-    #[error("no random numbers")]
+    /// The system's random number generator failed.
+    #[error("the system random number generator failed")]
     Random,
 }
 
-/// A token is none of ours.
+/// A token failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JwsError {
-    /// It has not three parts of base64.
+    /// It is not three base64 segments.
     #[error("not a signed token")]
     Form,
-    /// It is signed with something else than ES256, or not at all.
+    /// It is unsigned, or its algorithm is not ES256.
     #[error("unexpected signature algorithm")]
     Algorithm,
-    /// No key of ours has signed it.
+    /// It was not signed with this key.
     #[error("signature does not verify")]
     Signature,
-    /// Its claims are no JSON.
+    /// Its claims are not JSON.
     #[error("claims cannot be read")]
     Claims,
 }
@@ -68,7 +68,7 @@ impl SigningKey {
         Self::from_pkcs8(&STANDARD.decode(body).map_err(|_| KeyError::Pem)?)
     }
 
-    /// A key that nobody has seen before.
+    /// Generates a new key.
     pub fn generate() -> Result<Self, KeyError> {
         let random = SystemRandom::new();
         let document = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &random);
@@ -93,7 +93,7 @@ impl SigningKey {
         Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// The claims of a token that this key has signed.
+    /// Verifies a token's signature and returns its claims.
     pub fn verify(&self, token: &str) -> Result<Value, JwsError> {
         if token.len() > TOKEN_LIMIT_BYTES {
             return Err(JwsError::Form);

@@ -1,4 +1,4 @@
-//! Who asks: the identity the bus vouches for, or the user a gateway speaks for.
+//! Authentication: a request is from the identity that NATS verified, or from the user that a gateway forwards.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authentication/>
 
 pub mod bootstrap_tokens;
@@ -7,38 +7,41 @@ pub mod jws;
 pub mod service_accounts;
 pub mod tokens;
 
-use crate::audit::Notes;
+#[doc(hidden)]
+pub use crate::compat::authenticate::*;
+
+use crate::audit::SharedAnnotations;
 use crate::authorize::components::Role;
 use crate::authorize::{MASTERS, NODE_PREFIX, NODES, in_group, node_of};
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, Reason};
 use tokens::TokenError;
 
-/// Group of everybody who has shown who they are.
+/// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
-/// Group of everybody else.
+/// The group of anonymous users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// Name of everybody who has not shown who they are.
+/// The user name of anonymous requests.
 pub const ANONYMOUS: &str = "system:anonymous";
-/// Who asks.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Who sent the request over the bus.
+    /// The NATS identity that sent the request.
     pub identity: String,
-    /// The user whose rights count.
+    /// The user that is authorized.
     pub user: UserInfo,
-    /// The part of Kubus that asks for itself; none where a gateway speaks for a user.
+    /// The role of a Kubus component that acts as itself; `None` for a forwarded or impersonated user.
     pub part: Option<Role>,
-    /// Who really asks, where it acts as `user`.
+    /// The original user, if it impersonates `user`.
     pub actor: Option<UserInfo>,
-    /// Where the connection to the gateway came from; empty on the bus.
+    /// The client's address at the gateway; empty for a direct NATS client.
     pub source_address: String,
-    /// What is noted of the request for the audit log.
-    pub notes: Notes,
+    /// The audit annotations of the request.
+    pub notes: SharedAnnotations,
 }
 
 impl Caller {
-    /// A part of Kubus that asks for itself; an identity that is none may do nothing.
+    /// A Kubus component that acts as itself. An unknown identity has no permissions.
     pub fn of_identity(identity: &str) -> Self {
         let (role, node) = Role::of(identity);
         let (name, groups): (String, &[&str]) = match role {
@@ -57,11 +60,11 @@ impl Caller {
             part: Some(role),
             actor: None,
             source_address: String::new(),
-            notes: Notes::default(),
+            notes: SharedAnnotations::default(),
         }
     }
 
-    /// Who really asks.
+    /// The user before impersonation.
     pub fn sender(&self) -> &UserInfo {
         self.actor.as_ref().unwrap_or(&self.user)
     }
@@ -71,21 +74,21 @@ impl Caller {
         in_group(&self.user, group)
     }
 
-    /// The node's name, where the user is a node.
+    /// The node's name, if the user is a node.
     pub fn node(&self) -> Option<&str> {
         node_of(&self.user)
     }
 }
 
-/// 401, which says no more than that.
+/// A 401 without details.
 pub fn unauthorized() -> ApiError {
     ApiError::new(Reason::Unauthorized, "Unauthorized")
 }
 
-/// Nobody is let in.
+/// Authentication failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    /// A token lets nobody in; a newer state may see it otherwise.
+pub enum AuthenticationError {
+    /// The token is invalid. A newer state may still accept it.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// Anything else.
@@ -93,12 +96,13 @@ pub enum Refusal {
     Error(#[from] ApiError),
 }
 
-/// Who asks with a request that came from `identity`. Only a gateway speaks for users; the admin may act as one.
+/// Authenticates a request from `identity`. Only a gateway may forward users; the admin may also present a bearer
+/// token.
 pub fn authenticate(
     identity: &str,
     on_behalf: Option<&OnBehalf>,
     token: impl FnOnce(&str) -> Result<UserInfo, TokenError>,
-) -> Result<Caller, Refusal> {
+) -> Result<Caller, AuthenticationError> {
     let sender = Caller::of_identity(identity);
     let Some(on_behalf) = on_behalf else { return Ok(sender) };
     let user = match (sender.part, &on_behalf.credential) {
@@ -107,7 +111,7 @@ pub fn authenticate(
         (Some(Role::Gateway), Credential::Anonymous) => anonymous(),
         (Some(Role::Gateway), Credential::Certificate { name, groups }) => certified(name, groups)?,
         _ => {
-            let text = format!("forbidden: User {:?} cannot speak for another user", sender.user.name);
+            let text = format!("forbidden: User {:?} cannot act on behalf of another user", sender.user.name);
             return Err(ApiError::new(Reason::Forbidden, text).into());
         }
     };
@@ -118,7 +122,7 @@ fn anonymous() -> UserInfo {
     UserInfo { name: ANONYMOUS.to_owned(), groups: vec![UNAUTHENTICATED.to_owned()], ..UserInfo::default() }
 }
 
-/// The user in a client certificate; one without a name is nobody's.
+/// The user of a client certificate, which must have a common name.
 fn certified(name: &str, groups: &[String]) -> Result<UserInfo, ApiError> {
     if name.is_empty() {
         return Err(unauthorized());
@@ -161,8 +165,8 @@ mod tests {
             ("controllers-1", Some(OnBehalf::default()), Err(Reason::Forbidden)),
         ] {
             let caller = authenticate(identity, on_behalf.as_ref(), token).map_err(|refusal| match refusal {
-                Refusal::Token(_) => unauthorized(),
-                Refusal::Error(error) => error,
+                AuthenticationError::Token(_) => unauthorized(),
+                AuthenticationError::Error(error) => error,
             });
             let found = caller.as_ref().map(|c| (c.user.name.as_str(), c.user.groups[0].as_str()));
             assert_eq!(found.map_err(|e| e.reason), expected, "{identity} {on_behalf:?}");

@@ -1,6 +1,9 @@
-//! Tokens of service accounts: what they claim, and whether that still holds. A token lives no longer than its account and
-//! than the pod, Secret or node it is bound to.
+//! Service account tokens: their claims and their validation. A token is valid only while its account exists, and the
+//! pod, Secret or node that it is bound to.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>
+
+#[doc(hidden)]
+pub use crate::compat::service_accounts::*;
 
 use super::AUTHENTICATED;
 use super::tokens::TokenError;
@@ -13,26 +16,26 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Who issues tokens, and for whom they are where nothing else is said.
+/// The issuer of tokens, and their default audience.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
-/// Who issued tokens that lie in Secrets.
+/// The issuer of legacy tokens, which are stored in Secrets.
 const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
-/// Prefix of claims in tokens that lie in Secrets.
+/// Prefix of the claims of legacy tokens.
 const LEGACY_PREFIX: &str = "kubernetes.io/serviceaccount/";
 /// Type of Secrets that hold a token.
 pub const SECRET_TYPE: &str = "kubernetes.io/service-account-token";
-/// Group of all service accounts, and with a namespace behind it of those there.
+/// The group of all service accounts. With `:<namespace>` appended, of those in that namespace.
 const GROUP: &str = "system:serviceaccounts";
-/// How much clocks may differ, in seconds.
+/// Allowed clock skew.
 const LEEWAY_SECONDS: i64 = 60;
-/// How long what is being deleted still carries its tokens, in seconds.
+/// How long a token stays valid after the `deletionTimestamp` of an object that it depends on.
 const DELETION_LEEWAY_SECONDS: i64 = 60;
 
-/// What a token may be bound to beside its account: the kind's name in references and in claims, and its row.
+/// The kinds that a token can be bound to: the name in `boundObjectRef`, the name in claims, and the row.
 pub const BOUND: [(&str, &str, &KindRow); 3] =
     [("Pod", "pod", &pod::ROW), ("Secret", "secret", &secret::ROW), ("Node", "node", &node::ROW)];
 
-/// Name and uid.
+/// A reference to an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reference {
     /// Name.
@@ -47,29 +50,29 @@ impl Reference {
     }
 }
 
-/// A token that is to be issued.
+/// A token to issue.
 #[derive(Clone, Debug)]
-pub struct Issue {
+pub struct TokenSpec {
     /// Namespace of the account.
     pub namespace: String,
     /// The account.
     pub account: Reference,
-    /// What it is bound to, by the names in [`BOUND`]'s second column.
+    /// The bound objects, by their claim names in [`BOUND`].
     pub bound: Vec<(&'static str, Reference)>,
-    /// For whom.
+    /// The audiences.
     pub audiences: Vec<String>,
     /// Identifies the token.
     pub id: uuid::Uuid,
-    /// When.
+    /// The time of issue.
     pub now: Timestamp,
-    /// Until when, in seconds from now.
+    /// The lifetime in seconds.
     pub seconds: i64,
-    /// When to begin to warn of its use, in seconds from now.
+    /// The age in seconds after which its use deserves a warning.
     pub warn_after_seconds: Option<i64>,
 }
 
-impl Issue {
-    /// What the token says.
+impl TokenSpec {
+    /// The token's claims.
     pub fn claims(&self) -> Value {
         let now = self.now.as_second();
         let mut private = json!({"namespace": self.namespace, "serviceaccount": self.account.claim()});
@@ -96,7 +99,7 @@ pub fn groups(namespace: &str) -> Vec<String> {
     vec![GROUP.to_owned(), format!("{GROUP}:{namespace}")]
 }
 
-/// What others need to check tokens: OpenID Connect's discovery document.
+/// The OpenID Connect discovery document, with which external services can verify tokens.
 /// <https://kubernetes.io/docs/tasks/configure-pod-container/configure-service-account/#serviceaccount-token-issuer-discovery>
 pub fn issuer_configuration() -> Value {
     json!({
@@ -105,7 +108,7 @@ pub fn issuer_configuration() -> Value {
     })
 }
 
-/// What a token in a Secret says.
+/// The claims of a legacy token.
 pub fn legacy_claims(namespace: &str, secret: &str, account: &Reference) -> Value {
     json!({
         "iss": LEGACY_ISSUER, "sub": subject(namespace, &account.name),
@@ -116,8 +119,8 @@ pub fn legacy_claims(namespace: &str, secret: &str, account: &Reference) -> Valu
     })
 }
 
-/// The user a token stands for, with the audiences it is for, where its claims hold in `state`. `claims` are those of a
-/// token whose signature was good.
+/// Validates a token's claims against `state` and returns its user and audiences. The caller has verified the
+/// signature.
 pub fn check(
     claims: &Value,
     token: &str,
@@ -135,8 +138,8 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// The object of that name and uid; none where it is gone, or has been on its way for long.
-fn living(state: &State, row: &KindRow, namespace: &str, wanted: &Value, now: Timestamp) -> Option<Arc<Object>> {
+/// The referenced object, unless it is gone, was replaced, or is past its deletion leeway.
+fn live_object(state: &State, row: &KindRow, namespace: &str, wanted: &Value, now: Timestamp) -> Option<Arc<Object>> {
     let namespace = if row.namespaced { namespace } else { "" };
     let object = state.get(&Key::new(row.resource_key(), namespace, text(wanted, "name")))?;
     if object.uid != text(wanted, "uid") {
@@ -162,7 +165,7 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
     if text(claims, "sub") != name {
         return Err(TokenError::Issuer);
     }
-    living(state, &service_account::ROW, namespace, account, now).ok_or(TokenError::Gone("service account"))?;
+    live_object(state, &service_account::ROW, namespace, account, now).ok_or(TokenError::Gone("service account"))?;
     let mut extra = BTreeMap::new();
     let mut known = |key: &str, value: String| extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
     known("credential-id", format!("JTI={}", text(claims, "jti")));
@@ -171,9 +174,9 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
         if reference.is_null() {
             continue;
         }
-        // The node of a token that is bound to a pod is only told, not looked for.
+        // In a pod-bound token the node is only informational.
         if kind != "node" || private["pod"].is_null() {
-            living(state, row, namespace, reference, now).ok_or(TokenError::Gone(kind))?;
+            live_object(state, row, namespace, reference, now).ok_or(TokenError::Gone(kind))?;
         }
         if kind != "secret" {
             known(&format!("{kind}-name"), text(reference, "name").to_owned());
@@ -202,12 +205,12 @@ fn check_legacy(claims: &Value, token: &str, state: &State, now: Timestamp) -> R
     }
     let key = Key::new(secret::ROW.resource_key(), namespace.as_str(), claim("secret.name"));
     let secret = state.get(&key).and_then(|object| object.decode().ok()).ok_or(TokenError::Gone("secret"))?;
-    // The Secret is the token's home: what it no longer holds is no longer good.
+    // A legacy token is valid only while its Secret contains it.
     let held = super::tokens::secret_text(&secret, "token");
     if text(&secret, "type") != SECRET_TYPE || held.as_deref() != Some(token) {
         return Err(TokenError::Gone("secret"));
     }
-    living(state, &service_account::ROW, &namespace, &account, now).ok_or(TokenError::Gone("service account"))?;
+    live_object(state, &service_account::ROW, &namespace, &account, now).ok_or(TokenError::Gone("service account"))?;
     Ok(user(name, &uid, &namespace, BTreeMap::new()))
 }
 
@@ -246,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_token_holds_in_its_time_and_while_its_objects_live() {
-        let issue = |account: Reference, pod: Option<Reference>| Issue {
+        let issue = |account: Reference, pod: Option<Reference>| TokenSpec {
             namespace: "a".to_owned(),
             account,
             bound: pod.into_iter().map(|pod| ("pod", pod)).collect(),
@@ -268,16 +271,16 @@ mod tests {
             (issue(robot(), Some(reference("web", "u0"))), false, 1_000, Err(TokenError::Gone("pod"))),
             (issue(robot(), Some(reference("web", "u2"))), true, 1_000, Err(TokenError::Gone("pod"))),
         ] {
-            let answer = check(&issue.claims(), "", &state(leaving), at(second));
-            assert_eq!(answer.map(|_| ()), expected, "{issue:?} at {second}");
+            let result = check(&issue.claims(), "", &state(leaving), at(second));
+            assert_eq!(result.map(|_| ()), expected, "{issue:?} at {second}");
         }
-        let early = Issue { now: at(0), ..issue(robot(), Some(reference("web", "u2"))) };
+        let early = TokenSpec { now: at(0), ..issue(robot(), Some(reference("web", "u2"))) };
         assert!(check(&early.claims(), "", &state(true), at(60)).is_ok(), "a pod on its way out ends its work");
     }
 
     #[test]
     fn the_user_carries_what_the_token_is_bound_to() {
-        let issue = Issue {
+        let issue = TokenSpec {
             namespace: "a".to_owned(),
             account: reference("robot", "u1"),
             bound: vec![("pod", reference("web", "u2")), ("node", reference("n1", "u3"))],

@@ -1,7 +1,10 @@
-//! Bearer tokens: of service accounts, and those of nodes that are about to join.
+//! Bearer tokens: service account tokens and bootstrap tokens.
+
+#[doc(hidden)]
+pub use crate::compat::tokens::*;
 
 use super::jws::{JwsError, KeyError, SigningKey};
-use super::service_accounts::{self, ISSUER, Issue};
+use super::service_accounts::{self, ISSUER, TokenSpec};
 use super::{AUTHENTICATED, bootstrap_tokens};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,28 +16,28 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Tokens whose signature is remembered as good; beyond them all are forgotten.
+/// Maximum number of cached signature checks. The cache is cleared when it is full.
 const VERIFIED_LIMIT: usize = 8_192;
 
-/// A token lets nobody in.
+/// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It is no token of this cluster.
+    /// This cluster did not sign it.
     #[error(transparent)]
     Jws(#[from] JwsError),
-    /// Somebody else has issued it.
-    #[error("token was issued by somebody else")]
+    /// Its issuer or subject is wrong.
+    #[error("token has an unknown issuer")]
     Issuer,
-    /// Its time is over.
+    /// It has expired.
     #[error("service account token has expired")]
     Expired,
-    /// Its time has not come.
+    /// It is not valid yet.
     #[error("service account token is not valid yet")]
     NotYet,
-    /// What it is bound to is no more.
+    /// An object that it is bound to is gone.
     #[error("service account token has been invalidated: its {0} is gone")]
     Gone(&'static str),
-    /// It is meant for somebody else.
+    /// It is for other audiences.
     #[error("token audiences do not match")]
     Audience,
     /// No Secret holds such a token.
@@ -43,8 +46,8 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// Whether a newer state may see it otherwise.
-    pub fn may_pass(self) -> bool {
+    /// Whether the error may be due to a stale state.
+    pub fn may_be_stale(self) -> bool {
         match self {
             TokenError::Gone(_) | TokenError::Unknown => true,
             TokenError::Jws(_)
@@ -59,34 +62,34 @@ impl TokenError {
 /// Checks and issues tokens.
 pub struct Tokens {
     key: SigningKey,
-    /// Certificate of the authority that the cluster's servers are checked against, in PEM; empty if none is known.
-    authority: String,
-    /// Claims of tokens with a good signature, by their digest: a check of one costs more than most requests.
+    /// The cluster's CA certificate in PEM; may be empty.
+    ca_certificate: String,
+    /// The claims of verified tokens by their digest. Verifying a signature costs more than most requests.
     verified: Mutex<HashMap<[u8; 32], Arc<Value>>>,
 }
 
 impl Tokens {
-    /// Tokens signed with a key, and the certificate authority that goes with them into Secrets.
-    pub fn new(key: SigningKey, authority: String) -> Self {
-        Self { key, authority, verified: Mutex::default() }
+    /// Signs with `key`. The CA certificate is copied into token Secrets.
+    pub fn new(key: SigningKey, ca_certificate: String) -> Self {
+        Self { key, ca_certificate, verified: Mutex::default() }
     }
 
-    /// Tokens that no other apiserver knows, and that end with this one.
+    /// Signs with a new key, so that tokens are valid only for this process.
     pub fn ephemeral() -> Self {
-        Self::new(SigningKey::generate().expect("the system has random numbers"), String::new())
+        Self::new(SigningKey::generate().expect("the system random number generator works"), String::new())
     }
 
-    /// Certificate of the authority that the cluster's servers are checked against, in PEM.
-    pub fn authority(&self) -> &str {
-        &self.authority
+    /// The cluster's CA certificate in PEM.
+    pub fn ca_certificate(&self) -> &str {
+        &self.ca_certificate
     }
 
     /// Signs a token.
-    pub fn issue(&self, issue: &Issue) -> Result<String, KeyError> {
-        self.key.sign(&issue.claims())
+    pub fn issue(&self, spec: &TokenSpec) -> Result<String, KeyError> {
+        self.key.sign(&spec.claims())
     }
 
-    /// Signs the token of a Secret.
+    /// Signs a legacy token for a Secret.
     pub fn issue_legacy(&self, claims: &Value) -> Result<String, KeyError> {
         self.key.sign(claims)
     }
@@ -96,8 +99,8 @@ impl Tokens {
         serde_json::json!({"keys": [self.key.public()]})
     }
 
-    /// The user a token stands for, and those of `audiences` that it is for: at least one. Without `audiences` it must
-    /// be for this API.
+    /// Authenticates a token. Returns its user and the matching `audiences`, of which there must be at least one. Empty
+    /// `audiences` mean this API server's.
     pub fn check(
         &self,
         token: &str,
@@ -107,7 +110,7 @@ impl Tokens {
     ) -> Result<(UserInfo, Vec<String>), TokenError> {
         let own = [ISSUER.to_owned()];
         let wanted = if audiences.is_empty() { &own } else { audiences };
-        let (user, found) = if bootstrap_tokens::is_one(token) {
+        let (user, found) = if bootstrap_tokens::is_bootstrap_token(token) {
             (bootstrap_tokens::check(token, state, now)?, own.to_vec())
         } else {
             let claims = self.claims(token)?;
@@ -119,16 +122,16 @@ impl Tokens {
 
     fn claims(&self, token: &str) -> Result<Arc<Value>, JwsError> {
         let key = sha256(token.as_bytes());
-        let known = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(claims) = known().get(&key) {
+        let cache = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(claims) = cache().get(&key) {
             return Ok(claims.clone());
         }
         let claims = Arc::new(self.key.verify(token)?);
-        let mut known = known();
-        if known.len() >= VERIFIED_LIMIT {
-            known.clear();
+        let mut cache = cache();
+        if cache.len() >= VERIFIED_LIMIT {
+            cache.clear();
         }
-        known.insert(key, claims.clone());
+        cache.insert(key, claims.clone());
         Ok(claims)
     }
 }
@@ -139,9 +142,9 @@ fn sha256(bytes: &[u8]) -> [u8; 32] {
     out
 }
 
-/// Whether two secrets are equal, in a time that does not tell how much of them is.
-pub fn same(one: &str, other: &str) -> bool {
-    // Who does not know a text cannot steer its digest.
+/// Compares two secrets without revealing through timing how much of them matches.
+pub fn constant_time_eq(one: &str, other: &str) -> bool {
+    // An attacker cannot control the digest's prefix.
     sha256(one.as_bytes()) == sha256(other.as_bytes())
 }
 
@@ -150,7 +153,7 @@ pub fn secret_text(secret: &Value, key: &str) -> Option<String> {
     String::from_utf8(STANDARD.decode(secret["data"][key].as_str()?).ok()?).ok()
 }
 
-/// Adds the group of everybody who has shown who they are.
+/// Adds `system:authenticated`.
 pub fn authenticated(mut groups: Vec<String>) -> Vec<String> {
     groups.push(AUTHENTICATED.to_owned());
     groups

@@ -1,33 +1,33 @@
-//! The index of roles and bindings that all requests share, renewed when a state shows newer ones.
+//! The RBAC index that all requests share, rebuilt when roles or bindings change.
 
-use super::Sight;
+use super::Context;
 use super::rbac::Index;
 use arc_swap::ArcSwap;
 use kubus_storage::state::State;
 use std::sync::Arc;
 
-/// Rights of users, as the newest state that was asked about has them.
+/// The RBAC index of the newest state seen so far.
 #[derive(Default)]
 pub struct Access {
     index: ArcSwap<Index>,
 }
 
 impl Access {
-    /// The index of `state`, or of a newer one: a right that was taken away stays away.
+    /// The index of `state` or of a newer one, so that a revoked permission stays revoked.
     pub fn index(&self, state: &State) -> Arc<Index> {
         let known = self.index.load_full();
         if known.is_current(state) {
             return known;
         }
-        // Several may do this at once; the work is small and the result the same.
+        // Concurrent rebuilds are harmless: they are cheap and have the same result.
         let fresh = Arc::new(Index::of(state, &known));
         self.index.store(fresh.clone());
         fresh
     }
 
-    /// Runs `with` on what decisions about `state` are made on.
-    pub fn see<T>(&self, state: &State, with: impl FnOnce(&Sight<'_>) -> T) -> T {
+    /// Calls `with` with the authorization context of `state`.
+    pub fn with_context<T>(&self, state: &State, with: impl FnOnce(&Context<'_>) -> T) -> T {
         let rules = || self.index(state);
-        with(&Sight { relations: state, rules: &rules })
+        with(&Context { relations: state, rules: &rules })
     }
 }

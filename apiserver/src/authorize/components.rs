@@ -1,13 +1,13 @@
-//! What the parts of Kubus may do on the bus: a table over their roles, denied by default. Users have RBAC instead.
+//! The permissions of Kubus components: a fixed table by role that denies by default. Users have RBAC instead.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/node/>
 
 use super::rbac::PolicyRule;
 use super::{Attributes, Relations};
 
-/// What an identity is.
+/// The role of a NATS identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The user of this home, who may do everything.
+    /// The cluster administrator, who may do everything.
     Admin,
     /// A scheduler.
     Scheduler,
@@ -15,15 +15,15 @@ pub enum Role {
     Controllers,
     /// The agent of a node.
     Node,
-    /// A gateway, speaking for itself and for no user.
+    /// A gateway that acts as itself and not for a user.
     Gateway,
-    /// A proxy that carries out Ingresses.
+    /// An Ingress controller.
     Ingress,
-    /// Nobody that is known: may do nothing.
+    /// An unknown identity, without permissions.
     Stranger,
 }
 
-/// Which objects of its resources a rule is about.
+/// The objects that a rule is restricted to.
 #[derive(Clone, Copy, Debug)]
 enum Only {
     /// All of them.
@@ -36,17 +36,17 @@ enum Only {
     OwnName,
     /// The one that has the node's name, in one namespace.
     OwnNameIn(&'static str),
-    /// Pods bound to the node and volumes on its disks. What is not there passes, so that the answer is 404.
+    /// Pods bound to the node and volumes on its disks. A missing object is allowed, so that the response is 404.
     Own,
-    /// Lists and watches that select these.
+    /// Lists and watches whose field selector names the node.
     OwnSelected,
-    /// What the node's pods refer to, by name or selected by name.
+    /// Objects that the node's pods reference, requested by name or with a name selector.
     Referenced,
     /// Secrets that Ingresses take their certificates from.
     Certificates,
 }
 
-/// A row: who may do which verbs with which resources.
+/// Allows a role some verbs on some resources.
 struct Rule {
     role: Role,
     /// `*` for every group.
@@ -58,66 +58,66 @@ struct Rule {
 }
 
 const READ: &[&str] = &["get", "list", "watch"];
-const FOLLOW: &[&str] = &["list", "watch"];
+const LIST_WATCH: &[&str] = &["list", "watch"];
 const WRITE: &[&str] = &["create", "update", "patch", "delete", "deletecollection"];
-const REPLACE: &[&str] = &["update", "patch"];
+const UPDATE: &[&str] = &["update", "patch"];
 const RECORD: &[&str] = &["create", "update", "patch"];
 const ELECT: &[&str] = &["get", "list", "watch", "create", "update", "patch"];
 
-/// What everybody may ask about itself.
+/// The reviews that a caller creates about itself.
 const SELF_REVIEWS: &[&str] = &["selfsubjectreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews"];
 
 static RULES: &[Rule] = &[
     rule(Role::Scheduler, "", &["pods", "nodes", "namespaces", "services"], READ, Only::All),
     rule(Role::Scheduler, "", &["replicationcontrollers"], READ, Only::All),
     rule(Role::Scheduler, "", &["persistentvolumes", "persistentvolumeclaims"], READ, Only::All),
-    // The node that a claim's volume is made for, and the claim that a volume is kept for.
-    rule(Role::Scheduler, "", &["persistentvolumes", "persistentvolumeclaims"], REPLACE, Only::All),
+    // Volume binding: the selected node of a claim and the claim reference of a volume.
+    rule(Role::Scheduler, "", &["persistentvolumes", "persistentvolumeclaims"], UPDATE, Only::All),
     rule(Role::Scheduler, "storage.k8s.io", &["storageclasses"], READ, Only::All),
     rule(Role::Scheduler, "apps", &["replicasets", "statefulsets", "deployments"], READ, Only::All),
     rule(Role::Scheduler, "policy", &["poddisruptionbudgets"], READ, Only::All),
     rule(Role::Scheduler, "", &["pods/binding"], &["create"], Only::All),
     rule(Role::Scheduler, "", &["pods"], &["delete"], Only::All),
-    rule(Role::Scheduler, "", &["pods/status"], REPLACE, Only::All),
+    rule(Role::Scheduler, "", &["pods/status"], UPDATE, Only::All),
     rule(Role::Scheduler, "", &["events"], RECORD, Only::All),
     rule(Role::Scheduler, "coordination.k8s.io", &["leases"], ELECT, Only::Namespace("kube-system")),
     rule(Role::Controllers, "*", &["*", "*/status", "*/scale"], READ, Only::All),
     rule(Role::Controllers, "*", &["*"], WRITE, Only::All),
-    rule(Role::Controllers, "*", &["*/status", "*/scale"], REPLACE, Only::All),
-    // What autoscalers look at; each metric is a part of what it is about.
+    rule(Role::Controllers, "*", &["*/status", "*/scale"], UPDATE, Only::All),
+    // For autoscalers. Each metric is a subresource of the object that it describes.
     rule(Role::Controllers, "custom.metrics.k8s.io", &["*/*"], &["get"], Only::All),
     rule(Role::Controllers, "certificates.k8s.io", &["signers"], &["sign"], Only::All),
     rule(Role::Controllers, "", &["namespaces/finalize"], &["update"], Only::All),
     rule(Role::Controllers, "", &["pods/eviction"], &["create"], Only::All),
-    rule(Role::Ingress, "networking.k8s.io", &["ingresses", "ingressclasses"], FOLLOW, Only::All),
-    rule(Role::Ingress, "", &["services"], FOLLOW, Only::All),
-    rule(Role::Ingress, "discovery.k8s.io", &["endpointslices"], FOLLOW, Only::All),
+    rule(Role::Ingress, "networking.k8s.io", &["ingresses", "ingressclasses"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, "", &["services"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, "discovery.k8s.io", &["endpointslices"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["secrets"], &["get"], Only::Certificates),
     rule(Role::Scheduler, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Scheduler, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
-    // A node's routes lead to every other node, and its proxy serves every service.
+    // A node routes to every other node and proxies every Service.
     rule(Role::Node, "", &["nodes", "services", "namespaces"], READ, Only::All),
     rule(Role::Node, "discovery.k8s.io", &["endpointslices"], READ, Only::All),
-    // With the addresses that they mean: a node sees no pods of others.
+    // The policies carry resolved addresses, since a node cannot read the pods of other nodes.
     rule(Role::Node, "networking.k8s.io", &["networkpolicies"], READ, Only::All),
-    // They say which of its runtimes a pod gets.
+    // They select a pod's container runtime.
     rule(Role::Node, "node.k8s.io", &["runtimeclasses"], READ, Only::All),
     rule(Role::Node, "", &["nodes"], &["create", "update", "patch"], Only::OwnName),
     rule(Role::Node, "", &["nodes/status"], &["get", "update", "patch"], Only::OwnName),
     rule(Role::Node, "", &["pods"], &["get", "delete"], Only::Own),
     rule(Role::Node, "", &["pods/status"], &["get", "update", "patch"], Only::Own),
     rule(Role::Node, "", &["pods/eviction"], &["create"], Only::Own),
-    rule(Role::Node, "", &["pods"], FOLLOW, Only::OwnSelected),
-    // A guard lets only mirrors of its own pods pass.
+    rule(Role::Node, "", &["pods"], LIST_WATCH, Only::OwnSelected),
+    // NodeRestriction admits only the node's own mirror pods.
     rule(Role::Node, "", &["pods"], &["create"], Only::All),
     rule(Role::Node, "", &["secrets", "configmaps", "serviceaccounts"], READ, Only::Referenced),
-    // Whom its name server asks.
+    // The upstream servers of its DNS server.
     rule(Role::Node, "", &["configmaps"], &["get"], Only::Named("kube-system", "kube-dns")),
     rule(Role::Node, "", &["persistentvolumeclaims", "persistentvolumes"], &["get"], Only::Referenced),
-    // The node removes the folders of volumes on its disks, and then the finalizers that wait for it.
-    rule(Role::Node, "", &["persistentvolumes"], FOLLOW, Only::OwnSelected),
+    // The node deletes the directories of its local volumes, and then their finalizers.
+    rule(Role::Node, "", &["persistentvolumes"], LIST_WATCH, Only::OwnSelected),
     rule(Role::Node, "", &["persistentvolumes"], &["patch"], Only::Own),
     // CSI: the node registers its drivers, waits for attachments and reports expansions.
     rule(Role::Node, "storage.k8s.io", &["csidrivers"], &["get"], Only::All),
@@ -146,7 +146,7 @@ const fn rule(
 }
 
 impl Role {
-    /// The role of an identity on the bus, and the node where it is one's.
+    /// The role of a NATS identity, and the node's name if it is a node.
     pub fn of(identity: &str) -> (Role, &str) {
         if identity == "admin" {
             return (Role::Admin, "");
@@ -155,36 +155,36 @@ impl Role {
             return (Role::Node, node);
         }
         let (name, replica) = identity.split_once('-').unwrap_or_default();
-        let counted = !replica.is_empty() && replica.bytes().all(|b| b.is_ascii_digit());
+        let is_numbered = !replica.is_empty() && replica.bytes().all(|b| b.is_ascii_digit());
         let role = match name {
-            "scheduler" if counted => Role::Scheduler,
-            "controllers" if counted => Role::Controllers,
-            "gateway" if counted => Role::Gateway,
-            "ingress" if counted => Role::Ingress,
+            "scheduler" if is_numbered => Role::Scheduler,
+            "controllers" if is_numbered => Role::Controllers,
+            "gateway" if is_numbered => Role::Gateway,
+            "ingress" if is_numbered => Role::Ingress,
             _ => Role::Stranger,
         };
         (role, "")
     }
 }
 
-/// What the table says of a request.
+/// The result of looking a request up in the table.
 pub enum Verdict {
-    /// It may pass.
+    /// A rule allows it.
     Allowed,
-    /// A rule speaks of such requests, but not for this node and this object.
+    /// A rule covers the verb and resource, but the object is not related to this node.
     Unrelated,
-    /// No rule speaks of it.
+    /// No rule applies.
     Silent,
 }
 
-/// Looks a request up. `node` is the node's name where the role is a node's, else empty.
-pub fn verdict(role: Role, node: &str, wanted: &Attributes<'_>, relations: &dyn Relations) -> Verdict {
+/// Looks a request up. `node` is empty unless the role is `Node`.
+pub fn verdict(role: Role, node: &str, attributes: &Attributes<'_>, relations: &dyn Relations) -> Verdict {
     if role == Role::Admin {
         return Verdict::Allowed;
     }
     let mut verdict = Verdict::Silent;
-    for rule in RULES.iter().filter(|rule| rule.covers(role, wanted)) {
-        if rule.only.holds(node, wanted, relations) {
+    for rule in RULES.iter().filter(|rule| rule.covers(role, attributes)) {
+        if rule.only.matches(node, attributes, relations) {
             return Verdict::Allowed;
         }
         if role == Role::Node {
@@ -194,7 +194,7 @@ pub fn verdict(role: Role, node: &str, wanted: &Attributes<'_>, relations: &dyn 
     verdict
 }
 
-/// The rules of a role that are about all objects of their resources, as RBAC writes them.
+/// The role's unrestricted rules as RBAC rules.
 pub fn rules_of(role: Role) -> Vec<PolicyRule> {
     let texts = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
     let open = RULES.iter().filter(|rule| rule.role == role && matches!(rule.only, Only::All));
@@ -208,43 +208,46 @@ pub fn rules_of(role: Role) -> Vec<PolicyRule> {
 }
 
 impl Rule {
-    fn covers(&self, role: Role, wanted: &Attributes<'_>) -> bool {
+    fn covers(&self, role: Role, attributes: &Attributes<'_>) -> bool {
         let resource = |pattern: &&str| match pattern.split_once('/') {
             Some((plural, sub)) => {
-                let is_part = !wanted.subresource.is_empty() && (sub == "*" || sub == wanted.subresource);
-                is_part && (plural == "*" || plural == wanted.resource)
+                let is_subresource =
+                    !attributes.subresource.is_empty() && (sub == "*" || sub == attributes.subresource);
+                is_subresource && (plural == "*" || plural == attributes.resource)
             }
-            None => wanted.subresource.is_empty() && (*pattern == "*" || *pattern == wanted.resource),
+            None => attributes.subresource.is_empty() && (*pattern == "*" || *pattern == attributes.resource),
         };
         self.role == role
-            && (self.group == "*" || self.group == wanted.group)
+            && (self.group == "*" || self.group == attributes.group)
             && self.resources.iter().any(resource)
-            && self.verbs.contains(&wanted.verb)
+            && self.verbs.contains(&attributes.verb)
     }
 }
 
 impl Only {
-    fn holds(self, node: &str, wanted: &Attributes<'_>, relations: &dyn Relations) -> bool {
-        let one = wanted.new_name.unwrap_or_else(|| wanted.name());
+    fn matches(self, node: &str, attributes: &Attributes<'_>, relations: &dyn Relations) -> bool {
+        let one = attributes.new_name.unwrap_or_else(|| attributes.name());
         match self {
             Only::All => true,
-            Only::Namespace(namespace) => wanted.namespace == namespace,
-            Only::Named(namespace, name) => wanted.namespace == namespace && one == name,
+            Only::Namespace(namespace) => attributes.namespace == namespace,
+            Only::Named(namespace, name) => attributes.namespace == namespace && one == name,
             Only::OwnName => one == node,
-            Only::OwnNameIn(namespace) => wanted.namespace == namespace && one == node,
-            Only::Own => {
-                relations.node_of(wanted.resource, wanted.namespace, wanted.name).is_none_or(|tied| tied == node)
+            Only::OwnNameIn(namespace) => attributes.namespace == namespace && one == node,
+            Only::Own => relations
+                .node_of(attributes.resource, attributes.namespace, attributes.name)
+                .is_none_or(|tied| tied == node),
+            Only::OwnSelected => attributes.selected_node == Some(node),
+            Only::Referenced => {
+                !one.is_empty() && relations.node_uses(node, attributes.resource, attributes.namespace, one)
             }
-            Only::OwnSelected => wanted.selected_node == Some(node),
-            Only::Referenced => !one.is_empty() && relations.node_uses(node, wanted.resource, wanted.namespace, one),
-            Only::Certificates => relations.ingress_uses(wanted.namespace, one),
+            Only::Certificates => relations.ingress_uses(attributes.namespace, one),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Sight, authorize, authorize_path};
+    use super::super::{Context, authorize, authorize_path};
     use super::*;
     use crate::authenticate::Caller;
     use kubus_proto::{ApiError, Reason};
@@ -273,13 +276,13 @@ mod tests {
         }
     }
 
-    const SIGHT: Sight<'static> = Sight { relations: &Cluster, rules: &|| Arc::default() };
+    const SIGHT: Context<'static> = Context { relations: &Cluster, rules: &|| Arc::default() };
 
     fn ask(identity: &str, verb: &str, resource: &str, namespace: &str, name: &str) -> Result<(), ApiError> {
         let (path, selector) = resource.split_once('?').unwrap_or((resource, ""));
         let (path, subresource) = path.split_once('/').unwrap_or((path, ""));
         let (plural, group) = path.split_once('.').unwrap_or((path, ""));
-        let wanted = Attributes {
+        let attributes = Attributes {
             verb,
             group,
             resource: plural,
@@ -291,8 +294,8 @@ mod tests {
             selected_name: selector.strip_prefix("name="),
         };
         let new = verb == "create" && subresource.is_empty();
-        let wanted = Attributes { new_name: new.then_some(name), name: if new { "" } else { name }, ..wanted };
-        authorize(&caller(identity), &wanted, &SIGHT)
+        let attributes = Attributes { new_name: new.then_some(name), name: if new { "" } else { name }, ..attributes };
+        authorize(&caller(identity), &attributes, &SIGHT)
     }
 
     #[test]
@@ -371,12 +374,12 @@ mod tests {
             ("node:n1", "update", "leases.coordination.k8s.io", "kube-node-lease", "n2", false),
             ("node:n1", "update", "leases.coordination.k8s.io", "kube-system", "n1", false),
         ] {
-            let answer = ask(identity, verb, resource, namespace, name);
-            assert_eq!(answer.is_ok(), allowed, "{identity} {verb} {resource} {namespace}/{name}: {answer:?}");
+            let evaluate = ask(identity, verb, resource, namespace, name);
+            assert_eq!(evaluate.is_ok(), allowed, "{identity} {verb} {resource} {namespace}/{name}: {evaluate:?}");
         }
     }
 
-    /// Resources that have rights and no kind.
+    /// Resources that have permissions but no kind.
     const VIRTUAL: &[(&str, &str)] = &[("certificates.k8s.io", "signers"), ("custom.metrics.k8s.io", "*/*")];
 
     #[test]

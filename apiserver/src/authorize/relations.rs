@@ -1,4 +1,5 @@
-//! Which Secrets, ConfigMaps, ServiceAccounts and claims pods and Ingresses refer to: what their nodes and proxies may read.
+//! The Secrets, ConfigMaps, ServiceAccounts and claims that pods and Ingresses reference, which nodes and Ingress
+//! controllers may therefore read.
 
 use crate::authorize::Relations;
 use kubus_proto::ingress::names_secret;
@@ -7,7 +8,7 @@ use kubus_proto::pod_references::refers;
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
-/// Whether a claim is that of a pod's own volume, which is made with the pod and named after both.
+/// Whether `claim` belongs to a generic ephemeral volume of the pod. Such a claim is named `<pod>-<volume>`.
 fn is_ephemeral(pod: &Value, claim: &str) -> bool {
     let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
     let mut own = volumes.filter(|volume| !volume["ephemeral"].is_null());

@@ -1,4 +1,4 @@
-//! Backup files: their format, their schedule, and the commands that work without a running cluster.
+//! Scheduled backups, and the backup command that works without a running cluster.
 
 pub(crate) mod offline;
 pub(crate) mod schedule;

@@ -14,12 +14,12 @@ pub const COMMAND: &str = "backup";
 /// Verify a backup, after creating it if --store is given
 #[derive(Debug, clap::Parser)]
 pub struct Offline {
-    /// The backup
+    /// Backup file
     file: PathBuf,
     /// The cluster's EncryptionConfiguration
     #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
-    /// A member's data directory and watermark; of several members, the intact one with the newest log is used
+    /// A member's data directory and watermark; if repeated, the intact member with the newest log is used
     #[arg(long, num_args = 2, value_names = ["DIR", "WATERMARK"])]
     store: Vec<PathBuf>,
 }

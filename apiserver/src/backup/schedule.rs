@@ -17,13 +17,13 @@ const SPACE_FACTOR: u64 = 4;
 /// When and where backups are written.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Schedule {
-    /// Existing directory for scheduled backups; without it none are taken.
+    /// Existing directory for scheduled backups; if omitted, none are taken
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
-    /// Seconds between scheduled backups, 0 for none.
+    /// Seconds between scheduled backups; 0 disables them
     #[arg(long, value_name = "SECONDS", default_value_t = 3_600, requires = "backup_dir")]
     backup_interval: u64,
-    /// How many scheduled backups are kept.
+    /// Number of scheduled backups to retain
     #[arg(long, value_name = "N", default_value = "24", requires = "backup_dir")]
     backup_retention: std::num::NonZeroUsize,
 }

@@ -1,4 +1,4 @@
-//! APIServices of the versions that are served here: one a version of a group, made where it is missing.
+//! The APIServices of the built-in group versions.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/api-service-v1/>
 
 use super::default_roles::Step;
@@ -7,16 +7,16 @@ use kubus_proto::kinds::api_service;
 use kubus_storage::state::State;
 use serde_json::{Value, json};
 
-/// Says who keeps these objects.
+/// The label of APIServices that the API server manages.
 const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
-/// Where a group stands that comes first, and how far behind it the next one is.
+/// The priority of the first group. Each following group has one step less.
 const FIRST_PRIORITY: usize = 18_000;
 const PRIORITY_STEP: usize = 100;
-/// Priority of a group's least version, and how far above it the next one is.
+/// The priority of a group's least preferred version. Each better version has one step more.
 const LEAST_VERSION_PRIORITY: usize = 1;
 const VERSION_PRIORITY_STEP: usize = 14;
 
-/// The steps that make those which are missing in `state`.
+/// The requests that create those missing from `state`.
 pub fn steps(state: &State) -> Vec<Step> {
     let own = objects().into_iter().filter(|object| object["spec"]["group"] != crate::aggregation::METRICS_GROUP);
     own.filter_map(|object| super::create_if_missing(state, &api_service::ROW, object)).collect()

@@ -1,5 +1,5 @@
-//! The default roles and bindings: made where they are missing, and completed where they fall short of what this version
-//! has, unless their owner has turned that off.
+//! Reconciles the default roles and bindings: creates missing ones, and adds missing rules and subjects unless
+//! auto-update is turned off.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#default-roles-and-role-bindings>
 
 use crate::authorize::rbac::{PolicyRule, cover};
@@ -11,9 +11,9 @@ use kubus_storage::state::{Key, State};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
-/// Whoever sets this to `false` on a default object has it left alone.
+/// The annotation that excludes a default object from reconciliation when it is `false`.
 const AUTO_UPDATE: &str = "rbac.authorization.k8s.io/autoupdate";
-/// Label of everything that comes from here.
+/// The label of all default roles and bindings.
 const BOOTSTRAPPING: &str = "kubernetes.io/bootstrapping";
 
 /// A default object.
@@ -22,14 +22,14 @@ struct Default {
     object: Value,
 }
 
-/// What the defaults come to on a state.
+/// One request of the reconciliation.
 #[derive(Debug, PartialEq)]
 pub struct Step {
     /// POST, PUT or DELETE.
     pub method: Method,
-    /// Where.
+    /// The request path.
     pub path: String,
-    /// What is sent.
+    /// The request body.
     pub body: Value,
 }
 
@@ -47,7 +47,7 @@ static DEFAULTS: LazyLock<Vec<Default>> = LazyLock::new(|| {
     all.collect()
 });
 
-/// The object a line of a data file stands for.
+/// Builds the full object from an entry of a data file.
 fn object(row: &KindRow, mut fields: Map<String, Value>) -> Value {
     let mut metadata = json!({"labels": {}, "annotations": {AUTO_UPDATE: "true"}});
     for key in ["name", "namespace", "labels"] {
@@ -63,7 +63,7 @@ fn object(row: &KindRow, mut fields: Map<String, Value>) -> Value {
     object
 }
 
-/// What must be done so that every default object is there and whole.
+/// The requests that reconcile all default objects in `state`.
 pub fn steps(state: &State) -> Vec<Step> {
     let stored = |default: &Default| {
         let text = |key: &str| default.object["metadata"][key].as_str().unwrap_or_default();
@@ -84,14 +84,14 @@ fn step(default: &Default, stored: Option<&Value>) -> Vec<Step> {
         return Vec::new();
     }
     if !object["roleRef"].is_null() && object["roleRef"] != stored["roleRef"] {
-        // What a binding hands out can never be changed.
+        // `roleRef` is immutable.
         return vec![Step { method: Method::Delete, path: own, body: Value::Null }, create];
     }
     let completed = completed(object, stored);
     if completed == *stored { Vec::new() } else { vec![Step { method: Method::Put, path: own, body: completed }] }
 }
 
-/// What is stored, with everything that the default has and it has not.
+/// The stored object plus everything of the default that it lacks.
 fn completed(default: &Value, stored: &Value) -> Value {
     let mut new = stored.clone();
     for field in ["labels", "annotations"] {
@@ -102,7 +102,7 @@ fn completed(default: &Value, stored: &Value) -> Value {
         }
     }
     if default["aggregationRule"].is_object() {
-        // Its rules are gathered from other roles by a controller.
+        // A controller aggregates its rules from other roles.
         if stored["aggregationRule"].is_null() {
             new["aggregationRule"] = default["aggregationRule"].clone();
         }

@@ -1,9 +1,9 @@
-//! What every cluster has from the beginning: the leader makes what is missing.
+//! The objects that every cluster starts with. The leader creates those that are missing.
 
 mod api_services;
 mod default_roles;
 
-use crate::aggregation::trust_of_others;
+use crate::aggregation::authentication_config_map;
 use crate::pipeline::Api;
 use crate::pipeline::strategy::service_cidr as cidrs;
 use default_roles::Step;
@@ -21,24 +21,24 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Namespaces that are always there.
+/// The initial namespaces.
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
-/// Port of gateways, behind the Service `kubernetes`.
+/// The gateways' port, which the Service `kubernetes` targets.
 const API_PORT: u16 = 6443;
-/// Whose right is used: there is nobody to ask yet.
+/// The identity of bootstrap requests. It needs no RBAC objects.
 const IDENTITY: &str = "admin";
-/// How long to wait before another attempt, in milliseconds.
+/// Delay before a retry.
 const RETRY_MS: u64 = 200;
-/// Roles, bindings and APIServices written at the same time.
+/// Maximum number of concurrent writes of roles, bindings and APIServices.
 const WRITES_IN_FLIGHT_LIMIT: usize = 32;
 
-/// Makes what is missing whenever this apiserver becomes the leader; services of a new cluster have addresses of `ipv6` too,
-/// where it is given. Ends when the store does.
+/// Creates the missing objects whenever this API server becomes the leader. With `ipv6` a new cluster is dual-stack.
+/// Returns when the store shuts down.
 pub async fn run(api: Api, leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
     run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6).await;
 }
 
-/// The same with `ipv4` as the Service CIDR of a new cluster.
+/// Like [`run`], with `ipv4` as the Service CIDR of a new cluster.
 pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) {
     while leadership.wait_for(|leads| *leads).await.is_ok() {
         while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6).await {
@@ -50,7 +50,7 @@ pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ip
     }
 }
 
-/// Makes what is missing; whether everything is there now.
+/// Creates the missing objects once. Returns whether all of them exist.
 pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
     ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6).await
 }
@@ -60,42 +60,44 @@ async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> bool {
         Some(IpNet::V4(stored)) => stored,
         _ => ipv4,
     };
-    let mut whole = true;
-    let trust = (!api.authority().is_empty())
-        .then(|| (ResourcePath::of(&config_map::ROW, "kube-system", "", ""), trust_of_others(api.authority())));
-    for (path, body) in beginnings(ipv4, ipv6).into_iter().chain(trust) {
+    let mut is_complete = true;
+    let authentication = (!api.ca_certificate().is_empty()).then(|| {
+        (ResourcePath::of(&config_map::ROW, "kube-system", "", ""), authentication_config_map(api.ca_certificate()))
+    });
+    for (path, body) in initial_objects(ipv4, ipv6).into_iter().chain(authentication) {
         let mut request = ApiRequest::new(Method::Post, path.as_str());
         request.body = codec::encode(&body).unwrap_or_default().into();
         let code = api.handle(IDENTITY, request).await.code;
-        // 409: it is there.
+        // 409: it exists already.
         if !matches!(code, 201 | 409) {
-            tracing::warn!(path, name = %body["metadata"]["name"], code, "cannot make an object");
-            whole = false;
+            tracing::warn!(path, name = %body["metadata"]["name"], code, "failed to create a bootstrap object");
+            is_complete = false;
         }
     }
-    if !api.authority().is_empty() {
+    if !api.ca_certificate().is_empty() {
         // The CA may have been rotated. Otherwise this changes nothing.
-        let trust = trust_of_others(api.authority());
+        let authentication = authentication_config_map(api.ca_certificate());
         let path = ResourcePath::of(
             &config_map::ROW,
             "kube-system",
-            trust["metadata"]["name"].as_str().unwrap_or_default(),
+            authentication["metadata"]["name"].as_str().unwrap_or_default(),
             "",
         );
-        whole &= send(api, Step { method: Method::Put, path, body: trust }).await;
+        is_complete &= send(api, Step { method: Method::Put, path, body: authentication }).await;
     }
-    whole && default_roles(api).await
+    is_complete && default_roles(api).await
 }
 
-/// Objects that are always there, beside roles, with the paths of their collections.
-fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
-    // Before the namespaces: without them no controller leads, and the leading one gives nodes ranges by what this says.
+/// The initial objects other than roles, with their collection paths.
+fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
+    // Before the namespaces: no controller can lead without them, and the leader allocates node CIDRs according to this
+    // object.
     let cidrs: Vec<String> = [ipv4.to_string()].into_iter().chain(ipv6.map(|range| range.to_string())).collect();
-    let ranges = json!({
+    let service_cidr = json!({
         "metadata": {"name": SERVICE_CIDR, "finalizers": ["networking.k8s.io/service-cidr-finalizer"]},
         "spec": {"cidrs": cidrs},
     });
-    let ranges = (ResourcePath::of(&service_cidr::ROW, "", "", ""), ranges);
+    let service_cidr = (ResourcePath::of(&service_cidr::ROW, "", "", ""), service_cidr);
     let namespaces = NAMESPACES.map(|name| {
         let path = ResourcePath::of(&namespace::ROW, "", "", "");
         (path, json!({"metadata": {"name": name}}))
@@ -116,7 +118,7 @@ fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": API_PORT}]},
     });
     let service = (ResourcePath::of(&service::ROW, "default", "", ""), kubernetes);
-    // Claims that name no class get a folder on the node that their pod comes to.
+    // A claim without a class gets a directory on the node that its pod is scheduled to.
     let standard = json!({
         "metadata": {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
         "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
@@ -128,38 +130,38 @@ fn beginnings(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)> {
         "spec": {"controller": ingress::CONTROLLER},
     });
     let class = (ResourcePath::of(&ingress_class::ROW, "", "", ""), class);
-    // Each node answers at this address; `kubectl cluster-info` looks for the labels.
-    let names = json!({
+    // Each node serves DNS at this address. `kubectl cluster-info` selects by the labels.
+    let dns = json!({
         "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
             "kubernetes.io/name": "KubeDNS"}},
         "spec": {"clusterIP": dns_address(ipv4), "ports": [
             {"name": "dns", "port": 53, "protocol": "UDP", "targetPort": 53},
             {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]},
     });
-    let names = (ResourcePath::of(&service::ROW, "kube-system", "", ""), names);
-    let objects = [service, standard, class, names];
-    [ranges].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
+    let dns = (ResourcePath::of(&service::ROW, "kube-system", "", ""), dns);
+    let objects = [service, standard, class, dns];
+    [service_cidr].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
 }
 
-/// Whether every default role and binding is there: without them users may not even ask what they may do.
+/// Whether all default roles and bindings exist. Without them users cannot even review their own access.
 pub fn has_default_roles(state: &State) -> bool {
     default_roles::steps(state).is_empty()
 }
 
-/// Makes and completes the default roles and bindings, and what says what is served; whether all are there now.
+/// Reconciles the default roles, bindings, flow control objects and APIServices. Returns whether that succeeded.
 async fn default_roles(api: &Api) -> bool {
     let state = api.current();
     let flow_control =
         crate::flow_control::default_objects().filter_map(|(row, object)| create_if_missing(&state, row, object));
     let steps = flow_control.chain(default_roles::steps(&state)).chain(api_services::steps(&state));
-    let (unmade, others): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.method == Method::Post);
-    let mut whole = true;
-    // What is deleted is made anew, so deletions come first.
-    for steps in [others, unmade] {
+    let (creates, others): (Vec<Step>, Vec<Step>) = steps.partition(|step| step.method == Method::Post);
+    let mut is_complete = true;
+    // A deleted binding is recreated, so deletions come first.
+    for steps in [others, creates] {
         let codes = stream::iter(steps).map(|step| send(api, step)).buffer_unordered(WRITES_IN_FLIGHT_LIMIT);
-        whole &= codes.all(|done| async move { done }).await;
+        is_complete &= codes.all(|done| async move { done }).await;
     }
-    whole
+    is_complete
 }
 
 /// The step that creates a cluster-scoped object, unless it exists.
@@ -174,10 +176,10 @@ async fn send(api: &Api, step: Step) -> bool {
         request.body = codec::encode(&step.body).unwrap_or_default().into();
     }
     let code = api.handle(IDENTITY, request).await.code;
-    // 404, 409: somebody else was faster.
+    // 404, 409: another writer was first.
     let done = matches!(code, 200 | 201 | 404 | 409);
     if !done {
-        tracing::warn!(path = step.path, code, "cannot write a default object");
+        tracing::warn!(path = step.path, code, "failed to write a default object");
     }
     done
 }

@@ -1,23 +1,28 @@
-//! Objects of one version made those of another: by name alone, or by the kind's webhook.
+//! Converts custom resources between versions, by changing `apiVersion` or by calling the CRD's conversion webhook.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#webhook-conversion>
 
-use crate::webhook::memo::{Memo, Stop};
-use crate::webhook::{Endpoint, Question};
+use crate::webhook::cache::{ResponseCache, Stop};
+use crate::webhook::{Endpoint, WebhookRequest};
 use kubus_proto::{ApiError, Reason};
 use kubus_validation::custom::{Conversion, CustomKind};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 
-/// How long a conversion may take.
+/// Timeout of a conversion webhook.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Most objects sent in one review.
+/// Maximum number of objects in one ConversionReview.
 pub const BATCH_LIMIT: usize = 500;
-/// What of the metadata a conversion may change.
-const CHANGEABLE: [&str; 2] = ["labels", "annotations"];
+/// The metadata that a conversion may change.
+const MUTABLE_METADATA: [&str; 2] = ["labels", "annotations"];
 
-/// Makes objects of any version those of `version`, in their order. Stops to ask where a webhook must be asked.
-pub fn convert(kind: &CustomKind, objects: Vec<Value>, version: &str, memo: &Memo) -> Result<Vec<Value>, Stop> {
+/// Converts objects of any version to `version`, in order. Stops if the webhook must be called first.
+pub fn convert(
+    kind: &CustomKind,
+    objects: Vec<Value>,
+    version: &str,
+    memo: &ResponseCache,
+) -> Result<Vec<Value>, Stop> {
     let wanted = format!("{}/{version}", kind.group);
     let Conversion::Webhook { client, review_versions } = &kind.conversion else {
         let renamed = objects.into_iter().map(|mut object| {
@@ -31,21 +36,21 @@ pub fn convert(kind: &CustomKind, objects: Vec<Value>, version: &str, memo: &Mem
     if foreign.is_empty() {
         return Ok(objects);
     }
-    let spoken = review_versions.iter().find(|version| matches!(version.as_str(), "v1" | "v1beta1"));
-    let spoken = spoken.map_or("v1", String::as_str);
-    let questions: Vec<Question> = foreign
+    let review_version = review_versions.iter().find(|version| matches!(version.as_str(), "v1" | "v1beta1"));
+    let review_version = review_version.map_or("v1", String::as_str);
+    let calls: Vec<WebhookRequest> = foreign
         .chunks(BATCH_LIMIT)
         .map(|batch| {
             let request = json!({"uid": id_of(batch, &wanted), "desiredAPIVersion": wanted, "objects": batch});
-            let api_version = format!("apiextensions.k8s.io/{spoken}");
+            let api_version = format!("apiextensions.k8s.io/{review_version}");
             let body = json!({"kind": "ConversionReview", "apiVersion": api_version, "request": request});
-            Question { endpoint: Endpoint::of(client), body, timeout: TIMEOUT }
+            WebhookRequest { endpoint: Endpoint::of(client), body, timeout: TIMEOUT }
         })
         .collect();
-    let answers = memo.answers(questions.clone())?;
+    let results = memo.responses(calls.clone())?;
     let mut converted = Vec::with_capacity(foreign.len());
-    for (question, answer) in questions.iter().zip(answers) {
-        let batch = answer.map_err(|error| error.to_string()).and_then(|answer| read(question, &answer));
+    for (call, result) in calls.iter().zip(results) {
+        let batch = result.map_err(|error| error.to_string()).and_then(|result| read(call, &result));
         converted.extend(batch.map_err(|why| failed(kind, &foreign[0], &why))?);
     }
     let mut converted = converted.into_iter();
@@ -56,11 +61,11 @@ pub fn convert(kind: &CustomKind, objects: Vec<Value>, version: &str, memo: &Mem
 fn failed(kind: &CustomKind, object: &Value, why: &str) -> ApiError {
     let version = object["apiVersion"].as_str().unwrap_or_default();
     let name = object["kind"].as_str().unwrap_or_default();
-    tracing::warn!(definition = kind.name, why, "a conversion webhook failed");
+    tracing::warn!(crd = kind.name, why, "a conversion webhook failed");
     ApiError::new(Reason::InternalError, format!("conversion webhook for {version}, Kind={name} failed: {why}"))
 }
 
-/// An id made of what is asked, so that the same is asked under the same id.
+/// Derives the review's uid from its content, so that a repeated call is found in the response cache.
 fn id_of(batch: &[Value], wanted: &str) -> String {
     let mut hash = Sha256::new().chain_update(wanted);
     for object in batch {
@@ -75,18 +80,18 @@ fn id_of(batch: &[Value], wanted: &str) -> String {
     uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
 }
 
-/// The objects of an answer, if they are those that were asked for.
-fn read(question: &Question, answer: &Value) -> Result<Vec<Value>, String> {
-    let request = &question.body["request"];
-    let response = &answer["response"];
+/// Validates the response to `call` and returns the converted objects.
+fn read(call: &WebhookRequest, review: &Value) -> Result<Vec<Value>, String> {
+    let request = &call.body["request"];
+    let response = &review["response"];
     if response["uid"] != request["uid"] {
         let (found, expected) = (&response["uid"], &request["uid"]);
         return Err(format!("expected response.uid={expected}, got {found}"));
     }
     let result = &response["result"];
     if result["status"] != "Success" {
-        let told = result["message"].as_str().filter(|text| !text.is_empty()).unwrap_or("no message given");
-        return Err(told.to_owned());
+        let message = result["message"].as_str().filter(|text| !text.is_empty()).unwrap_or("no message given");
+        return Err(message.to_owned());
     }
     let sent = request["objects"].as_array().map(Vec::as_slice).unwrap_or_default();
     let found = response["convertedObjects"].as_array().cloned().unwrap_or_default();
@@ -97,7 +102,7 @@ fn read(question: &Question, answer: &Value) -> Result<Vec<Value>, String> {
     pairs.map(|(i, (sent, found))| checked(i, sent, found, &request["desiredAPIVersion"])).collect()
 }
 
-/// A converted object with the metadata it had, of which only labels and annotations may be changed.
+/// Validates a converted object and restores its metadata, except for labels and annotations.
 fn checked(i: usize, sent: &Value, mut found: Value, wanted: &Value) -> Result<Value, String> {
     if found["apiVersion"] != *wanted {
         return Err(format!(
@@ -117,7 +122,7 @@ fn checked(i: usize, sent: &Value, mut found: Value, wanted: &Value) -> Result<V
         }
     }
     let mut metadata = sent["metadata"].clone();
-    for key in CHANGEABLE {
+    for key in MUTABLE_METADATA {
         let Some(map) = metadata.as_object_mut() else { break };
         match found["metadata"].get(key) {
             Some(value) => map.insert(key.to_owned(), value.clone()),
@@ -151,7 +156,7 @@ mod tests {
 
     #[test]
     fn without_a_webhook_only_the_name_changes() {
-        let converted = convert(&kind(Conversion::None), vec![object("v1", "a")], "v2", &Memo::default());
+        let converted = convert(&kind(Conversion::None), vec![object("v1", "a")], "v2", &ResponseCache::default());
         assert_eq!(converted.expect("converted"), [object("v2", "a")]);
     }
 
@@ -159,23 +164,23 @@ mod tests {
     fn a_webhook_is_asked_for_what_is_of_another_version() {
         let client = json!({"url": "https://convert.example.com"});
         let kind = kind(Conversion::Webhook { client, review_versions: vec!["v1".into()] });
-        let memo = Memo::default();
+        let memo = ResponseCache::default();
         let all = vec![object("v2", "a"), object("v1", "b")];
         let Err(Stop::Ask(inquiry)) = convert(&kind, all.clone(), "v2", &memo) else { panic!("asks") };
-        let question = inquiry.questions[0].clone();
-        assert_eq!(question.body["request"]["objects"], json!([object("v1", "b")]));
+        let call = inquiry.questions[0].clone();
+        assert_eq!(call.body["request"]["objects"], json!([object("v1", "b")]));
         let mut found = object("v2", "b");
         found["metadata"]["labels"] = json!({"new": "label"});
-        let uid = question.body["request"]["uid"].clone();
-        let answer = |objects: Value| json!({"response": {"uid": uid, "result": {"status": "Success"}, "convertedObjects": objects}});
+        let uid = call.body["request"]["uid"].clone();
+        let result = |objects: Value| json!({"response": {"uid": uid, "result": {"status": "Success"}, "convertedObjects": objects}});
         for (objects, expected) in [
             (json!([found]), Ok(())),
             (json!([]), Err("webhook returned 0 objects, expected 1")),
             (json!([object("v1", "b")]), Err("returned object 0 has wrong apiVersion")),
             (json!([object("v2", "c")]), Err("invalid metadata of object 0: uid must not be changed")),
         ] {
-            let memo = Memo::default();
-            memo.keep(question.clone(), Ok(answer(objects)));
+            let memo = ResponseCache::default();
+            memo.keep(call.clone(), Ok(result(objects)));
             match (convert(&kind, all.clone(), "v2", &memo), expected) {
                 (Ok(converted), Ok(())) => assert_eq!(converted, [object("v2", "a"), found.clone()]),
                 (Err(Stop::Refused(error)), Err(expected)) => {

@@ -1,5 +1,4 @@
-//! Custom kinds as a state defines them. What is read from a definition is kept for as long as the definition stays as
-//! it is, for all requests.
+//! The custom resources that a state serves. A parsed CRD is cached for all requests until it changes.
 
 use jiff::Timestamp;
 use kubus_proto::kinds::custom_resource_definition::ROW;
@@ -10,50 +9,50 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
-/// Most kinds kept at a time; beyond that all are read anew.
-const KEPT_LIMIT: usize = 4_096;
+/// Maximum number of cached CRDs. The cache is cleared when it is full.
+const CACHE_LIMIT: usize = 4_096;
 
-/// Read kinds by uid and revision of their definitions; none for one that is not served.
-type Kept = HashMap<(String, u64), Option<Arc<CustomKind>>>;
+/// Parsed CRDs by uid and revision; `None` for one that is not served.
+type Cache = HashMap<(String, u64), Option<Arc<CustomKind>>>;
 
-static KEPT: LazyLock<RwLock<Kept>> = LazyLock::new(RwLock::default);
+static CACHE: LazyLock<RwLock<Cache>> = LazyLock::new(RwLock::default);
 
 fn read(object: &Object) -> Option<Arc<CustomKind>> {
     let identity = (object.uid.clone(), object.revision);
-    if let Some(known) = KEPT.read().unwrap_or_else(PoisonError::into_inner).get(&identity) {
+    if let Some(known) = CACHE.read().unwrap_or_else(PoisonError::into_inner).get(&identity) {
         return known.clone();
     }
     let definition = object.decode().ok().filter(is_established);
     let kind = definition.and_then(|definition| match CustomKind::read(&definition, object.revision) {
         Ok(kind) => Some(Arc::new(kind)),
         Err(error) => {
-            tracing::error!(%error, "a custom kind cannot be served");
+            tracing::error!(%error, "cannot serve a CRD");
             None
         }
     });
-    let mut kept = KEPT.write().unwrap_or_else(PoisonError::into_inner);
-    if kept.len() >= KEPT_LIMIT {
-        kept.clear();
+    let mut cache = CACHE.write().unwrap_or_else(PoisonError::into_inner);
+    if cache.len() >= CACHE_LIMIT {
+        cache.clear();
     }
-    // Older revisions of the same definition are asked for no more.
-    kept.retain(|(uid, revision), _| *uid != identity.0 || *revision > identity.1);
-    kept.insert(identity, kind.clone());
+    // Older revisions of this CRD are no longer needed.
+    cache.retain(|(uid, revision), _| *uid != identity.0 || *revision > identity.1);
+    cache.insert(identity, kind.clone());
     kind
 }
 
-/// The kind whose definition has that name.
+/// The served CRD with that name.
 pub fn named(state: &State, definition: &str) -> Option<Arc<CustomKind>> {
     read(state.get(&Key::new(ROW.resource_key(), "", definition))?)
 }
 
-/// The kind of a group and plural in a version that is served.
+/// The custom resource with that group and plural, if `version` is served.
 pub fn find(state: &State, group: &str, version: &str, plural: &str) -> Option<Custom> {
     let kind = named(state, &format!("{plural}.{group}"))?;
-    // What is left of a kind whose definition is being deleted can be got at in any version.
+    // The remaining objects of a terminating CRD are accessible in every version.
     Custom::new(kind, version).filter(|custom| custom.version().served || custom.kind.terminating)
 }
 
-/// Every kind that is served, in the order of the names of their definitions.
+/// All served CRDs, ordered by name.
 pub fn all(state: &State) -> Vec<Arc<CustomKind>> {
     state.list(&ROW.resource_key(), None, None).filter_map(|(_, object)| read(object)).collect()
 }

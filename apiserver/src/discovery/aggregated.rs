@@ -1,12 +1,12 @@
-//! The aggregated form of discovery: everything in two answers, one for the core group and one for the others.
+//! Aggregated discovery: all resources in two documents, one for the core group and one for the others.
 
 use super::Document;
-use super::listed::{nicknames, verbs};
+use super::legacy::{aliases, verbs};
 use super::served::{Group, Version};
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 
-/// Which version of the form a client asks for.
+/// The requested version of aggregated discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// `apidiscovery.k8s.io/v2`.
@@ -16,7 +16,7 @@ pub enum Form {
 }
 
 impl Form {
-    /// The first of the media types in `accept` that is known: one of the aggregated ones, or None for the old form.
+    /// The first supported media type in `accept`; `None` for legacy discovery.
     pub fn preferred(accept: &str) -> Option<Self> {
         for media in accept.split(',') {
             let mut parts = media.split(';').map(str::trim);
@@ -52,7 +52,7 @@ impl Form {
         }
     }
 
-    /// Clients take the answer for the old form unless its media type says otherwise.
+    /// Without this media type, clients parse the response as legacy discovery.
     fn content_type(self) -> &'static str {
         match self {
             Form::V2 => "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList",
@@ -89,7 +89,7 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Value {
         "singularResource": row.singular,
         "verbs": verbs(row.verbs),
     });
-    for (key, names) in nicknames(row, group, version) {
+    for (key, names) in aliases(row, group, version) {
         if !names.is_empty() {
             value[key] = json!(names);
         }

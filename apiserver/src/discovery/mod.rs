@@ -1,12 +1,14 @@
-//! What is served, as clients ask for it before anything else: groups, their versions, and the resources of each.
+//! API discovery: the served groups, their versions and their resources.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#api-discovery>
 
 mod aggregated;
-mod listed;
+mod legacy;
 mod served;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::discovery::*;
 pub use served::{Group, Version, served};
 
 use crate::crd::registry;
@@ -17,7 +19,7 @@ use kubus_validation::custom::CustomKind;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// Every kind there is while `state` holds: those of the table, and those that objects of `state` define.
+/// All built-in kinds, and the custom resources that `state` serves.
 pub fn kinds(state: &State) -> impl Iterator<Item = &'static KindRow> {
     let served = |kind: &Arc<CustomKind>| -> Vec<&'static KindRow> {
         kind.versions.iter().filter(|version| version.served).map(|version| version.row).collect()
@@ -26,17 +28,17 @@ pub fn kinds(state: &State) -> impl Iterator<Item = &'static KindRow> {
     KIND_TABLE.iter().copied().chain(custom)
 }
 
-/// An answer about what is served.
+/// A discovery document.
 #[derive(Debug)]
 pub struct Document {
-    /// What it says.
+    /// Its content.
     pub value: Value,
-    /// Its media type where that is not plain JSON.
+    /// Its media type; empty for plain JSON.
     pub content_type: &'static str,
 }
 
-/// Answers a path of discovery (without a slash at its end) in the form that `accept` prefers; None for another path.
-pub fn answer(path: &str, accept: &str, kinds: impl Iterator<Item = &'static KindRow>) -> Option<Document> {
+/// The discovery document at `path` (without a trailing slash) in the format that `accept` prefers, if there is one.
+pub fn document(path: &str, accept: &str, kinds: impl Iterator<Item = &'static KindRow>) -> Option<Document> {
     let mut parts = path.strip_prefix('/')?.split('/');
     let (root, group, version) = match (parts.next()?, parts.next(), parts.next(), parts.next()) {
         (root @ ("api" | "apis"), None, None, None) => (root, None, None),
@@ -51,18 +53,18 @@ pub fn answer(path: &str, accept: &str, kinds: impl Iterator<Item = &'static Kin
         let wanted = groups.iter().filter(|group| group.name.is_empty() == (root == "api"));
         return match Form::preferred(accept) {
             Some(form) => Some(aggregated::list(form, wanted)),
-            None if root == "api" => plain(listed::core(wanted)),
-            None => plain(listed::groups(wanted)),
+            None if root == "api" => plain(legacy::core(wanted)),
+            None => plain(legacy::groups(wanted)),
         };
     };
     let group = groups.iter().find(|served| served.name == group)?;
     match version {
-        None => plain(listed::group(group)),
-        Some(version) => plain(listed::resources(group, group.versions.iter().find(|served| served.name == version)?)),
+        None => plain(legacy::group(group)),
+        Some(version) => plain(legacy::resources(group, group.versions.iter().find(|served| served.name == version)?)),
     }
 }
 
-/// The paths there are to ask, for `/`.
+/// The list of paths that `/` serves.
 pub fn index(kinds: impl Iterator<Item = &'static KindRow>) -> Value {
     let groups = served(kinds);
     let mut paths: Vec<String> =

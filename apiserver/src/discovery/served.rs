@@ -1,11 +1,11 @@
-//! The kinds put in order: groups by rank, versions by age, resources by name.
+//! Orders kinds for discovery: groups and versions by priority, resources by name.
 
 use kubus_proto::KindRow;
 use kubus_proto::kinds::versions::SERVED_VERSIONS;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The built-in groups in the order clients look a name up in; groups of custom kinds come behind them by name.
+/// The built-in groups in the order in which clients resolve a name. CRD groups follow, sorted by name.
 const GROUP_ORDER: &[&str] = &[
     "",
     "apiregistration.k8s.io",
@@ -53,7 +53,7 @@ pub struct Version {
 /// The kinds of each version, the newest first.
 type Versions = BTreeMap<Reverse<Rank>, Vec<&'static KindRow>>;
 
-/// Puts kinds in the order in which they are served.
+/// Sorts kinds into groups and versions in discovery order.
 pub fn served(kinds: impl Iterator<Item = &'static KindRow>) -> Vec<Group> {
     let rank = |group: &str| GROUP_ORDER.iter().position(|known| *known == group).unwrap_or(GROUP_ORDER.len());
     let mut groups: BTreeMap<(usize, &'static str), Versions> = BTreeMap::new();
@@ -78,7 +78,7 @@ pub fn served(kinds: impl Iterator<Item = &'static KindRow>) -> Vec<Group> {
     groups.into_iter().map(group).collect()
 }
 
-/// How new and how ready a version is: `v2` before `v1` before `v2beta1` before `v1alpha3` before any other name.
+/// Kubernetes' version priority: `v2`, `v1`, `v2beta1`, `v1alpha3`, then any other name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     stability: u8,

@@ -12,7 +12,7 @@ const V2: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscove
 const V2_BETA: &str = "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList";
 
 fn ask(path: &str, accept: &str) -> Option<Document> {
-    answer(path, accept, kinds(&State::default()))
+    document(path, accept, kinds(&State::default()))
 }
 
 /// `status(Deployment:get,patch,update)` as facts write it.
@@ -92,7 +92,7 @@ fn every_kind_is_served_as_kubernetes_serves_it() {
 #[test]
 fn both_forms_say_the_same() {
     let rows = aggregated_rows();
-    let mut listed = 0;
+    let mut legacy = 0;
     for group in served(kinds(&State::default())) {
         for version in &group.versions {
             let path = version_path(group.name, version.name);
@@ -105,7 +105,7 @@ fn both_forms_say_the_same() {
                 let kind = resource["kind"].as_str().expect("a kind");
                 let verbs = words(&resource["verbs"]);
                 if part.is_empty() {
-                    listed += 1;
+                    legacy += 1;
                     assert_eq!(resource["storageVersionHash"].is_null(), !verbs.contains("get"), "{name}");
                     assert!(row.contains(&format!("\t{kind}\t{plural}\t")) && row.contains(&verbs), "{name}: {row}");
                 } else {
@@ -114,7 +114,7 @@ fn both_forms_say_the_same() {
             }
         }
     }
-    assert_eq!(listed, rows.len());
+    assert_eq!(legacy, rows.len());
 }
 
 #[test]
@@ -133,9 +133,9 @@ fn paths_lead_to_their_documents() {
         ("/version", None),
         ("", None),
     ] {
-        let answer = ask(path, "application/json");
-        assert_eq!(answer.as_ref().and_then(|document| document.value["kind"].as_str()), kind, "{path}");
-        assert!(answer.is_none_or(|document| document.content_type.is_empty()));
+        let result = ask(path, "application/json");
+        assert_eq!(result.as_ref().and_then(|document| document.value["kind"].as_str()), kind, "{path}");
+        assert!(result.is_none_or(|document| document.content_type.is_empty()));
     }
     let groups = ask("/apis", "").expect("groups").value;
     let expected = json!({"name": "apps", "versions": [{"groupVersion": "apps/v1", "version": "v1"}],

@@ -1,4 +1,4 @@
-//! The types of custom kinds, from the schemas of their definitions.
+//! The OpenAPI definitions of custom resources, from their CRD schemas.
 
 use super::definitions::{COMPONENTS, OBJECT_META};
 use crate::crd::registry;
@@ -9,18 +9,18 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use std::sync::LazyLock;
 
-/// The schema that the definition of a custom kind has for one version; null where it has none.
+/// The CRD's schema for one version; null if it has none.
 pub fn schema(state: &State, row: &KindRow) -> Value {
     let found = registry::find(state, row.group, row.version, row.plural);
     found.map(|custom| custom.version().document.clone()).unwrap_or_default()
 }
 
-/// The revision of the definition of a custom kind, 0 if there is none.
+/// The revision of the CRD; 0 if there is none.
 pub fn revision(state: &State, row: &KindRow) -> u64 {
     registry::find(state, row.group, row.version, row.plural).map_or(0, |custom| custom.kind.revision)
 }
 
-/// The type of a custom kind: its schema with the fields that every object has.
+/// The definition of a custom resource: its schema plus `apiVersion`, `kind` and `metadata`.
 pub fn definition(schema: &Value) -> Value {
     let mut schema = if schema.is_object() {
         schema.clone()
@@ -32,7 +32,7 @@ pub fn definition(schema: &Value) -> Value {
     schema
 }
 
-/// Gives every object inside of an object the fields that objects have.
+/// Adds `apiVersion`, `kind` and `metadata` to every embedded resource.
 fn embed(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     for key in ["items", "additionalProperties"] {
@@ -69,8 +69,8 @@ pub(super) fn root_for_v2(schema: &mut Value) {
     for_v2(schema);
 }
 
-/// What a document of OpenAPI v2 can say of a custom schema: it knows no alternatives, no null, and nothing where fields
-/// are not known.
+/// Removes from a CRD schema what OpenAPI v2 cannot express: alternatives, nullable values, and the structure of
+/// objects that preserve unknown fields.
 pub fn for_v2(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     for key in ["allOf", "anyOf", "oneOf", "not", "nullable", "default", "x-kubernetes-validations"] {
@@ -82,7 +82,7 @@ pub fn for_v2(schema: &mut Value) {
         fields.remove("type");
     }
     if unknown {
-        // A client that checks against known fields would refuse the unknown ones.
+        // A client that validates against the known fields would reject the unknown ones.
         for key in ["items", "properties", "type"] {
             fields.remove(key);
         }

@@ -1,5 +1,5 @@
-//! The types of a group's version by name, as the Kubernetes types describe them and with what those leave out: how
-//! lists merge, which values a field knows, which kind a type is.
+//! The OpenAPI definitions of a group version: the schemas of the Kubernetes types, plus merge strategies, enums and
+//! kinds.
 
 use super::extensions;
 use super::types::{self, TypeRow};
@@ -9,27 +9,27 @@ use kubus_proto::{KindRow, Verb};
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
 
-/// Where references between definitions lead, in the form of OpenAPI v3.
+/// Prefix of references between definitions in OpenAPI v3.
 pub const COMPONENTS: &str = "#/components/schemas/";
-/// Name of the definition of metadata.
+/// The definition name of `ObjectMeta`.
 pub const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
-/// Name of the definition of a list's metadata.
+/// The definition name of `ListMeta`.
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
-/// Name of the definition of what a deletion is told.
+/// The definition name of `DeleteOptions`.
 pub const DELETE_OPTIONS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
-/// Name of the definition of an outcome.
+/// The definition name of `Status`.
 pub const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
-/// Name of the definition of a patch.
+/// The definition name of `Patch`.
 pub const PATCH: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Patch";
-/// Name of the definition of what a watch sends.
+/// The definition name of `WatchEvent`.
 const WATCH_EVENT: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.WatchEvent";
-/// Which kind a type or an operation is about.
+/// The extension that names the kind of a definition or operation.
 pub const KIND_EXTENSION: &str = "x-kubernetes-group-version-kind";
 
-/// What descriptions say of names that may be empty.
+/// The phrase by which upstream descriptions mark a name as optional.
 const MAY_BE_EMPTY: &str = "due to backwards compatibility is allowed to be empty";
 
-/// What a kind is called in one version.
+/// A group, version and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KindName<'a> {
     /// API group, empty for core.
@@ -41,12 +41,12 @@ pub struct KindName<'a> {
 }
 
 impl KindName<'_> {
-    /// As [`KIND_EXTENSION`] writes it.
+    /// Its value for [`KIND_EXTENSION`].
     pub fn extension(&self) -> Value {
         json!({"group": self.group, "version": self.version, "kind": self.kind})
     }
 
-    /// Name of the definition: the Kubernetes type's, or for any other kind the group's domain backwards.
+    /// The definition name: that of the Kubernetes type, or else one based on the reversed group.
     pub fn definition(&self) -> String {
         if let Some(row) = types::of(self.group, self.version, self.kind) {
             return (row.name)().into_owned();
@@ -79,8 +79,8 @@ impl Default for Definitions {
 }
 
 impl Definitions {
-    /// Adds the kind of a row in one version, its list, and what its subresources are told. `custom` is the schema of a
-    /// kind that is not built in.
+    /// Adds a kind in one version, its list kind and the kinds of its subresources. `custom` is the schema of a custom
+    /// resource.
     pub fn add(&mut self, name: KindName<'_>, row: &KindRow, custom: Option<&Value>) {
         let definition = name.definition();
         match (types::of(name.group, name.version, name.kind), custom) {
@@ -108,7 +108,7 @@ impl Definitions {
         }
     }
 
-    /// Adds what requests of every kind are told and answered.
+    /// Adds the request and response types that all kinds share.
     pub fn add_common(&mut self, every_kind_of: &[(&str, &str)]) {
         self.generator.subschema_for::<DeleteOptions>();
         self.generator.subschema_for::<Patch>();
@@ -162,7 +162,7 @@ impl Definitions {
         self.roots.push((definition, json!([list.extension()])));
     }
 
-    /// All of them, whole.
+    /// Returns all definitions with their extensions.
     pub fn finish(mut self) -> Map<String, Value> {
         let mut all = self.generator.take_definitions(true);
         self.roots.iter().filter_map(|(name, _)| all.get_mut(name).map(need_no_metadata)).for_each(drop);
@@ -180,12 +180,12 @@ impl Definitions {
     }
 }
 
-/// The Kubernetes types always have metadata, and so ask for it; a client need not send any.
+/// The Rust types require `metadata`, but clients may omit it.
 fn need_no_metadata(schema: &mut Value) {
     not_required(schema, "metadata");
 }
 
-/// Some names may be empty for old times' sake. The types ask for them all the same; their descriptions know better.
+/// Some names may be empty for backward compatibility. The Rust types require them, and only their descriptions say so.
 fn need_no_empty_names(schema: &mut Value) {
     let description = schema["properties"]["name"]["description"].as_str().unwrap_or_default();
     if description.contains(MAY_BE_EMPTY) {

@@ -1,4 +1,4 @@
-//! The values of fields that know only some: the Kubernetes types hold them as text.
+//! The values of enum fields, which the Kubernetes types declare as plain strings.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ static VALUES: LazyLock<BTreeMap<(&'static str, &'static str), Vec<&'static str>
     rows.filter_map(row).collect()
 });
 
-/// The values that `field` of a type (`core.v1.PodSpec`) may have; None where it may have any.
+/// The allowed values of `field` in a type such as `core.v1.PodSpec`; `None` if it is not an enum.
 pub fn values<'a>(type_name: &'a str, field: &'a str) -> Option<&'a [&'a str]> {
     VALUES.get(&(type_name, field)).map(Vec::as_slice)
 }

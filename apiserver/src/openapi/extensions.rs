@@ -1,12 +1,11 @@
-//! What documents say about the fields of the Kubernetes types beyond what the types themselves say.
+//! The OpenAPI extensions that the Kubernetes types lack.
 
 use super::enums;
 use kubus_proto::go_types::MergeMarkers;
 use kubus_schema::{is_atomic, key_default};
 use serde_json::{Value, json};
 
-/// Adds to the schema of a type (`io.k8s.api.core.v1.PodSpec`) and of its fields how they merge and which values they
-/// know.
+/// Adds merge strategies and enum values to the schema of a type such as `io.k8s.api.core.v1.PodSpec`.
 pub fn extend(name: &str, schema: &mut Value) {
     let short = short_name(name);
     let type_name = short.rsplit('.').next().unwrap_or_default();
@@ -46,7 +45,7 @@ fn short_name(name: &str) -> &str {
     name.rmatch_indices('.').nth(2).map_or(name, |(dot, _)| &name[dot + 1..])
 }
 
-/// Every field this page knows something of, for tests.
+/// Every field that gets an extension, for tests.
 #[cfg(test)]
 pub fn fields() -> impl Iterator<Item = (&'static str, &'static str)> {
     MergeMarkers::all().map(|(type_name, field, _)| (type_name, field)).chain(enums::fields())

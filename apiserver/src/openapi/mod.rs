@@ -1,5 +1,4 @@
-//! What every kind looks like and what can be asked of it: OpenAPI documents, made of the kinds table, the Kubernetes
-//! types and the definitions of custom kinds. Nothing is made before somebody asks for it.
+//! The OpenAPI documents, generated on first request from the kind table, the Kubernetes types and the CRDs.
 
 mod custom;
 mod definitions;
@@ -13,6 +12,9 @@ mod v2;
 mod v2_protobuf;
 mod v3;
 
+#[doc(hidden)]
+pub use crate::compat::openapi::*;
+
 use crate::discovery::{self, Group, Version, served, version_path};
 use bytes::Bytes;
 use definitions::{Definitions, KindName};
@@ -25,43 +27,43 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Most bytes of documents that are kept; with more, all are made again when they are asked for.
-const KEPT_LIMIT_BYTES: usize = 64 << 20;
-/// Part of every hash: to be raised when the same kinds get other documents.
-const FORM: u32 = 1;
-/// Path of the index, and the beginning of the paths of documents.
+/// Maximum total size of cached documents. The cache is cleared when it is full.
+const CACHE_LIMIT_BYTES: usize = 64 << 20;
+/// Part of every hash. Increment it when the same kinds produce different documents.
+const FORMAT_VERSION: u32 = 2;
+/// The path of the v3 index, and the prefix of the v3 documents.
 const V3: &str = "/openapi/v3";
-/// Path of the one document of the older version.
+/// The path of the v2 document.
 const V2: &str = "/openapi/v2";
-/// What older clients call [`v2_protobuf::CONTENT_TYPE`]; it is no media type, since `@` may not stand in one.
+/// What older clients send for [`v2_protobuf::CONTENT_TYPE`]. The `@` makes it an invalid media type.
 const OLD_V2_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
-/// A document, as its bytes go out.
+/// A serialized OpenAPI document.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct Document {
     /// Its media type.
     pub content_type: &'static str,
     /// Its bytes.
     pub body: Bytes,
 }
 
-/// The documents that were made so far. Clones share them.
+/// The cache of generated documents. Clones share it.
 #[derive(Clone, Default)]
 pub struct OpenApi {
-    kept: Arc<Mutex<HashMap<String, (String, Bytes)>>>,
+    cache: Arc<Mutex<HashMap<String, (String, Bytes)>>>,
 }
 
 impl OpenApi {
-    /// Answers a path below `/openapi`; None for a document that is not there.
-    pub async fn answer(&self, path: &str, accept: &str, state: &Arc<State>) -> Option<Answer> {
-        let json = |body| Some(Answer { content_type: "application/json", body });
+    /// The document at a path below `/openapi`, if there is one.
+    pub async fn document(&self, path: &str, accept: &str, state: &Arc<State>) -> Option<Document> {
+        let json = |body| Some(Document { content_type: "application/json", body });
         if path == V2 {
             let content_type = v2_media_type(accept);
             let state = state.clone();
             let hash = hash(&state, served(discovery::kinds(&state)).iter());
-            let make = move || v2_document(&state, content_type);
-            let body = self.keep(format!("{V2} {content_type}"), hash, make).await?;
-            return Some(Answer { content_type, body });
+            let build = move || v2_document(&state, content_type);
+            let body = self.cached(format!("{V2} {content_type}"), hash, build).await?;
+            return Some(Document { content_type, body });
         }
         let rest = path.strip_prefix(V3)?;
         let groups = served(discovery::kinds(state));
@@ -72,31 +74,31 @@ impl OpenApi {
         let (group, version) = (group.name, version.name);
         let hash = version_hash(state, &groups, group, version)?;
         let state = state.clone();
-        json(self.keep(path.to_owned(), hash, move || v3_document(&state, group, version)).await?)
+        json(self.cached(path.to_owned(), hash, move || v3_document(&state, group, version)).await?)
     }
 
-    /// The document that is kept under `key` if it has that hash, or a new one.
-    async fn keep(
+    /// Returns the document cached under `key` if its hash matches, and builds it otherwise.
+    async fn cached(
         &self,
         key: String,
         hash: String,
-        make: impl FnOnce() -> Option<Vec<u8>> + Send + 'static,
+        build: impl FnOnce() -> Option<Vec<u8>> + Send + 'static,
     ) -> Option<Bytes> {
-        let mut kept = self.kept.lock().await;
-        if let Some((_, body)) = kept.get(&key).filter(|(made_of, _)| *made_of == hash) {
+        let mut cache = self.cache.lock().await;
+        if let Some((_, body)) = cache.get(&key).filter(|(made_of, _)| *made_of == hash) {
             return Some(body.clone());
         }
-        let body: Bytes = tokio::task::spawn_blocking(make).await.ok()??.into();
-        kept.remove(&key);
-        if kept.values().map(|(_, body)| body.len()).sum::<usize>() + body.len() > KEPT_LIMIT_BYTES {
-            kept.clear();
+        let body: Bytes = tokio::task::spawn_blocking(build).await.ok()??.into();
+        cache.remove(&key);
+        if cache.values().map(|(_, body)| body.len()).sum::<usize>() + body.len() > CACHE_LIMIT_BYTES {
+            cache.clear();
         }
-        kept.insert(key, (hash, body.clone()));
+        cache.insert(key, (hash, body.clone()));
         Some(body)
     }
 }
 
-/// The first form of the older document in `accept` that is known.
+/// The first supported v2 media type in `accept`.
 fn v2_media_type(accept: &str) -> &'static str {
     for media in accept.split(',').map(|media| media.split(';').next().unwrap_or_default().trim()) {
         if matches!(media, v2_protobuf::CONTENT_TYPE | OLD_V2_PROTOBUF) {
@@ -116,7 +118,7 @@ fn find<'a>(groups: &'a [Group], path: &str) -> Option<(&'a Group, &'a Version)>
     found.next()
 }
 
-/// Where the document of each version is. Its address changes when it does, so that clients may keep what they have.
+/// The v3 index. Each URL contains the document's hash, so that clients can cache it.
 fn index(state: &State, groups: &[Group]) -> Value {
     let mut paths = Map::new();
     for group in groups {
@@ -135,11 +137,11 @@ fn version_hash(state: &State, groups: &[Group], group: &str, version: &str) -> 
     let version = group.versions.iter().find(|served| served.name == version)?;
     let mut digest = seed();
     add_to_hash(&mut digest, state, group, version);
-    // What deletions are told is of every group.
+    // The definition of DeleteOptions lists every group version.
     groups
         .iter()
         .for_each(|group| group.versions.iter().for_each(|v| digest.update(format!("{}/{};", group.name, v.name))));
-    Some(written(digest))
+    Some(hex(digest))
 }
 
 fn hash<'a>(state: &State, groups: impl Iterator<Item = &'a Group>) -> String {
@@ -147,12 +149,12 @@ fn hash<'a>(state: &State, groups: impl Iterator<Item = &'a Group>) -> String {
     for group in groups {
         group.versions.iter().for_each(|version| add_to_hash(&mut digest, state, group, version));
     }
-    written(digest)
+    hex(digest)
 }
 
 fn seed() -> Sha256 {
     let mut digest = Sha256::new();
-    digest.update(format!("{VERSION} {FORM};"));
+    digest.update(format!("{VERSION} {FORMAT_VERSION};"));
     digest
 }
 
@@ -165,7 +167,7 @@ fn add_to_hash(digest: &mut Sha256, state: &State, group: &Group, version: &Vers
     }
 }
 
-fn written(digest: Sha256) -> String {
+fn hex(digest: Sha256) -> String {
     digest.finalize().iter().map(|byte| format!("{byte:02X}")).collect()
 }
 
@@ -173,7 +175,7 @@ fn is_custom(row: &KindRow) -> bool {
     kinds::custom::of(row).is_some()
 }
 
-/// Adds everything of one version, and gives its paths.
+/// Adds the definitions of one group version and returns its paths.
 fn collect(definitions: &mut Definitions, state: &State, group: &Group, version: &Version) -> Vec<PathItem> {
     let mut items = Vec::new();
     for row in &version.kinds {

@@ -1,5 +1,4 @@
-//! The requests that can be made about a kind: which path, which method, with which parameters. Both versions of the
-//! documents are written from this.
+//! The paths, methods and parameters of a kind, from which both OpenAPI versions are generated.
 
 use super::definitions::{DELETE_OPTIONS, KindName, PATCH, STATUS};
 use crate::discovery::version_path;
@@ -9,33 +8,33 @@ use kubus_proto::{KindRow, Verb};
 pub struct PathItem {
     /// With its variables in braces.
     pub path: String,
-    /// What every operation takes.
+    /// The parameters that all its operations share.
     pub parameters: Vec<&'static Parameter>,
-    /// What can be done there.
+    /// Its operations.
     pub operations: Vec<Operation>,
 }
 
-/// One request.
+/// One operation.
 pub struct Operation {
-    /// HTTP method in small letters.
+    /// The HTTP method in lower case.
     pub method: &'static str,
-    /// What Kubernetes calls it: `list`, `post`, `deletecollection`, …
+    /// `x-kubernetes-action`: `list`, `post`, `deletecollection`, …
     pub action: &'static str,
-    /// Name for generated clients.
+    /// `operationId`.
     pub id: String,
     /// What it does.
     pub description: String,
     /// Group of operations.
     pub tag: String,
-    /// What it takes beside the parameters of its path.
+    /// Its parameters, in addition to those of its path.
     pub parameters: &'static [Parameter],
     /// Media types of the body, none for no body.
     pub consumes: &'static [&'static str],
     /// Definition of the body; empty for no body.
     pub body: String,
-    /// Definition of the answer; empty for text.
-    pub answer: String,
-    /// Whether the answer is 201 where something was made.
+    /// Definition of the response; empty for text.
+    pub response: String,
+    /// Whether it can respond with 201.
     pub creates: bool,
     /// Group, version and kind it is about.
     pub kind: serde_json::Value,
@@ -64,33 +63,31 @@ const fn variable(name: &'static str, description: &'static str) -> Parameter {
 
 static NAMESPACE: Parameter = variable("namespace", "Namespace of the objects.");
 static NAME: Parameter = variable("name", "Name of the object.");
-static REST: Parameter = variable("path", "Path of the request that is passed on.");
-static PRETTY: Parameter = query("pretty", "string", "If 'true', the answer is indented.");
+static REST: Parameter = variable("path", "Path of the proxied request.");
+static PRETTY: Parameter = query("pretty", "string", "If 'true', the response is pretty-printed.");
 
-const DRY_RUN: Parameter = query("dryRun", "string", "If 'All', everything is done but nothing is kept.");
+const DRY_RUN: Parameter = query("dryRun", "string", "If 'All', the request is processed but nothing is persisted.");
 const FIELD_MANAGER: Parameter =
-    query("fieldManager", "string", "Name under which the fields of this change are owned.");
-const FIELD_VALIDATION: Parameter = query(
-    "fieldValidation",
-    "string",
-    "What to do about fields that are unknown or there twice: Ignore, Warn or Strict.",
-);
+    query("fieldManager", "string", "Name of the manager that owns the fields set by this request.");
+const FIELD_VALIDATION: Parameter =
+    query("fieldValidation", "string", "How to handle unknown or duplicate fields: Ignore, Warn or Strict.");
 const FORCE: Parameter = query("force", "boolean", "Take fields from other managers; only for server-side apply.");
-const GRACE: Parameter = query("gracePeriodSeconds", "integer", "Seconds that the object is given to end.");
+const GRACE: Parameter = query("gracePeriodSeconds", "integer", "Seconds that the object has to terminate gracefully.");
 const ORPHAN: Parameter = query("orphanDependents", "boolean", "Deprecated: use propagationPolicy.");
 const PROPAGATION: Parameter =
-    query("propagationPolicy", "string", "What becomes of dependents: Orphan, Background or Foreground.");
-const CONTINUE: Parameter = query("continue", "string", "Token of the list that this one goes on with.");
+    query("propagationPolicy", "string", "How dependents are garbage collected: Orphan, Background or Foreground.");
+const CONTINUE: Parameter = query("continue", "string", "Continue token from the previous page of the list.");
 const FIELD_SELECTOR: Parameter = query("fieldSelector", "string", "Selects objects by their fields.");
 const LABEL_SELECTOR: Parameter = query("labelSelector", "string", "Selects objects by their labels.");
-const LIMIT: Parameter = query("limit", "integer", "Most objects in one answer.");
-const RESOURCE_VERSION: Parameter = query("resourceVersion", "string", "Revision that is wanted.");
+const LIMIT: Parameter = query("limit", "integer", "Maximum number of objects in one response.");
+const RESOURCE_VERSION: Parameter = query("resourceVersion", "string", "Resource version to serve the request from.");
 const RESOURCE_VERSION_MATCH: Parameter =
-    query("resourceVersionMatch", "string", "How resourceVersion is meant: Exact or NotOlderThan.");
-const INITIAL: Parameter = query("sendInitialEvents", "boolean", "Begin a watch with the objects that are there.");
-const TIMEOUT: Parameter = query("timeoutSeconds", "integer", "Seconds after which the answer ends.");
+    query("resourceVersionMatch", "string", "How resourceVersion is applied: Exact or NotOlderThan.");
+const INITIAL: Parameter =
+    query("sendInitialEvents", "boolean", "Start a watch with an event for each existing object.");
+const TIMEOUT: Parameter = query("timeoutSeconds", "integer", "Timeout of the list or watch in seconds.");
 const BOOKMARKS: Parameter = query("allowWatchBookmarks", "boolean", "Send bookmarks in a watch.");
-const WATCH: Parameter = query("watch", "boolean", "Follow the changes of the objects.");
+const WATCH: Parameter = query("watch", "boolean", "Watch the objects for changes.");
 
 static WRITE: &[Parameter] = &[DRY_RUN, FIELD_MANAGER, FIELD_VALIDATION];
 static PATCHING: &[Parameter] = &[DRY_RUN, FIELD_MANAGER, FIELD_VALIDATION, FORCE];
@@ -123,20 +120,20 @@ static DELETE_COLLECTION: &[Parameter] = &[
 ];
 
 static ANY: &[&str] = &["*/*"];
-/// What a patch of a built-in kind may be.
+/// The patch types of a built-in kind.
 static PATCHES: &[&str] = &[
     "application/apply-patch+yaml",
     "application/json-patch+json",
     "application/merge-patch+json",
     "application/strategic-merge-patch+json",
 ];
-/// What a patch of a custom kind may be: nobody knows how its lists would merge.
+/// The patch types of a custom resource, which has no strategic merge patch.
 static CUSTOM_PATCHES: &[&str] =
     &["application/apply-patch+yaml", "application/json-patch+json", "application/merge-patch+json"];
 
 /// Every path of a kind in one version of its group.
 pub fn of_kind(name: KindName<'_>, row: &KindRow, built_in: bool) -> Vec<PathItem> {
-    let maker = Maker { name, row, patches: if built_in { PATCHES } else { CUSTOM_PATCHES } };
+    let builder = Builder { name, row, patches: if built_in { PATCHES } else { CUSTOM_PATCHES } };
     let base = version_path(name.group, name.version);
     let own = if row.namespaced {
         format!("{base}/namespaces/{{namespace}}/{}", row.plural)
@@ -146,7 +143,7 @@ pub fn of_kind(name: KindName<'_>, row: &KindRow, built_in: bool) -> Vec<PathIte
     let object = format!("{own}/{{name}}");
     let mut items = Vec::new();
     if row.namespaced && row.verbs.contains(&Verb::List) {
-        let list = maker.operation(Verb::List, "", true);
+        let list = builder.operation(Verb::List, "", true);
         items.push(PathItem {
             path: format!("{base}/{}", row.plural),
             parameters: vec![&PRETTY],
@@ -156,32 +153,32 @@ pub fn of_kind(name: KindName<'_>, row: &KindRow, built_in: bool) -> Vec<PathIte
     let home: &[&'static Parameter] = if row.namespaced { &[&NAMESPACE] } else { &[] };
     let with = |own: &[&'static Parameter]| [home, own].concat();
     let all = [Verb::List, Verb::Create, Verb::DeleteCollection];
-    items.push(maker.item(own, with(&[&PRETTY]), row.verbs, &all, ""));
+    items.push(builder.item(own, with(&[&PRETTY]), row.verbs, &all, ""));
     let all = [Verb::Get, Verb::Update, Verb::Patch, Verb::Delete];
-    items.push(maker.item(object.clone(), with(&[&NAME, &PRETTY]), row.verbs, &all, ""));
+    items.push(builder.item(object.clone(), with(&[&NAME, &PRETTY]), row.verbs, &all, ""));
     let all = [Verb::Get, Verb::Create, Verb::Update, Verb::Patch, Verb::Delete];
     for part in row.subresources {
         let path = format!("{object}/{}", part.name);
         if part.name == "proxy" {
             let parameters = with(&[&NAME, &REST]);
-            let mut below = maker.item(format!("{path}/{{path}}"), parameters, part.verbs, &all, part.name);
-            // No two operations may have one id.
+            let mut below = builder.item(format!("{path}/{{path}}"), parameters, part.verbs, &all, part.name);
+            // Operation ids must be unique.
             below.operations.iter_mut().for_each(|operation| operation.id.push_str("WithPath"));
             items.push(below);
         }
-        items.push(maker.item(path, with(&[&NAME, &PRETTY]), part.verbs, &all, part.name));
+        items.push(builder.item(path, with(&[&NAME, &PRETTY]), part.verbs, &all, part.name));
     }
     items.retain(|item| !item.operations.is_empty());
     items
 }
 
-struct Maker<'a> {
+struct Builder<'a> {
     name: KindName<'a>,
     row: &'a KindRow,
     patches: &'static [&'static str],
 }
 
-impl Maker<'_> {
+impl Builder<'_> {
     fn item(
         &self,
         path: String,
@@ -195,7 +192,7 @@ impl Maker<'_> {
         PathItem { path, parameters, operations }
     }
 
-    fn operation(&self, verb: Verb, part: &str, everywhere: bool) -> Operation {
+    fn operation(&self, verb: Verb, part: &str, all_namespaces: bool) -> Operation {
         let own = self.name.definition();
         let subresource = self.row.subresource(part);
         let kind = match subresource {
@@ -217,7 +214,7 @@ impl Maker<'_> {
             Verb::Delete => ("delete", "delete", "delete", DELETE),
             Verb::DeleteCollection => ("delete", "deletecollection", "deletecollection", DELETE_COLLECTION),
         };
-        let (body, consumes, answer): (String, &'static [&'static str], String) = match verb {
+        let (body, consumes, response): (String, &'static [&'static str], String) = match verb {
             _ if streams => (String::new(), &[], String::new()),
             Verb::Get => (String::new(), &[], object),
             Verb::List | Verb::Watch => (String::new(), &[], format!("{own}List")),
@@ -233,20 +230,20 @@ impl Maker<'_> {
         Operation {
             method,
             action,
-            id: self.id(&verb_name, part, everywhere),
+            id: self.id(&verb_name, part, all_namespaces),
             description: self.description(action, part),
             tag: self.tag(),
             parameters,
             consumes,
             body,
-            answer,
+            response,
             creates: matches!(verb, Verb::Create | Verb::Update | Verb::Patch) && !streams,
             kind: kind.extension(),
         }
     }
 
     /// `listAppsV1NamespacedDeployment`.
-    fn id(&self, verb: &str, part: &str, everywhere: bool) -> String {
+    fn id(&self, verb: &str, part: &str, all_namespaces: bool) -> String {
         let (verb, collection) = match verb {
             "deletecollection" => ("delete", "Collection"),
             other => (other, ""),
@@ -255,8 +252,8 @@ impl Maker<'_> {
             "" => "core",
             group => group,
         };
-        let scope = if self.row.namespaced && !everywhere { "Namespaced" } else { "" };
-        let end = if everywhere { "ForAllNamespaces" } else { "" };
+        let scope = if self.row.namespaced && !all_namespaces { "Namespaced" } else { "" };
+        let end = if all_namespaces { "ForAllNamespaces" } else { "" };
         format!(
             "{verb}{}{}{collection}{scope}{}{}{end}",
             pascal(group),
@@ -276,10 +273,10 @@ impl Maker<'_> {
         let of = if part.is_empty() { format!("a {kind}") } else { format!("the {part} of a {kind}") };
         match action {
             "get" => format!("Read {of}."),
-            "list" => format!("List objects of kind {kind}, or follow their changes."),
+            "list" => format!("List or watch objects of kind {kind}."),
             "post" => format!("Create {of}."),
             "put" => format!("Replace {of}."),
-            "patch" => format!("Change some fields of {of}."),
+            "patch" => format!("Partially update {of}."),
             "delete" => format!("Delete {of}."),
             "deletecollection" => format!("Delete objects of kind {kind}."),
             _ => format!("Open {of} as a stream."),
@@ -348,7 +345,7 @@ mod tests {
         );
         let scale = &items[3].operations[0];
         assert_eq!(
-            (scale.kind["kind"].as_str(), scale.answer.as_str()),
+            (scale.kind["kind"].as_str(), scale.response.as_str()),
             (Some("Scale"), "io.k8s.api.autoscaling.v1.Scale")
         );
     }

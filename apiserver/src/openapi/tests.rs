@@ -1,4 +1,4 @@
-//! The documents hold together: references lead somewhere, every kind is there, and what is known of fields is said.
+//! The documents are consistent: references resolve, every kind is present, and fields have their extensions.
 
 use super::*;
 use kubus_proto::KIND_TABLE;
@@ -10,8 +10,8 @@ fn state() -> Arc<State> {
 }
 
 async fn document(path: &str, accept: &str) -> Value {
-    let answer = OpenApi::default().answer(path, accept, &state()).await.expect(path);
-    serde_json::from_slice(&answer.body).expect("JSON")
+    let served = OpenApi::default().document(path, accept, &state()).await.expect(path);
+    serde_json::from_slice(&served.body).expect("JSON")
 }
 
 /// Every value of `$ref` below a value.
@@ -109,10 +109,10 @@ async fn the_older_document_is_whole_in_both_forms() {
     assert_eq!(patch[definitions::KIND_EXTENSION]["kind"], "Pod");
     let media = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
     let openapi = OpenApi::default();
-    let answer = openapi.answer("/openapi/v2", &format!("{media};q=1, application/json"), &state()).await;
-    let answer = answer.expect("a document");
-    assert_eq!(answer.content_type, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
-    let names = v2_protobuf::names(&answer.body);
+    let served = openapi.document("/openapi/v2", &format!("{media};q=1, application/json"), &state()).await;
+    let served = served.expect("a document");
+    assert_eq!(served.content_type, "application/com.github.proto-openapi.spec.v2.v1.0+protobuf");
+    let names = v2_protobuf::names(&served.body);
     let paths: BTreeSet<&str> = document["paths"].as_object().expect("paths").keys().map(String::as_str).collect();
     let definitions = document["definitions"].as_object().expect("definitions").keys().map(String::as_str).collect();
     let both = |texts: &'_ [String]| -> BTreeSet<String> { texts.iter().cloned().collect() };
@@ -125,15 +125,15 @@ async fn the_older_document_is_whole_in_both_forms() {
 async fn documents_are_made_once_and_only_where_there_is_something() {
     let openapi = OpenApi::default();
     let state = state();
-    let one = openapi.answer("/openapi/v3/api/v1", "", &state).await.expect("a document");
-    let two = openapi.answer("/openapi/v3/api/v1", "", &state).await.expect("a document");
+    let one = openapi.document("/openapi/v3/api/v1", "", &state).await.expect("a document");
+    let two = openapi.document("/openapi/v3/api/v1", "", &state).await.expect("a document");
     assert_eq!(one.body.as_ptr(), two.body.as_ptr(), "the same bytes");
     for path in ["/openapi/v3/apis/nonsense/v1", "/openapi/v4", "/openapi/v2/x", "/openapi", "/openapi/v3x"] {
-        assert!(openapi.answer(path, "", &state).await.is_none(), "{path}");
+        assert!(openapi.document(path, "", &state).await.is_none(), "{path}");
     }
 }
 
-/// What is known of fields is known of fields that there are.
+/// Every extension is for a field that exists.
 #[tokio::test]
 async fn extensions_belong_to_fields() {
     let document = document("/openapi/v2", "application/json").await;
@@ -149,7 +149,7 @@ async fn extensions_belong_to_fields() {
     }
 }
 
-/// A definition of CronTabs in two versions.
+/// The CronTab CRD in two versions.
 fn cron_tabs() -> Value {
     let schema = json!({"type": "object", "properties": {
         "spec": {"type": "object", "description": "What is wanted.", "properties": {
@@ -192,17 +192,17 @@ fn with_cron_tabs() -> Arc<State> {
 #[tokio::test]
 async fn custom_kinds_are_discovered_and_described() {
     let (without, with) = (state(), with_cron_tabs());
-    let group = discovery::answer("/apis/stable.example.com", "", discovery::kinds(&with)).expect("a group").value;
+    let group = discovery::document("/apis/stable.example.com", "", discovery::kinds(&with)).expect("a group").value;
     assert_eq!(group["preferredVersion"]["groupVersion"], "stable.example.com/v1");
     assert_eq!(group["versions"][1]["version"], "v1beta1");
-    assert!(discovery::answer("/apis/stable.example.com", "", discovery::kinds(&without)).is_none());
-    let list = discovery::answer("/apis/stable.example.com/v1", "", discovery::kinds(&with)).expect("a list").value;
+    assert!(discovery::document("/apis/stable.example.com", "", discovery::kinds(&without)).is_none());
+    let list = discovery::document("/apis/stable.example.com/v1", "", discovery::kinds(&with)).expect("a list").value;
     let names: Vec<&Value> = list["resources"].as_array().expect("resources").iter().map(|r| &r["name"]).collect();
     assert_eq!(names, ["crontabs", "crontabs/status"]);
 
     let openapi = OpenApi::default();
-    let before = openapi.answer("/openapi/v2", "", &without).await.expect("a document").body;
-    let older = openapi.answer("/openapi/v2", "", &with).await.expect("a document").body;
+    let before = openapi.document("/openapi/v2", "", &without).await.expect("a document").body;
+    let older = openapi.document("/openapi/v2", "", &with).await.expect("a document").body;
     assert_ne!(before, older, "made again");
     let older: Value = serde_json::from_slice(&older).expect("JSON");
     assert_whole(&older, "#/definitions/", &older["definitions"]);
@@ -210,7 +210,8 @@ async fn custom_kinds_are_discovered_and_described() {
     assert_eq!((spec["cron"].get("nullable"), spec["image"].get("anyOf")), (None, None));
     assert_eq!(spec["pod"].get("properties"), None, "what is unknown may not be refused");
 
-    let document = openapi.answer("/openapi/v3/apis/stable.example.com/v1", "", &with).await.expect("a document").body;
+    let document =
+        openapi.document("/openapi/v3/apis/stable.example.com/v1", "", &with).await.expect("a document").body;
     let document: Value = serde_json::from_slice(&document).expect("JSON");
     let schemas = &document["components"]["schemas"];
     assert_whole(&document, "#/components/schemas/", schemas);
@@ -226,5 +227,5 @@ async fn custom_kinds_are_discovered_and_described() {
     let path = "/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}";
     let content = &document["paths"][path]["patch"]["requestBody"]["content"];
     assert!(content["application/merge-patch+json"].is_object());
-    assert!(content["application/strategic-merge-patch+json"].is_null(), "nobody knows how its lists merge");
+    assert!(content["application/strategic-merge-patch+json"].is_null(), "a CRD has no patch strategies");
 }

@@ -1,4 +1,4 @@
-//! The Kubernetes type of every built-in kind, as far as documents need it: its name and how its schema is generated.
+//! The Kubernetes type of every built-in kind: its definition name and its schema generator.
 
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
@@ -40,7 +40,7 @@ pub fn of(group: &str, version: &str, kind: &str) -> Option<&'static TypeRow> {
     TYPES.iter().find(|row| row.group == group && row.version == version && row.kind == kind)
 }
 
-/// Every kind of Kubernetes that can be served, and what is sent to and answered by subresources.
+/// Every built-in kind, and the request and response kinds of subresources.
 static TYPES: &[TypeRow] = &[
     row::<core::v1::Binding>(),
     row::<core::v1::ComponentStatus>(),

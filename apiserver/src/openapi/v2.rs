@@ -6,10 +6,10 @@ use super::operations::{Operation, Parameter, PathItem};
 use kubus_proto::VERSION;
 use serde_json::{Map, Value, json};
 
-/// Where references between definitions lead in this version.
+/// Prefix of references between definitions in OpenAPI v2.
 const DEFINITIONS: &str = "#/definitions/";
 
-/// The whole document. `is_custom` tells the definitions of custom kinds from those of Kubernetes' types.
+/// Builds the document. `is_custom` selects the definitions of custom resources.
 pub fn document(mut definitions: Map<String, Value>, items: &[PathItem], is_custom: impl Fn(&str) -> bool) -> Value {
     for (name, schema) in &mut definitions {
         if is_custom(name) {
@@ -25,7 +25,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem], is_cust
     })
 }
 
-/// Writes a definition as Kubernetes writes it in this version, which has no alternatives.
+/// Rewrites a definition for v2, which has no `oneOf`, as Kubernetes does.
 fn definition(name: &str, schema: &mut Value) {
     let text = match name.rsplit('.').next() {
         Some("IntOrString") => Some(Some("int-or-string")),
@@ -90,7 +90,7 @@ fn reference(definition: &str) -> Value {
 }
 
 fn operation(operation: &Operation) -> Value {
-    let schema = if operation.answer.is_empty() { json!({"type": "string"}) } else { reference(&operation.answer) };
+    let schema = if operation.response.is_empty() { json!({"type": "string"}) } else { reference(&operation.response) };
     let mut responses = json!({
         "200": {"description": "OK", "schema": schema},
         "401": {"description": "Unauthorized"},
@@ -107,7 +107,7 @@ fn operation(operation: &Operation) -> Value {
         parameters.push(body);
     }
     parameters.extend(operation.parameters.iter().map(parameter));
-    let produces: &[&str] = if operation.answer.is_empty() {
+    let produces: &[&str] = if operation.response.is_empty() {
         &["*/*"]
     } else if operation.action == "list" {
         &["application/json", "application/yaml", "application/json;stream=watch"]

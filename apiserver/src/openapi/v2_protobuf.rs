@@ -282,7 +282,7 @@ struct NamedAny {
     value: Option<Any>,
 }
 
-/// Any value, as YAML, which JSON is a part of.
+/// Any value as YAML, of which JSON is a subset.
 #[derive(Clone, PartialEq, Message)]
 struct Any {
     #[prost(string, tag = "2")]

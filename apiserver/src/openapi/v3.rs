@@ -6,7 +6,7 @@ use super::operations::{Operation, Parameter, PathItem};
 use kubus_proto::VERSION;
 use serde_json::{Map, Value, json};
 
-/// Media types of answers.
+/// The media type of responses.
 const JSON: &str = "application/json";
 
 /// The document of one version of a group.
@@ -20,7 +20,7 @@ pub fn document(mut definitions: Map<String, Value>, items: &[PathItem]) -> Valu
     })
 }
 
-/// Writes a definition as Kubernetes writes it in this version.
+/// Rewrites a definition for v3 as Kubernetes does.
 fn definition(name: &str, schema: &mut Value) {
     let alternatives = match name.rsplit('.').next() {
         Some("IntOrString") => Some((json!([{"type": "integer"}, {"type": "string"}]), Some("int-or-string"))),
@@ -36,7 +36,7 @@ fn definition(name: &str, schema: &mut Value) {
     references(schema);
 }
 
-/// A reference may have nothing beside it in this version; what is there goes around it.
+/// In v3 a `$ref` cannot have siblings, so one that does is wrapped in `allOf`.
 fn references(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {
@@ -80,9 +80,9 @@ fn reference(definition: &str) -> Value {
 }
 
 fn operation(operation: &Operation) -> Value {
-    let schema = if operation.answer.is_empty() { json!({"type": "string"}) } else { reference(&operation.answer) };
+    let schema = if operation.response.is_empty() { json!({"type": "string"}) } else { reference(&operation.response) };
     let mut content = Map::new();
-    if operation.answer.is_empty() {
+    if operation.response.is_empty() {
         content.insert("*/*".to_owned(), json!({"schema": schema}));
     } else {
         content.insert(JSON.to_owned(), json!({"schema": schema.clone()}));

@@ -1,16 +1,16 @@
-//! Requests for what another server of the API serves: authorized here, answered there.
+//! Requests for aggregated APIs, which are authorized here and then proxied.
 
 use super::call::{PathCall, decode};
 use super::{Api, internal, response};
-use crate::aggregation::{Remote, Sent, Wanted};
+use crate::aggregation::{ProxyRequest, Remote, RequestInfo};
 use crate::authorize;
 use kubus_client::watch::aggregated::{OPEN, POLL_PATH};
 use kubus_proto::codec::JSON;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason};
 use serde_json::Value;
 
-/// Code of an answer that did not come from behind. On the bus 503 and 504 mean that this apiserver cannot answer, and
-/// would be asked again and again.
+/// The status for an unavailable aggregated API server. To bus clients 503 and 504 mean that this API server is
+/// unavailable, and they would keep retrying.
 const BAD_GATEWAY: u16 = 502;
 
 impl Api {
@@ -30,23 +30,23 @@ impl Api {
         })
     }
 
-    /// Passes a request on.
-    pub(super) async fn pass_on(&self, call: &PathCall, remote: &Remote) -> Result<ApiResponse, ApiError> {
-        match Wanted::of(call.method, &call.path, &call.query) {
-            Some(wanted) => {
-                let may =
-                    |sight: &authorize::Sight<'_>| authorize::authorize(&call.caller, &wanted.attributes(), sight);
-                self.authorized(|state| call.access.see(state, may)).await?;
+    /// Authorizes a request and proxies it to `remote`.
+    pub(super) async fn proxy_to_aggregated(&self, call: &PathCall, remote: &Remote) -> Result<ApiResponse, ApiError> {
+        match RequestInfo::of(call.method, &call.path, &call.query) {
+            Some(info) => {
+                let check =
+                    |context: &authorize::Context<'_>| authorize::authorize(&call.caller, &info.attributes(), context);
+                self.authorize(|state| call.access.with_context(state, check)).await?;
             }
-            None => self.authorized(|state| call.authorize(state)).await?,
+            None => self.authorize(|state| call.authorize(state)).await?,
         }
         let body = if call.body.is_empty() {
             Vec::new()
         } else {
             let body: Value = decode(&call.body)?;
-            serde_json::to_vec(&body).map_err(|error| internal("a body cannot be passed on", &error))?
+            serde_json::to_vec(&body).map_err(|error| internal("the request body cannot be encoded", &error))?
         };
-        let sent = Sent {
+        let request = ProxyRequest {
             method: call.method,
             path: &call.path,
             query: &call.query,
@@ -57,32 +57,32 @@ impl Api {
         };
         let state = self.store.state();
         let forwarded = if call.content_type == OPEN {
-            match self.aggregation.watch(remote, sent, &state).await {
+            match self.aggregation.watch(remote, request, &state).await {
                 Ok(Ok(stream)) => return Ok(response::bytes(200, self.aggregation.watches.add(stream)?.into())),
                 Ok(Err(refusal)) => Ok(refusal),
                 Err(error) => Err(error),
             }
         } else {
-            self.aggregation.pass(remote, sent, &state).await
+            self.aggregation.proxy(remote, request, &state).await
         };
-        let answer = match forwarded {
-            Ok(answer) => answer,
+        let upstream = match forwarded {
+            Ok(upstream) => upstream,
             Err(error) => {
-                tracing::warn!(%error, server = remote.name(), "a request cannot be passed on");
+                tracing::warn!(%error, server = remote.name(), "failed to proxy a request to an aggregated API server");
                 let error =
                     ApiError::new(Reason::ServiceUnavailable, "the server is currently unable to handle the request");
                 return Ok(response::failure(BAD_GATEWAY, &error.to_status()));
             }
         };
-        let code = answer.status().as_u16();
+        let code = upstream.status().as_u16();
         let code = if matches!(code, 503 | 504) { BAD_GATEWAY } else { code };
-        let content_type = answer.headers().get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let content_type = upstream.headers().get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
         if content_type.starts_with(JSON)
-            && let Ok(value) = serde_json::from_slice::<Value>(answer.body())
+            && let Ok(value) = serde_json::from_slice::<Value>(upstream.body())
         {
             return response::value(code, &value);
         }
-        Ok(ApiResponse { content_type, ..response::bytes(code, answer.into_body()) })
+        Ok(ApiResponse { content_type, ..response::bytes(code, upstream.into_body()) })
     }
 }

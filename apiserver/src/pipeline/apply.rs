@@ -1,4 +1,4 @@
-//! Server-side apply: the object is made what its applier wants, whether it was there or not.
+//! Server-side apply: merges a configuration into an object, or creates the object from it.
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 
 use super::call::Call;
@@ -10,11 +10,11 @@ use super::{Api, response};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use serde_json::{Value, json};
 
-/// How often an apply is begun anew because the object came or went meanwhile.
+/// How often an apply is attempted if the object is created or deleted concurrently.
 const ATTEMPTS: usize = 5;
 
 impl Api {
-    /// Applies `config` to a part of an object; one that is not there is created.
+    /// Applies `config` to a part of an object, and creates the object if it does not exist.
     pub(super) async fn apply(&self, call: &Call, part: Part, mut config: Value) -> Result<ApiResponse, ApiError> {
         let options = UpdateOptions::parse(call, part, true)?;
         let force = call.query.flag("force");
@@ -34,7 +34,7 @@ impl Api {
             refuse_conditions(call, &config)?;
             let new = applied(call, &options.ownership, (&json!({}), &Value::Null), &config, force)?;
             match self.create_object(call, new, &options.ownership).await {
-                // Somebody else created it just now.
+                // Another request has just created it.
                 Err(error) if error.reason == Reason::AlreadyExists && attempt < ATTEMPTS => {}
                 done => return done,
             }
@@ -54,7 +54,7 @@ fn applied(
     Ok(New { object: call.path.shown(&applied.object).into_owned(), owners: Owners::Applied(applied.managed) })
 }
 
-/// What is applied says which kind it is, in the version of the path.
+/// An apply configuration must have the kind and API version of its path.
 fn check_kind(call: &Call, config: &Value) -> Result<(), ApiError> {
     let bad = |message: String| Err(ApiError::new(Reason::BadRequest, message));
     let Value::Object(_) = config else {
@@ -75,7 +75,7 @@ fn check_kind(call: &Call, config: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Conditions on an object that is not there do not hold.
+/// A uid or resourceVersion precondition fails if the object does not exist.
 fn refuse_conditions(call: &Call, config: &Value) -> Result<(), ApiError> {
     let sent = |key: &str| config["metadata"][key].as_str().unwrap_or_default();
     let conflict = |why: &str| Err(ApiError::conflict(call.path.group(), call.row().plural, &call.path.name, why));

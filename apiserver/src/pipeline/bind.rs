@@ -1,4 +1,4 @@
-//! binding: a pod gets its node, one at a time or many in one message.
+//! Bindings, which assign pods to nodes, singly or in batches.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/binding-v1/>
 
 use super::blocking::run_blocking;
@@ -16,10 +16,10 @@ use kubus_storage::state::{Action, Key, Object, Op, Outcome, RequestId, Require,
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// How often bindings of pods that changed meanwhile are tried again.
+/// How often a binding is attempted if its pod changes concurrently.
 const ROUNDS: usize = 8;
 
-/// The pod bound to `node`, or why it cannot be. `extra` are annotations the binding brings.
+/// Returns the pod bound to `node`, with the Binding's annotations `extra`.
 fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Value, ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let refuse = |why: String| Err(ApiError::conflict("", "pods/binding", name, &why));
@@ -33,7 +33,7 @@ fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Va
         return refuse(format!("pod {name} has non-empty .spec.schedulingGates"));
     }
     if !kubus_proto::selector::is_dns_subdomain(node) {
-        return Err(ApiError::new(Reason::BadRequest, format!("{node:?} is not the name of a node")));
+        return Err(ApiError::new(Reason::BadRequest, format!("{node:?} is not a valid node name")));
     }
     pod["spec"]["nodeName"] = json!(node);
     for (key, value) in extra.as_object().into_iter().flatten() {
@@ -57,9 +57,9 @@ fn put(key: &Key, current: &Object, pod: &Value) -> Result<Op, ApiError> {
 }
 
 impl Api {
-    /// Binds the pod that a Binding is sent to.
+    /// Serves the `binding` subresource of a pod.
     pub(super) async fn bind_one(&self, call: &Call) -> Result<ApiResponse, ApiError> {
-        self.authorized(|state| call.authorize(state)).await?;
+        self.authorize(|state| call.authorize(state)).await?;
         let body = call.value()?;
         let dry = call.query.dry_run("CreateOptions")?;
         let target = &body["target"];
@@ -93,7 +93,7 @@ impl Api {
         response::value(201, &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"}))
     }
 
-    /// Binds the pod that a Binding in the collection names.
+    /// Serves a POST to the `bindings` collection.
     pub(super) async fn bind_named(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let body = call.value()?;
         let name = body["metadata"]["name"].as_str().unwrap_or_default();
@@ -101,13 +101,13 @@ impl Api {
             let cause = causes::required("metadata.name", "name or generateName is required");
             return Err(ApiError::invalid("", "Binding", "", vec![cause]));
         }
-        self.authorized(|state| call.authorize_named(state, name)).await?;
-        self.bind_one(&call.about(&pod::ROW, name, "binding")).await
+        self.authorize(|state| call.authorize_named(state, name)).await?;
+        self.bind_one(&call.for_object(&pod::ROW, name, "binding")).await
     }
 
-    /// Binds many pods; each answer stands in the place of its binding.
+    /// Binds a batch of pods. The results are in the order of the bindings.
     pub(super) async fn bind_batch(&self, call: PathCall) -> Result<ApiResponse, ApiError> {
-        self.authorized(|state| call.authorize(state)).await?;
+        self.authorize(|state| call.authorize(state)).await?;
         let BindingBatch { bindings } = decode(&call.body)?;
         if bindings.len() > BATCH_LIMIT {
             let message = format!("a batch has at most {BATCH_LIMIT} bindings, this one has {}", bindings.len());
@@ -119,7 +119,7 @@ impl Api {
         let mut newest = false;
         for _ in 0..ROUNDS {
             let (state, all, id) = (self.store.state(), bindings.clone(), call.id);
-            // A thousand pods take their time, and the threads that carry messages have none.
+            // A large batch would block the runtime's worker threads.
             let round = run_blocking("a batch of bindings failed", move || decide_all(&state, id, &all, left));
             let Round { proposed, transactions, refused } = round.await?;
             let outcomes = self.propose(transactions).await?;
@@ -129,7 +129,7 @@ impl Api {
                 .filter_map(|(i, outcome)| matches!(outcome, Outcome::Failed { .. }).then_some(i))
                 .collect();
             if !newest && !refused.is_empty() {
-                // What was refused on a state that may be behind is looked at once more on the newest.
+                // The state may be stale, so rejected bindings are checked once more on the latest.
                 self.store.barrier().await.map_err(store_error)?;
                 newest = true;
                 left.extend(refused.into_iter().map(|(i, _)| i));
@@ -147,10 +147,10 @@ impl Api {
     }
 }
 
-/// What the bindings of a batch come to on one state, by their positions.
+/// The decisions on a batch for one state, by index in the batch.
 #[derive(Default)]
 struct Round {
-    /// Those that write, with what they write.
+    /// The index of each of `transactions`.
     proposed: Vec<usize>,
     transactions: Vec<Transaction>,
     refused: Vec<(usize, ApiError)>,
@@ -173,7 +173,7 @@ fn decide_all(state: &State, request: uuid::Uuid, bindings: &[PodBinding], posit
     round
 }
 
-/// What one binding of a batch does; nothing where its pod is bound to that node already.
+/// The write for one binding of a batch; `None` if the pod is already bound to that node.
 fn decide(state: &State, id: &RequestId, binding: &PodBinding, now: Timestamp) -> Result<Option<Op>, ApiError> {
     if state.answered(id).is_some() {
         return Ok(None);

@@ -1,11 +1,11 @@
-//! Work that takes long, done where it holds up nobody else.
+//! Runs CPU-heavy work off the runtime's worker threads.
 
 use super::internal;
 use kubus_proto::ApiError;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Does `work` on a thread of its own. On a runtime of one thread, which only tests have, it is done here: what another thread
-/// does at the same time can never be repeated. `what` failed where it panics.
+/// Runs `work` on a blocking thread. On a single-threaded runtime, which only tests use, it runs inline to keep them
+/// deterministic. `what` is the error message if it panics.
 pub async fn run_blocking<T: Send + 'static>(
     what: &str,
     work: impl FnOnce() -> T + Send + 'static,

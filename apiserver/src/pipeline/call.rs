@@ -1,4 +1,4 @@
-//! A request as it is read: verb, resource, parameters, and whether its sender may.
+//! A parsed request: its verb, resource and parameters, and its authorization.
 
 use super::options::Query;
 use super::response::Accept;
@@ -9,7 +9,7 @@ use crate::audit::policy::Target;
 use crate::authenticate::Caller;
 use crate::authorize::{self, Access, Attributes, verb_of};
 use crate::crd::registry;
-use crate::webhook::memo::Memo;
+use crate::webhook::cache::ResponseCache;
 use bytes::Bytes;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::path::ResourcePath;
@@ -23,70 +23,70 @@ use kubus_validation::strategy::{self, FieldValidation};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What a request is about.
-pub enum Wanted {
-    /// Objects of a kind.
+/// A parsed request.
+pub enum Parsed {
+    /// A request for a built-in or custom resource.
     Resource(Box<Call>),
-    /// Something else that has a path.
+    /// A request for any other path.
     Path(Box<PathCall>),
 }
 
-/// A request for a path that is no resource.
+/// A request for a non-resource URL or an aggregated API.
 pub struct PathCall {
-    /// Who asks.
+    /// The authenticated user.
     pub caller: Arc<Caller>,
-    /// Everybody's rights.
+    /// The index of roles and bindings.
     pub access: Arc<Access>,
-    /// Identifies the request over its retries.
+    /// Identifies the request across its retries.
     pub id: uuid::Uuid,
-    /// What for.
+    /// The URL path.
     pub path: String,
-    /// Query, as it was sent.
+    /// The raw query string.
     pub query: String,
     /// GET, POST, …
     pub method: Method,
-    /// What the answer should be, as HTTP has it.
+    /// The `Accept` header.
     pub accept: String,
-    /// What the body is.
+    /// The content type that the client sent.
     pub content_type: String,
     /// MessagePack.
     pub body: Bytes,
 }
 
-/// A request for objects.
+/// A request for a built-in or custom resource.
 #[derive(Clone)]
 pub struct Call {
-    /// Who asks.
+    /// The authenticated user.
     pub caller: Arc<Caller>,
-    /// Everybody's rights.
+    /// The index of roles and bindings.
     pub access: Arc<Access>,
-    /// Identifies the request over its retries.
+    /// Identifies the request across its retries.
     pub id: uuid::Uuid,
-    /// What is wanted of the objects.
+    /// The API verb.
     pub verb: Verb,
-    /// Which objects.
+    /// The resource, subresource, namespace and name.
     pub path: ResourcePath,
-    /// The kind, where a definition describes it.
+    /// The CRD and version, for a custom resource.
     pub custom: Option<Custom>,
-    /// What webhooks answered.
-    pub memo: Memo,
-    /// Parameters.
+    /// The responses of the webhooks called so far.
+    pub memo: ResponseCache,
+    /// The query parameters.
     pub query: Query,
-    /// The sender's program, as it calls itself.
+    /// The client's user agent.
     pub user_agent: String,
-    /// What the body is.
+    /// The content type that the client sent.
     pub content_type: String,
-    /// What the answer should be.
+    /// The requested response format.
     pub accept: Accept,
     /// MessagePack, empty for none.
     pub body: Bytes,
-    /// Paths of fields that the client gave twice.
+    /// Paths of the duplicate fields in the body.
     duplicates: Vec<String>,
     selected_node: Option<String>,
     selected_name: Option<String>,
 }
 
-/// What a batch of bindings needs the right to.
+/// The permission that a batch of bindings requires.
 static BINDINGS: Attributes<'static> = Attributes {
     verb: "create",
     group: "",
@@ -104,7 +104,7 @@ pub fn not_allowed() -> ApiError {
     ApiError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
 }
 
-/// 405 for a new object of a kind whose definition is being deleted.
+/// Fails with 405 if the custom resource's CRD is terminating.
 pub fn refuse_terminating(custom: Option<&Custom>) -> Result<(), ApiError> {
     if custom.is_some_and(|custom| custom.kind.terminating) {
         let message = "create not allowed while custom resource definition is terminating";
@@ -113,19 +113,20 @@ pub fn refuse_terminating(custom: Option<&Custom>) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// 404 for a path that leads nowhere.
-pub fn nothing_here() -> ApiError {
+/// 404 for an unknown path.
+pub fn unknown_path() -> ApiError {
     ApiError::new(Reason::NotFound, "the server could not find the requested resource")
 }
 
 impl Call {
-    /// Reads a request; an unknown path is 404, a method the resource does not have is 405. `state` knows custom kinds.
-    pub fn read(
+    /// Parses a request, with the CRDs of `state`. Fails with 404 for an unknown subresource and 405 for an unsupported
+    /// verb.
+    pub fn parse(
         caller: Arc<Caller>,
         access: Arc<Access>,
         request: ApiRequest,
         state: &State,
-    ) -> Result<Wanted, ApiError> {
+    ) -> Result<Parsed, ApiError> {
         let mut custom = None;
         let path = ResourcePath::parse_with(&request.path, |group, version, plural| {
             custom = registry::find(state, group, version, plural);
@@ -137,30 +138,31 @@ impl Call {
         let Some(path) = path.filter(|path| !is_claimed(path)) else {
             let ApiRequest { id, path, query, method, accept, content_type, body, .. } = request;
             let call = PathCall { caller, access, id, path, query, method, accept, content_type, body };
-            return Ok(Wanted::Path(Box::new(call)));
+            return Ok(Parsed::Path(Box::new(call)));
         };
-        let query = Query::parse(&request.query).in_stored_words(&path);
+        let query = Query::parse(&request.query).in_storage_version(&path);
         let verb = verb_of(request.method, &path, query.flag("watch"));
         let verbs = if path.subresource.is_empty() {
             path.row.verbs
         } else {
-            path.row.subresource(&path.subresource).ok_or_else(nothing_here)?.verbs
+            path.row.subresource(&path.subresource).ok_or_else(unknown_path)?.verbs
         };
-        let one = !matches!(verb, Verb::List | Verb::Watch | Verb::DeleteCollection | Verb::Create);
+        let needs_name = !matches!(verb, Verb::List | Verb::Watch | Verb::DeleteCollection | Verb::Create);
         // An object is created in its collection, a subresource below its object.
         let misplaced = match verb {
             Verb::Create => path.name.is_empty() != path.subresource.is_empty(),
-            _ => one == path.name.is_empty(),
+            _ => needs_name == path.name.is_empty(),
         };
-        let homeless = path.row.namespaced && path.namespace.is_empty() && !matches!(verb, Verb::List | Verb::Watch);
+        let lacks_namespace =
+            path.row.namespaced && path.namespace.is_empty() && !matches!(verb, Verb::List | Verb::Watch);
         if verb == Verb::Create {
             refuse_terminating(custom.as_ref())?;
         }
-        if !verbs.contains(&verb) || misplaced || homeless {
+        if !verbs.contains(&verb) || misplaced || lacks_namespace {
             return Err(not_allowed());
         }
         let fields = FieldSelector::parse(query.text("fieldSelector")).unwrap_or_default();
-        // Only what is read is narrowed by a selector; it must not stand in for the name of what is written.
+        // A selector restricts only reads. It must not authorize a write by name.
         let selects = matches!(verb, Verb::List | Verb::Watch);
         let required = |field: &str| fields.required(field).filter(|_| selects).map(str::to_owned);
         let (selected_node, selected_name) = (required("spec.nodeName"), required("metadata.name"));
@@ -172,14 +174,14 @@ impl Call {
         }
         let accept = Accept::parse(&request.accept, query.text("includeObject"));
         let ApiRequest { id, content_type, user_agent, duplicate_fields: duplicates, body, .. } = request;
-        Ok(Wanted::Resource(Box::new(Self {
+        Ok(Parsed::Resource(Box::new(Self {
             caller,
             access,
             id,
             verb,
             path,
             custom,
-            memo: Memo::default(),
+            memo: ResponseCache::default(),
             query,
             user_agent,
             content_type,
@@ -192,7 +194,7 @@ impl Call {
     }
 
     /// The same request for another object of its namespace.
-    pub fn about(&self, row: &'static KindRow, name: &str, subresource: &str) -> Self {
+    pub fn for_object(&self, row: &'static KindRow, name: &str, subresource: &str) -> Self {
         let path = ResourcePath {
             row,
             version: row.version.to_owned(),
@@ -209,7 +211,7 @@ impl Call {
         self.path.row
     }
 
-    /// What is done to objects of the kind.
+    /// The defaulting and validation rules of the resource.
     pub fn strategy(&self) -> ResourceStrategy<'_> {
         match &self.custom {
             Some(custom) => ResourceStrategy::Custom(custom),
@@ -227,12 +229,12 @@ impl Call {
         RequestId { request: self.id, part: 0 }
     }
 
-    /// The body; 400 where there is none or it cannot be read.
+    /// Decodes the body; 400 if it is missing or malformed.
     pub fn value(&self) -> Result<Value, ApiError> {
         decode(&self.body)
     }
 
-    /// The body, null where there is none.
+    /// Decodes the body; null if it is missing.
     pub fn optional_value(&self) -> Result<Value, ApiError> {
         if self.body.is_empty() { Ok(Value::Null) } else { self.value() }
     }
@@ -257,7 +259,7 @@ impl Call {
         ))
     }
 
-    /// What to say of fields given twice, where the client wants to be warned.
+    /// The warnings about duplicate fields, if `fieldValidation` is `Warn`.
     pub fn duplicate_warnings(&self) -> Vec<String> {
         match self.query.field_validation() {
             Ok(FieldValidation::Warn) => duplicate_warnings(&self.duplicates),
@@ -270,16 +272,16 @@ impl Call {
         ApiError::not_found(self.row().group, self.row().plural, &self.path.name)
     }
 
-    /// Whether the sender may, as things are in `state`.
+    /// Authorizes the request on `state`.
     pub fn authorize(&self, state: &State) -> Result<(), ApiError> {
-        self.access.see(state, |sight| authorize::authorize(&self.caller, &self.attributes(), sight))
+        self.access.with_context(state, |context| authorize::authorize(&self.caller, &self.attributes(), context))
     }
 
-    /// The same for an object that is to be created.
+    /// Authorizes the creation of the object `name`.
     pub fn authorize_named(&self, state: &State, name: &str) -> Result<(), ApiError> {
-        // An apply creates what is not there; that takes the right to create.
-        let wanted = Attributes { verb: Verb::Create.as_str(), new_name: Some(name), ..self.attributes() };
-        self.access.see(state, |sight| authorize::authorize(&self.caller, &wanted, sight))
+        // An apply that creates its object needs the `create` permission.
+        let attributes = Attributes { verb: Verb::Create.as_str(), new_name: Some(name), ..self.attributes() };
+        self.access.with_context(state, |context| authorize::authorize(&self.caller, &attributes, context))
     }
 
     /// The request as admission sees it on `state`. `old` is the stored object, or null.
@@ -308,10 +310,10 @@ impl Call {
         }
     }
 
-    /// What is wanted, in the words of authorization.
+    /// The attributes to authorize.
     pub fn attributes(&self) -> Attributes<'_> {
         let (row, path) = (self.row(), &self.path);
-        // A namespace lies in itself: whoever holds rights there may hold some to it.
+        // A Namespace counts as being in itself, so a RoleBinding in it can grant access to it.
         let is_namespace = row.group.is_empty() && row.plural == "namespaces";
         Attributes {
             verb: self.verb.as_str(),
@@ -328,15 +330,15 @@ impl Call {
 }
 
 impl PathCall {
-    /// Whether the sender may, as things are in `state`.
+    /// Authorizes the request on `state`.
     pub fn authorize(&self, state: &State) -> Result<(), ApiError> {
-        self.access.see(state, |sight| match self.target() {
-            Target::Resource(wanted) => authorize::authorize(&self.caller, wanted, sight),
-            Target::Path(path) => authorize::authorize_path(&self.caller, self.method.verb(), path, sight),
+        self.access.with_context(state, |context| match self.target() {
+            Target::Resource(attributes) => authorize::authorize(&self.caller, attributes, context),
+            Target::Path(path) => authorize::authorize_path(&self.caller, self.method.verb(), path, context),
         })
     }
 
-    /// What it is about, in the words of rules.
+    /// The target that authorization and audit rules match.
     pub fn target(&self) -> Target<'_> {
         let is_binding = self.path.trim_end_matches('/') == BINDINGS_PATH;
         if is_binding { Target::Resource(&BINDINGS) } else { Target::Path(&self.path) }
@@ -347,7 +349,7 @@ fn duplicate_warnings(paths: &[String]) -> Vec<String> {
     paths.iter().map(|path| format!("duplicate field {path:?}")).collect()
 }
 
-/// Reads a body; 400 where it cannot be read or nests too deeply.
+/// Decodes a body; 400 if it is malformed or nested too deeply.
 pub fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     codec::decode_within(codec::OBJECT_DEPTH_LIMIT, body)
         .map_err(|e| ApiError::new(Reason::BadRequest, format!("the body of the request cannot be read: {e}")))

@@ -1,7 +1,8 @@
-//! Carries out a write: decided on a state, proposed with what it relied on, decided again when that has changed.
+//! Commits a write optimistically: decides on a state, proposes a transaction with preconditions, and starts over if
+//! they fail.
 
 use super::{Api, internal, store_error};
-use crate::webhook::memo::{Inquiry, ROUNDS_LIMIT, Stop};
+use crate::webhook::cache::{PendingCalls, ROUNDS_LIMIT, Stop};
 use bytes::Bytes;
 use futures::future::join_all;
 use kubus_proto::{ApiError, Reason};
@@ -9,22 +10,22 @@ use kubus_storage::state::{Action, Entry, Key, Object, Op, Outcome, RequestId, S
 use kubus_storage::store::fenced;
 use std::sync::Arc;
 
-/// How often a write is decided anew because the object changed meanwhile. Writers of one object line up, so only
-/// binding batches and deletions of collections come in between.
+/// How often a write is attempted if it conflicts. Writers of one object hold its lock, so only binding batches and
+/// collection deletes cause conflicts.
 const ATTEMPTS: u32 = 32;
 
-/// What a write comes to on one state.
+/// The decision on a write for one state.
 pub enum Decision {
-    /// These operations; the last of them is about the object.
+    /// Commit these operations. The last one is on the request's object.
     Write(Vec<Op>),
-    /// The object is as it should be.
+    /// The object needs no change.
     Keep(Arc<Object>),
-    /// What it would come to, if it were not only tried out.
+    /// The result of a dry run.
     DryRun(Bytes),
 }
 
 impl Decision {
-    /// The object as it would be, where it would be written.
+    /// The encoded object that would be stored, if any.
     pub fn bytes(&self) -> Option<&Bytes> {
         match self {
             Decision::DryRun(bytes) => Some(bytes),
@@ -37,16 +38,16 @@ impl Decision {
     }
 }
 
-/// What a write came to.
+/// The result of a write.
 pub enum Written {
-    /// A change.
+    /// The committed change.
     Changed(Arc<Entry>),
-    /// Nothing; the object as it is, or as it would be.
+    /// Nothing was written. Has the unchanged object or the result of a dry run.
     Kept(Bytes),
 }
 
 impl Written {
-    /// The object afterwards; of a deletion its last state.
+    /// The resulting object, or its last state if it was deleted.
     pub fn bytes(&self) -> Bytes {
         match self {
             Written::Changed(entry) => entry.published(),
@@ -61,11 +62,11 @@ impl Written {
 }
 
 impl Api {
-    /// Carries out what `decide` decides, exactly once for all retries of the request: one that was answered before
-    /// is answered again. `locks` are the objects whose writers must wait for each other; a quota comes last.
+    /// Commits what `decide` returns, exactly once across all retries of the request `id`; a retry gets the original
+    /// result. `locks` are the write locks to hold, with a quota's last.
     ///
-    /// A state that may be behind is good enough to propose from, since the operations say what they rely on, but not
-    /// to refuse anything: before an error is given, or nothing is done, the newest state is looked at.
+    /// A stale state is safe to propose from, because the operations carry preconditions. An error or a no-op has none,
+    /// so it is confirmed on the latest state before it is returned.
     pub(super) async fn commit(
         &self,
         id: RequestId,
@@ -73,7 +74,7 @@ impl Api {
         mut decide: impl FnMut(&State) -> Result<Decision, Stop> + Send,
     ) -> Result<Written, ApiError> {
         let mut guards = Vec::new();
-        let mut newest = false;
+        let mut is_up_to_date = false;
         let (mut attempts, mut rounds) = (0, 0);
         while attempts < ATTEMPTS && rounds < ROUNDS_LIMIT {
             for key in &locks[guards.len()..] {
@@ -84,10 +85,10 @@ impl Api {
                 return entry(&state, changes.last().map(|(_, revision)| *revision)).map(Written::Changed);
             }
             let decision = match decide(&state) {
-                Err(Stop::Ask(inquiry)) => {
-                    // A webhook may take its time, and may itself write the object.
+                Err(Stop::Ask(pending)) => {
+                    // A webhook may be slow, and may write the object itself.
                     guards.clear();
-                    self.inquire(inquiry, &state).await;
+                    self.call_webhooks(pending, &state).await;
                     rounds += 1;
                     continue;
                 }
@@ -95,9 +96,9 @@ impl Api {
                 Ok(decision) => Ok(decision),
             };
             attempts += 1;
-            if !newest && !matches!(decision, Ok(Decision::Write(_))) {
+            if !is_up_to_date && !matches!(decision, Ok(Decision::Write(_))) {
                 self.store.barrier().await.map_err(store_error)?;
-                newest = true;
+                is_up_to_date = true;
                 if self.store.state().revision() != state.revision() {
                     continue;
                 }
@@ -113,10 +114,10 @@ impl Api {
                     return entry(&self.store.state(), revisions.last().copied()).map(Written::Changed);
                 }
                 Some(Outcome::Failed { .. }) => {}
-                None => return Err(internal("the store gave no outcome", &"empty answer")),
+                None => return Err(internal("the store returned no outcome", &"empty result")),
             }
         }
-        let message = "the object is changed too often; please try again";
+        let message = "too many conflicting writes to the object; please try again";
         Err(ApiError { retry_after_seconds: Some(1), ..ApiError::new(Reason::TooManyRequests, message) })
     }
 
@@ -127,37 +128,37 @@ impl Api {
     ) -> Result<T, ApiError> {
         for _ in 0..ROUNDS_LIMIT {
             let state = self.store.state();
-            let inquiry = match decide(&state) {
+            let pending = match decide(&state) {
                 Ok(decided) => return Ok(decided),
                 Err(Stop::Refused(error)) => return Err(error),
-                Err(Stop::Ask(inquiry)) => inquiry,
+                Err(Stop::Ask(pending)) => pending,
             };
-            self.inquire(inquiry, &state).await;
+            self.call_webhooks(pending, &state).await;
         }
         Err(internal("the request needs too many webhook calls", &ROUNDS_LIMIT))
     }
 
     /// Calls webhooks concurrently and records their responses.
-    async fn inquire(&self, inquiry: Inquiry, state: &State) {
-        let Inquiry { questions, memo } = inquiry;
-        let answers = join_all(questions.iter().map(|question| self.webhooks.ask(question, state))).await;
-        questions.into_iter().zip(answers).for_each(|(question, answer)| memo.keep(question, answer));
+    async fn call_webhooks(&self, pending: PendingCalls, state: &State) {
+        let PendingCalls { questions, memo } = pending;
+        let responses = join_all(questions.iter().map(|request| self.webhooks.call(request, state))).await;
+        questions.into_iter().zip(responses).for_each(|(request, response)| memo.insert(request, response));
     }
 
-    /// Proposes transactions, if there are any; the outcomes are in their order.
+    /// Proposes transactions, under the fencing token if there is one. Returns their outcomes in order.
     pub(crate) async fn propose(&self, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, ApiError> {
         if transactions.is_empty() {
             return Ok(Vec::new());
         }
-        let outcomes = match &self.holding {
-            Some(holding) => fenced::propose(&*self.store, holding, transactions).await,
+        let outcomes = match &self.fencing_token {
+            Some(token) => fenced::propose(&*self.store, token, transactions).await,
             None => self.store.propose(transactions).await,
         };
         outcomes.map_err(store_error)
     }
 }
 
-/// The change that made `revision`.
+/// The change log entry of `revision`.
 pub fn entry(state: &State, revision: Option<u64>) -> Result<Arc<Entry>, ApiError> {
     let entry = revision.and_then(|revision| state.entry(revision));
     entry.cloned().ok_or_else(|| internal("a change is no longer in the log", &format!("revision {revision:?}")))

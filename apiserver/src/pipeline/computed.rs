@@ -1,4 +1,4 @@
-//! get and list of kinds that are nowhere stored: their objects are made when they are asked for.
+//! get and list of resources that are computed on request instead of stored.
 
 use super::call::Call;
 use super::options::{Freshness, ListOptions};
@@ -10,13 +10,13 @@ use kubus_proto::{ApiError, ApiResponse, KindRow, Verb, chance};
 use serde_json::json;
 use std::time::Instant;
 
-/// Whether a kind is made when it is asked for.
+/// Whether a kind is computed on request.
 pub(super) fn is_computed(row: &KindRow) -> bool {
     [&components::ROW, &node_metrics::ROW, &pod_metrics::ROW].iter().any(|known| std::ptr::eq(*known, row))
 }
 
 impl Api {
-    /// Answers with one object, or with all that are selected.
+    /// Serves a get or list of a computed resource.
     pub(super) async fn computed(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::Newest).await?;
         call.authorize(&state)?;
@@ -51,7 +51,8 @@ impl Api {
     }
 }
 
-/// 404; that of metrics names the kind, as metrics-server does, so that nobody takes the pod itself for missing.
+/// A 404. For metrics it names the metrics kind, as metrics-server does, so that the pod itself does not appear to be
+/// missing.
 fn missing(call: &Call) -> ApiError {
     let (row, name) = (call.row(), &call.path.name);
     if std::ptr::eq(row, &components::ROW) {

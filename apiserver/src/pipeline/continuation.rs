@@ -11,15 +11,15 @@ const VERSION: &str = "meta.k8s.io/v1";
 /// How long pages of an outdated revision are served. Kubernetes compacts after five to ten minutes.
 const LIFETIME_MS: i64 = 7 * 60_000;
 
-/// A place in a list.
+/// A position in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Continuation {
     #[serde(rename = "v")]
     version: String,
-    /// Revision of the list; `None` goes on with whatever is newest.
+    /// The revision of the list; `None` continues on the latest.
     #[serde(rename = "rv")]
     pub revision: Option<u64>,
-    /// Namespace of the last object of the page before.
+    /// The namespace of the last object of the previous page.
     #[serde(rename = "ns")]
     pub namespace: String,
     /// Its name.
@@ -28,7 +28,7 @@ pub struct Continuation {
 }
 
 impl Continuation {
-    /// Behind the object `namespace`/`name`.
+    /// The position after the object `namespace`/`name`.
     pub fn new(revision: Option<u64>, namespace: &str, name: &str) -> Self {
         Self { version: VERSION.to_owned(), revision, namespace: namespace.to_owned(), name: name.to_owned() }
     }
@@ -39,13 +39,13 @@ impl Continuation {
         next.is_some_and(|next| state.now_ms() - next.at_ms > LIFETIME_MS)
     }
 
-    /// As a client gets it.
+    /// Encodes it as a `continue` token.
     pub fn to_token(&self) -> String {
-        // A struct of texts and numbers always has a JSON form.
+        // Cannot fail: all fields are strings or numbers.
         URL_SAFE_NO_PAD.encode(serde_json::to_vec(self).unwrap_or_default())
     }
 
-    /// Reads a token; 400 for one that this server did not make.
+    /// Parses a token; 400 if it is malformed.
     pub fn parse(token: &str) -> Result<Self, ApiError> {
         let wrong = |why: String| ApiError::new(Reason::BadRequest, format!("continue key is not valid: {why}"));
         let json = URL_SAFE_NO_PAD.decode(token).map_err(|e| wrong(e.to_string()))?;

@@ -38,22 +38,22 @@ impl Api {
         let name = name_of(&sent).to_owned();
 
         // 1. Authorize, before any error can tell the caller something about the object.
-        self.authorized(|state| call.authorize_named(state, &name)).await?;
+        self.authorize(|state| call.authorize_named(state, &name)).await?;
 
         // 2. Decode.
         let mut warnings = call.decode_object(&call.path, call.verb, &mut sent, call.query.field_validation()?)?;
 
         // Steps 3 to 5 start over after each webhook call, with the same uid, time and generated name.
-        let birth = metadata::Birth { now: chance::now(), uid: chance::uuid(), seed: chance::random() };
+        let inputs = metadata::CreateInputs { now: chance::now(), uid: chance::uuid(), seed: chance::random() };
         let admitted = self.with_webhooks(|state| {
             let mut object = if admission::has_dynamic_plugin(state) { sent.clone() } else { sent.take() };
             let request =
-                Request { seed: birth.seed, ..call.admission(Operation::Create, &Value::Null, dry_run, state) };
+                Request { seed: inputs.seed, ..call.admission(Operation::Create, &Value::Null, dry_run, state) };
 
             // 3. Default. The caller owns the defaults, but not what admission adds.
             strategy.default(&mut object);
             let managed = ownership.created(&object, owners.clone());
-            metadata::prepare_create(&mut object, &birth)?;
+            metadata::prepare_create(&mut object, &inputs)?;
 
             // 4. Mutate.
             let mut warnings = admission::mutate(&request, &mut object)?;

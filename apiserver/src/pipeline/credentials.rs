@@ -103,7 +103,7 @@ impl Api {
         if is_removed { Err(removed(node)) } else { Ok(()) }
     }
 
-    /// The same for a join token.
+    /// Rejects a deleted join token in the seconds before NATS disconnects its client.
     pub(super) fn refuse_deleted_token(&self, identity: &str) -> Result<(), ApiError> {
         let (Registry(grants), _) = stored(&self.current())?;
         if grants
@@ -112,7 +112,7 @@ impl Api {
         {
             return Err(ApiError::new(
                 Reason::Forbidden,
-                "this token was deleted; make another with: kubus token create",
+                "this token was deleted; create another with: kubus token create",
             ));
         }
         Ok(())
@@ -150,7 +150,7 @@ impl Api {
             let body = body.map_err(|error| internal("the registry cannot be encoded", &error))?.into();
             let (method, name) = if revision.is_some() { (Method::Put, NAME) } else { (Method::Post, "") };
             let path = ResourcePath::of(&config_map::ROW, "kube-system", name, "");
-            let response = self.ask(ApiRequest { body, ..ApiRequest::new(method, path) }).await;
+            let response = self.self_request(ApiRequest { body, ..ApiRequest::new(method, path) }).await;
             if response.code != 409 {
                 return read(&response).map(drop);
             }

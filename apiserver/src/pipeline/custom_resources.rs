@@ -1,12 +1,12 @@
-//! Objects of custom kinds between the version they are stored in and the one a request speaks; and what the store
-//! itself adds to definitions.
+//! Converts custom resources between their storage version and the request's version, and serves the CRD endpoints that
+//! bus clients use.
 
 use super::call::{Call, decode};
 use super::{Api, RETRY_AFTER_SECONDS, internal, response};
 use crate::aggregation;
 use crate::crd::{convert, registry};
 use crate::objects::encode_for_response;
-use crate::webhook::memo::{Memo, Stop};
+use crate::webhook::cache::{ResponseCache, Stop};
 use bytes::Bytes;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::kinds::custom_resource_definition::ROW;
@@ -19,20 +19,20 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 impl Call {
-    /// A stored object as this request sees it.
+    /// Converts a stored object to the request's version.
     pub(super) fn to_request_version(&self, stored: Value) -> Result<Value, Stop> {
         let Some(custom) = &self.custom else { return Ok(stored) };
         let wanted = custom.row().api_version();
-        let mut seen = if stored["apiVersion"] == wanted.as_str() {
+        let mut object = if stored["apiVersion"] == wanted.as_str() {
             stored
         } else {
             convert(&custom.kind, vec![stored], custom.row().version, &self.memo)?.remove(0)
         };
-        custom.refresh(&mut seen);
-        Ok(seen)
+        custom.refresh(&mut object);
+        Ok(object)
     }
 
-    /// An object of this request as it is stored.
+    /// Converts an object of this request to the storage version.
     pub(super) fn to_storage_version<'a>(&self, object: &'a Value) -> Result<Cow<'a, Value>, Stop> {
         match &self.custom {
             Some(custom) if custom.kind.storage != custom.row().version => {
@@ -43,16 +43,16 @@ impl Call {
         }
     }
 
-    /// The definition by which an object of a custom kind was read must be the same when it is stored: the check of it is
-    /// part of the transaction. A webhook may take its time, and an object that came behind the end of its definition would
-    /// be there again with the next one of that name. 503 where it has changed: asked again, the request is read anew.
+    /// The transaction's precondition that the CRD has not changed since the request was parsed. A webhook can be slow,
+    /// and an object stored after its CRD was deleted would reappear with the next CRD of that name. Fails with 503 if
+    /// the CRD has changed, so that the client retries.
     pub(super) fn require_crd(&self, state: &State) -> Result<Option<Op>, ApiError> {
         let Some(custom) = &self.custom else { return Ok(None) };
         let (key, revision) = (Key::new(ROW.resource_key(), "", custom.kind.name.as_str()), custom.kind.revision);
         if state.get(&key).is_some_and(|definition| definition.revision == revision) {
             return Ok(Some(Op { key, require: Require::revision(revision), action: Action::Check }));
         }
-        let text = format!("the definition {} has changed meanwhile; please try again", custom.kind.name);
+        let text = format!("the CRD {} changed during the request; please try again", custom.kind.name);
         Err(ApiError {
             retry_after_seconds: Some(RETRY_AFTER_SECONDS),
             ..ApiError::new(Reason::ServiceUnavailable, text)
@@ -60,20 +60,20 @@ impl Call {
     }
 }
 
-/// Whether stored objects are all in the version that `custom` shows.
-fn is_stored_as_shown(custom: &Custom) -> bool {
+/// Whether all stored objects are in the version of `custom`.
+fn is_stored_in_this_version(custom: &Custom) -> bool {
     custom.kind.storage == custom.row().version && !custom.kind.is_mixed
 }
 
-/// Whether stored objects must be looked at before `custom` can show them: they may be of another version, or from before
-/// the definition became what it is. `oldest` is the first revision among them.
-fn must_be_made(custom: &Custom, oldest: u64) -> bool {
-    !is_stored_as_shown(custom) || oldest <= custom.kind.revision
+/// Whether stored objects may be in another version or predate the current CRD. `oldest` is their lowest revision.
+fn needs_conversion(custom: &Custom, oldest: u64) -> bool {
+    !is_stored_in_this_version(custom) || oldest <= custom.kind.revision
 }
 
 impl Api {
-    /// The state in which a path can be read: one that is not known here may be of a kind that was defined just now.
-    pub(super) async fn state_with(&self, path: &str) -> Arc<State> {
+    /// The state to parse `path` with. An unknown resource may have a CRD that was just created, so that case waits for
+    /// a read barrier.
+    pub(super) async fn state_for_path(&self, path: &str) -> Arc<State> {
         let state = self.store.state();
         if ResourcePath::parse(path).is_some() {
             return state;
@@ -89,29 +89,41 @@ impl Api {
         state
     }
 
-    /// Stored objects of a call's kind as the call sees them.
-    pub(super) async fn shown(&self, call: &Call, items: Vec<Bytes>, oldest: u64) -> Result<Vec<Bytes>, ApiError> {
-        let Some(custom) = call.custom.as_ref().filter(|custom| must_be_made(custom, oldest)) else { return Ok(items) };
+    /// Converts stored objects to the request's version.
+    pub(super) async fn convert_for_request(
+        &self,
+        call: &Call,
+        items: Vec<Bytes>,
+        oldest: u64,
+    ) -> Result<Vec<Bytes>, ApiError> {
+        let Some(custom) = call.custom.as_ref().filter(|custom| needs_conversion(custom, oldest)) else {
+            return Ok(items);
+        };
         let objects = items.iter().map(|item| decode(item)).collect::<Result<Vec<Value>, ApiError>>()?;
-        let made = self.convert_all(custom, objects, &call.memo).await?;
-        made.iter().map(encode_for_response).collect()
+        let converted = self.convert_all(custom, objects, &call.memo).await?;
+        converted.iter().map(encode_for_response).collect()
     }
 
     /// Converts objects to the version of `custom`, and applies its current defaults and pruning.
-    async fn convert_all(&self, custom: &Custom, objects: Vec<Value>, memo: &Memo) -> Result<Vec<Value>, ApiError> {
+    async fn convert_all(
+        &self,
+        custom: &Custom,
+        objects: Vec<Value>,
+        memo: &ResponseCache,
+    ) -> Result<Vec<Value>, ApiError> {
         let converted = self.with_webhooks(|_| convert(&custom.kind, objects.clone(), custom.row().version, memo));
         let mut converted = converted.await?;
         converted.iter_mut().for_each(|object| custom.refresh(object));
         Ok(converted)
     }
 
-    /// The answer to a write, in the version of the request.
-    pub(super) async fn answered(&self, call: &Call, response: ApiResponse) -> Result<ApiResponse, ApiError> {
+    /// Converts the response of a write to the request's version, and adds the version's deprecation warning.
+    pub(super) async fn convert_response(&self, call: &Call, response: ApiResponse) -> Result<ApiResponse, ApiError> {
         let Some(custom) = call.custom.as_ref().filter(|_| response.code < 400) else { return Ok(response) };
         let mut response = response;
         response.warnings.extend(custom.version().deprecation.clone());
         let (wanted, kind) = (custom.row().api_version(), custom.row().kind);
-        if matches!(call.verb, Verb::Get | Verb::List | Verb::Watch) || is_stored_as_shown(custom) {
+        if matches!(call.verb, Verb::Get | Verb::List | Verb::Watch) || is_stored_in_this_version(custom) {
             return Ok(response);
         }
         let mut body: Value = decode(&response.body)?;
@@ -123,12 +135,13 @@ impl Api {
         } else {
             return Ok(response);
         }
-        let encoded = codec::encode(&body).map_err(|e| internal("an answer cannot be encoded", &e))?;
+        let encoded = codec::encode(&body).map_err(|e| internal("the response cannot be encoded", &e))?;
         Ok(ApiResponse { body: encoded.into(), ..response })
     }
 
-    /// Definitions of custom kinds, for those that must know their rows; none for a path that is about something else.
-    pub(super) fn definitions(&self, path: &str, state: &State) -> Option<Result<ApiResponse, ApiError>> {
+    /// Serves the descriptions of custom resources, from which bus clients build their kind rows; `None` for other
+    /// paths.
+    pub(super) fn serve_crds(&self, path: &str, state: &State) -> Option<Result<ApiResponse, ApiError>> {
         let rest = path.strip_prefix(DEFINITIONS_PATH)?;
         let definition = |custom: &Custom| kubus_proto::kinds::custom::of(custom.row()).map(|row| &row.definition);
         if rest.is_empty() {
@@ -146,28 +159,28 @@ impl Api {
         let found = custom.as_ref().and_then(definition);
         Some(match found {
             Some(definition) => response::value(200, definition),
-            // Who watches asks here first.
+            // A bus client requests this before it watches.
             None if aggregation::find(state, &format!("/apis/{group}/{version}")).is_some() => {
                 let text = format!(
                     "{plural}.{group} are served by an aggregated API server; watch them over HTTPS, for example with kubectl"
                 );
                 Err(ApiError::new(Reason::MethodNotAllowed, text))
             }
-            None => Err(super::call::nothing_here()),
+            None => Err(super::call::unknown_path()),
         })
     }
 
-    /// Makes the objects of a custom kind those of one version, for whoever heard them in another one on the bus.
-    pub(super) async fn convert_for(&self, path: &str, body: &[u8]) -> Result<ApiResponse, ApiError> {
+    /// Converts a custom resource for a bus client that received it in another version.
+    pub(super) async fn serve_conversion(&self, path: &str, body: &[u8]) -> Result<ApiResponse, ApiError> {
         let rest = path.strip_prefix(DEFINITIONS_PATH).unwrap_or_default();
         let parts: Vec<&str> = rest.trim_start_matches('/').split('/').collect();
-        let [group, version, plural] = parts.as_slice() else { return Err(super::call::nothing_here()) };
+        let [group, version, plural] = parts.as_slice() else { return Err(super::call::unknown_path()) };
         let custom = registry::find(&self.store.state(), group, version, plural);
-        let custom = custom.ok_or_else(super::call::nothing_here)?;
+        let custom = custom.ok_or_else(super::call::unknown_path)?;
         let object: Value = decode(body)?;
         if object["kind"] != custom.row().kind {
             return Err(ApiError::new(Reason::BadRequest, format!("the body is not a {}", custom.row().kind)));
         }
-        response::value(200, &self.convert_all(&custom, vec![object], &Memo::default()).await?.remove(0))
+        response::value(200, &self.convert_all(&custom, vec![object], &ResponseCache::default()).await?.remove(0))
     }
 }

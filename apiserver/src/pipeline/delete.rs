@@ -1,4 +1,4 @@
-//! delete: one object, at once or in time.
+//! delete of one object, immediate or graceful.
 
 use super::call::Call;
 use super::commit::{Decision, Written};
@@ -15,7 +15,8 @@ use kubus_storage::state::{Action, Key, Object, Op, RequestId, Require, State};
 use std::sync::Arc;
 
 impl Api {
-    /// Deletes an object. Answers with it while it stays, or as its kind does when it is gone.
+    /// Serves a DELETE. Responds with the object if it remains or its kind returns deleted objects, and otherwise with
+    /// a `Status`.
     pub(super) async fn delete(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let options = DeleteOptions::parse(&call.query, &call.optional_value()?)?;
         let (written, warnings) = self.remove(call, call.request_id(), &options).await?;
@@ -31,7 +32,7 @@ impl Api {
         Ok(ApiResponse { warnings, ..response::bytes(200, (storage.redact)(self, call, written.bytes())?) })
     }
 
-    /// Deletes the object a call is about.
+    /// Authorizes, admits and commits the deletion. Returns the result and the warnings.
     pub(super) async fn remove(
         &self,
         call: &Call,
@@ -55,7 +56,7 @@ impl Api {
     }
 }
 
-/// Decides a delete of one object as it is now.
+/// Decides the deletion of the stored object `current`.
 pub(super) fn decide(
     row: &KindRow,
     key: &Key,
@@ -65,8 +66,8 @@ pub(super) fn decide(
 ) -> Result<Decision, ApiError> {
     let mut old = decode_stored(current)?;
     (StorageStrategy::of(row).prepare_delete)(&mut old, now);
-    let asked = |text: &Option<String>| text.clone().unwrap_or_default();
-    metadata::preconditions(row, &key.name, &asked(&options.uid), &asked(&options.resource_version), &old)?;
+    let requested = |text: &Option<String>| text.clone().unwrap_or_default();
+    metadata::preconditions(row, &key.name, &requested(&options.uid), &requested(&options.resource_version), &old)?;
     let action = match graceful_deletion::remove(row, &old, options, now) {
         Removal::Pending => return Ok(Decision::Keep(current.clone())),
         Removal::Now if options.dry_run => return Ok(Decision::Keep(current.clone())),

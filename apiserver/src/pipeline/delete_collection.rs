@@ -1,4 +1,4 @@
-//! deletecollection: every object that selectors take, each decided alone.
+//! deletecollection: deletes each selected object in its own transaction.
 
 use super::blocking::run_blocking;
 use super::call::Call;
@@ -13,17 +13,17 @@ use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance};
 use kubus_storage::state::{Key, Outcome, RequestId, State, Transaction};
 use serde_json::json;
 
-/// How often objects that changed meanwhile are tried again.
+/// How often a deletion is attempted if its object changes concurrently.
 const ROUNDS: usize = 8;
-/// Parts of a request that are looked at for what an earlier attempt did. Those behind them are for objects whose own part
-/// was another's before.
+/// The number of transaction ids that are searched for the deletions of an earlier attempt. Higher ids go to objects
+/// whose id that attempt used for another object.
 const PARTS: u32 = 16_384;
-/// Most deletions proposed at once.
+/// Maximum number of deletions proposed at once.
 const BATCH: usize = 512;
 
 impl Api {
-    /// Deletes the objects a list would give, and answers with them. A retried request deletes what is left of what its
-    /// first attempt selected, and nothing that was made since.
+    /// Deletes the selected objects and responds with them. A retry deletes the rest of what the first attempt
+    /// selected, and nothing that was created since.
     pub(super) async fn delete_collection(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let mut options = ListOptions::parse(call.row(), &call.query)?;
         let late = call.take_late_selector(&mut options);
@@ -33,7 +33,7 @@ impl Api {
         let row = call.row();
         let resource = row.resource_key();
         let namespace = Some(&call.path.namespace).filter(|n| !n.is_empty()).map(String::as_str);
-        let first = first_answer(&state, call.id);
+        let first = first_deletion(&state, call.id);
         let view = match first {
             Some(revision) => state.at(&resource, revision - 1).map_err(|_| too_late())?,
             None => state.view(&resource),
@@ -45,9 +45,9 @@ impl Api {
             let mut converted = self.selectables(call, stored).await?.into_iter();
             selected.retain(|_| converted.next().is_some_and(|object| selector.matches(&object.fields)));
         }
-        let mut left: Vec<Chosen> = (0..)
+        let mut left: Vec<Selected> = (0..)
             .zip(selected)
-            .map(|(part, (name, object))| Chosen {
+            .map(|(part, (name, object))| Selected {
                 key: Key::new(resource.as_str(), &*name.namespace, &*name.name),
                 uid: object.uid.clone(),
                 id: RequestId { request: call.id, part },
@@ -68,18 +68,18 @@ impl Api {
                 items.extend(batch.kept);
                 let outcomes = self.propose(batch.transactions).await?;
                 let state = self.store.state();
-                for (chosen, outcome) in batch.chosen.into_iter().zip(outcomes) {
+                for (target, outcome) in batch.targets.into_iter().zip(outcomes) {
                     let (Outcome::Done { revisions } | Outcome::Repeated { revisions }) = outcome else {
-                        again.push(chosen);
+                        again.push(target);
                         continue;
                     };
                     let change = entry(&state, revisions.last().copied())?;
-                    if change.is_of(&chosen.key) {
+                    if change.is_of(&target.key) {
                         items.push(change.published());
                     } else {
-                        // An earlier attempt selected other objects and gave this part to one of them.
-                        let id = others.find(|id| state.answered(id).is_none()).unwrap_or(chosen.id);
-                        again.push(Chosen { id, ..chosen });
+                        // An earlier attempt used this id for another object.
+                        let id = others.find(|id| state.answered(id).is_none()).unwrap_or(target.id);
+                        again.push(Selected { id, ..target });
                     }
                 }
             }
@@ -90,20 +90,20 @@ impl Api {
             }
             left = again;
         }
-        Err(ApiError::new(Reason::TooManyRequests, "the objects are changed too often; please try again"))
+        Err(ApiError::new(Reason::TooManyRequests, "too many conflicting writes to the objects; please try again"))
     }
 }
 
 impl Api {
-    /// Asks webhooks and policies about every deletion of a batch, where there are any; gives the warnings.
-    async fn review_all(&self, call: &Call, batch: &[Chosen], dry_run: bool) -> Result<Vec<String>, ApiError> {
+    /// Runs admission for each deletion of a batch. Returns the warnings.
+    async fn review_all(&self, call: &Call, batch: &[Selected], dry_run: bool) -> Result<Vec<String>, ApiError> {
         let mut warnings = Vec::new();
         if !admission::has_delete_hook(&call.path, &self.store.state()) {
             return Ok(warnings);
         }
-        for chosen in batch {
+        for target in batch {
             let reviewed = self.with_webhooks(|state| {
-                let Some(object) = state.get(&chosen.key).filter(|object| object.uid == chosen.uid) else {
+                let Some(object) = state.get(&target.key).filter(|object| object.uid == target.uid) else {
                     return Ok(Vec::new());
                 };
                 let old = call.to_request_version(decode_stored(object)?)?;
@@ -117,47 +117,47 @@ impl Api {
 
 /// An object the request selected, and the id of its deletion.
 #[derive(Clone)]
-struct Chosen {
+struct Selected {
     key: Key,
-    /// A namesake that was made later is not meant.
+    /// Protects a newer object with the same name.
     uid: String,
     id: RequestId,
 }
 
-/// Revision of the first deletion an earlier attempt of the request made: what it selected is seen just before that.
-fn first_answer(state: &State, request: uuid::Uuid) -> Option<u64> {
-    let answers = (0..PARTS).filter_map(|part| state.answered(&RequestId { request, part }));
-    answers.filter_map(|changes| changes.first().map(|(_, revision)| *revision)).min()
+/// The revision of an earlier attempt's first deletion. That attempt's selection is the state just before it.
+fn first_deletion(state: &State, request: uuid::Uuid) -> Option<u64> {
+    let results = (0..PARTS).filter_map(|part| state.answered(&RequestId { request, part }));
+    results.filter_map(|changes| changes.first().map(|(_, revision)| *revision)).min()
 }
 
 fn too_late() -> ApiError {
     ApiError::new(
         Reason::Expired,
-        "this request was begun too long ago to be finished; list what is left and delete it",
+        "this request started too long ago to be resumed; list the remaining objects and delete them",
     )
 }
 
-/// What the deletions of a batch come to on one state.
+/// The decisions on a batch for one state.
 #[derive(Default)]
 struct Batch {
     /// Objects that stay as they are.
     kept: Vec<Bytes>,
-    /// The others, with what is done to them.
-    chosen: Vec<Chosen>,
+    /// The objects to write, in the order of `transactions`.
+    targets: Vec<Selected>,
     transactions: Vec<Transaction>,
 }
 
-fn decide_all(row: &KindRow, state: &State, all: Vec<Chosen>, options: &DeleteOptions) -> Result<Batch, ApiError> {
+fn decide_all(row: &KindRow, state: &State, all: Vec<Selected>, options: &DeleteOptions) -> Result<Batch, ApiError> {
     let now = chance::now();
     let mut batch = Batch::default();
-    for chosen in all {
-        let Some(current) = state.get(&chosen.key).filter(|object| object.uid == chosen.uid) else { continue };
-        match delete::decide(row, &chosen.key, current, options, now)? {
+    for target in all {
+        let Some(current) = state.get(&target.key).filter(|object| object.uid == target.uid) else { continue };
+        match delete::decide(row, &target.key, current, options, now)? {
             Decision::Keep(object) => batch.kept.push(object.bytes.clone()),
             Decision::DryRun(bytes) => batch.kept.push(bytes),
             Decision::Write(ops) => {
-                batch.transactions.push(Transaction { id: chosen.id, ops });
-                batch.chosen.push(chosen);
+                batch.transactions.push(Transaction { id: target.id, ops });
+                batch.targets.push(target);
             }
         }
     }

@@ -1,5 +1,6 @@
-//! eviction: a delete that the pod's disruption budget must allow. Both are written in one step, so that no two evictions
-//! take the last disruption. <https://kubernetes.io/docs/concepts/scheduling-eviction/api-eviction/>
+//! Eviction: a delete that the pod's PodDisruptionBudget must allow. The pod and the budget are written in one
+//! transaction, so that two evictions cannot both take the last disruption.
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/api-eviction/>
 
 use super::call::{Call, decode};
 use super::commit::Decision;
@@ -21,9 +22,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most pods that a budget remembers as evicted and not gone yet.
+/// Maximum size of a budget's `status.disruptedPods`.
 const DISRUPTED_LIMIT: usize = 2_000;
-/// After how long a client may ask again while the budget is not up to date.
+/// `Retry-After` while the budget's status is out of date.
 const RETRY_SECONDS: u32 = 10;
 const VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
@@ -72,7 +73,7 @@ impl Api {
     }
 }
 
-/// The Eviction that was sent, with what clients may leave out since its address says it.
+/// The Eviction as sent, with the kind, name and namespace that its path implies.
 fn completed(body: &Value, path: &ResourcePath) -> Value {
     let mut metadata = body["metadata"].as_object().cloned().unwrap_or_default();
     for (key, text) in [("name", &path.name), ("namespace", &path.namespace)] {
@@ -107,9 +108,9 @@ fn budgets(state: &State, pod: &Value) -> Vec<Budget> {
     all.collect()
 }
 
-/// Takes a disruption from the budget of a pod; none where it has no budget or needs none. 429 where none is left.
+/// Charges a disruption to the pod's budget; `None` if it has no budget or needs no disruption. 429 if none is left.
 fn charge(budgets: &[Budget], pod: &Value, now: Timestamp) -> Result<Option<Budget>, ApiError> {
-    // Pods that do not run yet or no more disrupt nobody.
+    // Evicting a pod that is not running is not a disruption.
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
     if !pod["metadata"]["deletionTimestamp"].is_null() || matches!(phase, "Pending" | "Succeeded" | "Failed") {
         return Ok(None);
@@ -126,7 +127,7 @@ fn charge(budgets: &[Budget], pod: &Value, now: Timestamp) -> Result<Option<Budg
     Ok(spend(budget, pod, now)?.map(|budget| (key.clone(), current.clone(), budget)))
 }
 
-/// The budget with one disruption less; `None` where the pod may go without.
+/// The budget with one disruption less; `None` if an unhealthy pod may be evicted without one.
 fn spend(budget: &Value, pod: &Value, now: Timestamp) -> Result<Option<Value>, ApiError> {
     let status = &budget["status"];
     let number = |key: &str| status[key].as_i64().unwrap_or(0);
@@ -174,7 +175,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
-/// Says on the pod why it goes.
+/// Sets the pod's `DisruptionTarget` condition.
 fn note_disruption(pod: &mut Value, now: Timestamp) {
     if !pod["status"]["conditions"].is_array() {
         pod["status"]["conditions"] = json!([]);

@@ -1,4 +1,4 @@
-//! Who comes to own the fields that a request writes.
+//! Tracks which field manager owns the fields that a request writes.
 
 use super::call::Call;
 use super::metadata::timestamp;
@@ -11,7 +11,7 @@ use kubus_schema::managed_fields::{
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The writer of a request, and what it may own.
+/// The field manager of a request, and the fields that it can own.
 pub struct Ownership {
     manager: String,
     api_version: String,
@@ -21,10 +21,10 @@ pub struct Ownership {
     scope: Scope,
 }
 
-/// What a request makes of an object.
+/// The new object that a request asks for.
 #[derive(Clone)]
 pub struct New {
-    /// The object as the sender speaks of it, without managed fields.
+    /// The object in the request's version, without managed fields.
     pub object: Value,
     /// Its managed fields.
     pub owners: Owners,
@@ -33,9 +33,9 @@ pub struct New {
 /// Where the managed fields of a written object come from.
 #[derive(Clone)]
 pub enum Owners {
-    /// What the sender says about them, none where it says nothing: the rest follows from what it changes.
+    /// The managed fields that the client sent, if any. They are updated from the request's changes.
     Sent(Option<Value>),
-    /// They are what an apply leaves.
+    /// The managed fields that a server-side apply computed.
     Applied(Option<Value>),
 }
 
@@ -46,8 +46,8 @@ impl New {
         Self { object, owners: Owners::Sent(Some(managed)) }
     }
 
-    /// An object made on the server's side, which leaves managed fields alone.
-    pub fn made(object: Value) -> Self {
+    /// An object that the server built, without managed fields from the client.
+    pub fn built(object: Value) -> Self {
         Self { object, owners: Owners::Sent(None) }
     }
 }
@@ -65,8 +65,8 @@ impl Call {
         }
     }
 
-    /// Who owns what the request writes of an object's `part`; 422 for a field manager that cannot be one. An apply must
-    /// name it, and only an apply can have force.
+    /// The field manager for a write to `part`. Fails with 422 if its name is invalid, if an apply has none, or if
+    /// another patch sets `force`.
     pub(super) fn ownership(&self, part: Part, is_apply: bool) -> Result<Ownership, ApiError> {
         let named = self.query.text("fieldManager");
         let mut wrong = Vec::new();
@@ -83,10 +83,10 @@ impl Call {
         let has_status = self.row().subresource("status").is_some();
         let scope = match part {
             Part::Whole if has_status => Scope::NotStatus,
-            // Who writes the status of a custom kind writes none of its metadata.
+            // The status subresource of a custom resource cannot write metadata.
             Part::Status if is_apply && self.custom.is_some() => Scope::Status,
             Part::Status if is_apply => Scope::NotSpec,
-            // What is no part of it is put back before ownership is looked at.
+            // Fields outside the part are reset before ownership is computed.
             Part::Whole
             | Part::Status
             | Part::Finalizers
@@ -116,7 +116,7 @@ impl Ownership {
         }
     }
 
-    /// The managed fields of a new object with its defaults, before the server adds what is its own.
+    /// The managed fields of a new, defaulted object, before the server adds its own fields.
     pub fn created(&self, object: &Value, owners: Owners) -> Option<Value> {
         match owners {
             Owners::Sent(sent) => {
@@ -126,7 +126,7 @@ impl Ownership {
         }
     }
 
-    /// The managed fields of an object that was `old`, with those that are `stored`, and is to be `new`.
+    /// The managed fields after an update from `old` to `new`. `stored` are those of `old`.
     pub fn updated(&self, old: &Value, new: &Value, stored: Value, owners: Owners) -> Managed {
         match owners {
             Owners::Sent(sent) => {
@@ -136,7 +136,7 @@ impl Ownership {
         }
     }
 
-    /// Applies `config` to `live`, an empty map where there is no object yet.
+    /// Applies `config` to `live`, which is an empty map if the object does not exist.
     pub fn applied(&self, live: (&Value, &Value), config: &Value, force: bool) -> Result<Applied, ApiError> {
         managed_fields::applied(&self.types, self.scope, live, config, force, &self.writer())
             .map_err(|error| refusal(error, config))

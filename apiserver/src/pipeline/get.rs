@@ -11,12 +11,12 @@ use serde_json::json;
 use std::sync::Arc;
 
 impl Api {
-    /// Answers with one object in the form that was asked for.
+    /// Serves a GET of one object in the requested format.
     pub(super) async fn get(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::of_get(&call.query)?).await?;
         call.authorize(&state)?;
         let object = state.get(&call.key()).ok_or_else(|| call.not_found())?;
-        let items = self.shown(call, vec![object.bytes.clone()], object.revision).await?;
+        let items = self.convert_for_request(call, vec![object.bytes.clone()], object.revision).await?;
         let Some(bytes) = items.first() else { return Err(call.not_found()) };
         match call.accept {
             Accept::Objects | Accept::Stream => Ok(response::bytes(200, bytes.clone())),
@@ -28,7 +28,7 @@ impl Api {
         }
     }
 
-    /// The state a read is answered from. 504 for a revision that nobody has reached yet.
+    /// The state to serve a read from. Fails with 504 for a revision that the cluster has not reached.
     pub(super) async fn state(&self, freshness: Freshness) -> Result<Arc<State>, ApiError> {
         let state = self.store.state();
         if is_enough(freshness, state.revision()) {
@@ -54,14 +54,14 @@ impl Api {
     }
 }
 
-/// Whether a replica that has reached `revision` may answer without asking how far the others are.
+/// Whether a replica at `revision` can serve the read without a read barrier.
 fn is_enough(freshness: Freshness, revision: u64) -> bool {
     let wanted = match freshness {
         Freshness::Newest => return false,
         Freshness::Any => 0,
         Freshness::NotOlderThan(wanted) | Freshness::Exact(wanted) => wanted,
     };
-    // One that has yet to get the log would pass for an empty cluster.
+    // A replica that has not received the log yet would look like an empty cluster.
     revision > 0 && revision >= wanted
 }
 

@@ -1,4 +1,4 @@
-//! What a delete does to an object: gone at once, marked and left to those who hold it, or nothing new.
+//! Graceful deletion: whether a delete removes an object, marks it as terminating or changes nothing.
 //! <https://kubernetes.io/docs/concepts/architecture/garbage-collection/>
 
 use super::metadata::{self, timestamp};
@@ -7,30 +7,30 @@ use jiff::{SignedDuration, Timestamp};
 use kubus_proto::KindRow;
 use serde_json::{Value, json};
 
-/// Finalizer of an object whose dependents are to stay.
+/// The finalizer that orphans an object's dependents.
 pub const ORPHAN: &str = "orphan";
-/// Finalizer of an object whose dependents go first.
+/// The finalizer that deletes an object's dependents first.
 pub const FOREGROUND: &str = "foregroundDeletion";
 
-/// What becomes of the object.
+/// The effect of a delete.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Removal {
-    /// It goes now.
+    /// The object is removed immediately.
     Now,
-    /// It stays for a while, in this form.
+    /// The object is updated to this and removed later.
     Marked(Value),
-    /// It is going already, and this request changes nothing.
+    /// The object is already terminating and does not change.
     Pending,
 }
 
-/// How a pod ends, after what was asked and what it is.
-fn grace_of_pod(pod: &Value, asked: Option<i64>) -> i64 {
+/// A pod's grace period in seconds; 0 if it is unscheduled or has finished.
+fn grace_of_pod(pod: &Value, requested: Option<i64>) -> i64 {
     let bound = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
     let ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
     if !bound || ended {
         return 0;
     }
-    asked.or_else(|| pod["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or(0)
+    requested.or_else(|| pod["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or(0)
 }
 
 fn finalizers(object: &Value) -> Vec<String> {
@@ -38,21 +38,21 @@ fn finalizers(object: &Value) -> Vec<String> {
     list.filter_map(|f| f.as_str().map(str::to_owned)).collect()
 }
 
-/// The finalizers after the request's wish for the object's dependents.
-fn with_propagation(row: &KindRow, object: &Value, asked: Option<Propagation>) -> Vec<String> {
+/// The object's finalizers after applying the propagation policy.
+fn with_propagation(row: &KindRow, object: &Value, requested: Option<Propagation>) -> Vec<String> {
     let before = finalizers(object);
     // Nothing can depend on an Event.
     if row.plural == "events" {
         return before;
     }
     let has = |name: &str| before.iter().any(|f| f == name);
-    let wanted = match asked {
+    let wanted = match requested {
         Some(Propagation::Orphan) => Some(ORPHAN),
         Some(Propagation::Foreground) => Some(FOREGROUND),
         Some(Propagation::Background) => None,
         None if has(ORPHAN) => Some(ORPHAN),
         None if has(FOREGROUND) => Some(FOREGROUND),
-        // As old as v1 itself: who deletes a ReplicationController without a word keeps its pods.
+        // For v1 compatibility, a ReplicationController orphans its pods by default.
         None if row.plural == "replicationcontrollers" => Some(ORPHAN),
         None => None,
     };
@@ -61,7 +61,8 @@ fn with_propagation(row: &KindRow, object: &Value, asked: Option<Propagation>) -
     if after.len() == before.len() && after.iter().all(|f| before.contains(f)) { before } else { after }
 }
 
-/// Whether nothing holds an object that is being deleted: no finalizers, no time left, and for a namespace no contents.
+/// Whether a terminating object can be removed: it has no grace period and no finalizers, including a Namespace's
+/// `spec.finalizers`.
 pub fn is_due(row: &KindRow, object: &Value) -> bool {
     let metadata = &object["metadata"];
     let held_by_spec =
@@ -72,7 +73,7 @@ pub fn is_due(row: &KindRow, object: &Value) -> bool {
         && !held_by_spec
 }
 
-/// Decides a delete of `object` as it is now.
+/// Decides the effect of deleting `object`.
 pub fn remove(row: &KindRow, object: &Value, options: &DeleteOptions, now: Timestamp) -> Removal {
     let graceful = row.group.is_empty() && row.plural == "pods";
     let deleting = !object["metadata"]["deletionTimestamp"].is_null();
@@ -81,8 +82,8 @@ pub fn remove(row: &KindRow, object: &Value, options: &DeleteOptions, now: Times
         let left = object["metadata"]["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
         match options.grace_seconds {
             _ if left == 0 => {}
-            // A time that has begun can only be shortened.
-            Some(asked) if asked < left => shorten(&mut new, left, asked),
+            // A running grace period can only be shortened.
+            Some(requested) if requested < left => shorten(&mut new, left, requested),
             _ => return Removal::Pending,
         }
     } else if graceful {
@@ -117,13 +118,13 @@ fn mark(object: &mut Value, when: Timestamp, grace_seconds: i64) {
     metadata::bump_generation(object);
 }
 
-fn shorten(object: &mut Value, left_seconds: i64, asked_seconds: i64) {
+fn shorten(object: &mut Value, left_seconds: i64, requested_seconds: i64) {
     let planned = object["metadata"]["deletionTimestamp"].as_str().and_then(|t| t.parse::<Timestamp>().ok());
     if let Some(planned) = planned {
-        let earlier = SignedDuration::from_secs(asked_seconds - left_seconds);
+        let earlier = SignedDuration::from_secs(requested_seconds - left_seconds);
         object["metadata"]["deletionTimestamp"] = json!(timestamp(planned.saturating_add(earlier).unwrap_or(planned)));
     }
-    object["metadata"]["deletionGracePeriodSeconds"] = json!(asked_seconds);
+    object["metadata"]["deletionGracePeriodSeconds"] = json!(requested_seconds);
 }
 
 #[cfg(test)]

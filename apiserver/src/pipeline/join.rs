@@ -1,8 +1,8 @@
-//! Hosts that want to be let into the cluster: with a token of the bus that is good for nothing else.
+//! Serves join requests from new hosts, which authenticate with a NATS token that allows nothing else.
 
 use super::call::{self, PathCall};
 use super::{Api, internal, response};
-use crate::webhook::trust::OwnCertificate;
+use crate::webhook::tls::ClientCertificate;
 use kubus_client::bus_token::Authority;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{LIFETIME_S, Owner, Registration};
@@ -14,30 +14,31 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What lets others in: the bus' authority, and the folder with what all control planes share.
+/// Issues credentials to joining hosts. Has the NATS operator keys and the directory of the files that control planes
+/// share.
 pub struct JoinHandler {
     pub(super) authority: Authority,
     /// How long renewed tokens are valid.
     pub(crate) lifetime: Duration,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
-/// The bus' authority cannot be used.
+/// The join handler's keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinHandlerError {
-    /// No such file, or no right to read it.
+    /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, std::io::Error),
-    /// Not what the file should hold.
+    /// The NATS operator keys cannot be parsed.
     #[error("{0} is damaged: {1}")]
     Parse(PathBuf, serde_json::Error),
-    /// The cluster's authority vouches for nothing.
-    #[error("cannot sign with the cluster's authority: {0}")]
+    /// The cluster CA cannot issue a certificate.
+    #[error("cannot sign with the cluster CA: {0}")]
     Sign(#[from] rcgen::Error),
 }
 
 impl JoinHandler {
-    /// Reads the authority; the other files are beside it.
+    /// Loads the NATS operator keys from `file`. The shared files are in the same directory.
     pub fn load(file: &Path) -> Result<Self, JoinHandlerError> {
         let text = std::fs::read(file).map_err(|error| JoinHandlerError::Read(file.to_owned(), error))?;
         let authority =
@@ -45,42 +46,42 @@ impl JoinHandler {
         Ok(Self {
             authority,
             lifetime: Duration::from_secs(LIFETIME_S),
-            folder: file.parent().unwrap_or(Path::new("")).to_owned(),
+            directory: file.parent().unwrap_or(Path::new("")).to_owned(),
         })
     }
 
-    /// A certificate by which other servers of the API know this one.
-    pub fn front_proxy(&self) -> Result<OwnCertificate, JoinHandlerError> {
+    /// Issues the front-proxy client certificate for aggregated API servers.
+    pub fn front_proxy(&self) -> Result<ClientCertificate, JoinHandlerError> {
         let read = |name: &str| {
-            let path = self.folder.join(name);
+            let path = self.directory.join(name);
             std::fs::read_to_string(&path).map_err(|error| JoinHandlerError::Read(path, error))
         };
-        Ok(OwnCertificate::front_proxy(&read("ca.crt")?, &read("ca.key")?)?)
+        Ok(ClientCertificate::front_proxy(&read("ca.crt")?, &read("ca.key")?)?)
     }
 
     fn files(&self) -> std::io::Result<BTreeMap<String, String>> {
-        let read = |name: &&str| Ok(((*name).to_owned(), std::fs::read_to_string(self.folder.join(name))?));
+        let read = |name: &&str| Ok(((*name).to_owned(), std::fs::read_to_string(self.directory.join(name))?));
         SHARED_FILES.iter().map(read).collect()
     }
 }
 
 impl Api {
-    /// Lets a host in: a node gets its agent's token, a control plane everything that the others have.
-    pub(super) async fn join(&self, asked: &PathCall) -> Result<ApiResponse, ApiError> {
-        let identity = &asked.caller.identity;
+    /// Serves a join request. A node gets its agent's token, and a control plane gets the shared files and a Raft id.
+    pub(super) async fn join(&self, call: &PathCall) -> Result<ApiResponse, ApiError> {
+        let identity = &call.caller.identity;
         let may_control = identity.starts_with(JOIN_CONTROL_PLANE);
         if !may_control && !identity.starts_with(JOIN_NODE) {
-            let text = format!("forbidden: {identity:?} is no joining host; make a token with: kubus token create");
+            let text = format!("forbidden: {identity:?} is not a join token; create one with: kubus token create");
             return Err(ApiError::new(Reason::Forbidden, text));
         }
         let Some(join_handler) = &self.join_handler else {
-            return Err(ApiError::new(Reason::BadRequest, "this apiserver was started without --bus-authority"));
+            return Err(ApiError::new(Reason::BadRequest, "this API server was started without --bus-authority"));
         };
         self.refuse_deleted_token(identity)?;
-        let request: JoinRequest = call::decode(&asked.body)?;
-        let mut answer = JoinAnswer::default();
+        let request: JoinRequest = call::decode(&call.body)?;
+        let mut joined = JoinAnswer::default();
         if request.control_plane.is_some() && !may_control {
-            let text = "forbidden: this token is for nodes; make another with: kubus token create --control-plane";
+            let text = "forbidden: this token is for nodes; create another with: kubus token create --control-plane";
             return Err(ApiError::new(Reason::Forbidden, text));
         }
         if let Some(node) = &request.node {
@@ -96,19 +97,19 @@ impl Api {
             let (name, role) = (subject::node_identity(&node.name), Role::Node(node.name.clone()));
             // It does not expire, because older releases cannot renew. Newer ones exchange it at once.
             let token = join_handler.authority.vouch(&name, &role, &node.public_key, None);
-            answer.node_token = token.map_err(|error| internal("a token cannot be signed", &error))?;
+            joined.node_token = token.map_err(|error| internal("a token cannot be signed", &error))?;
         }
         if let Some(address) = request.control_plane {
-            answer.files =
+            joined.files =
                 join_handler.files().map_err(|error| internal("the cluster's keys cannot be read", &error))?;
-            answer.id = Some(self.add_control_plane(address).await?);
+            joined.id = Some(self.add_control_plane(address).await?);
         }
-        answer.control_planes = self.control_planes().await?;
-        tracing::info!(identity, id = answer.id, node = request.node.map(|node| node.name), "a host joins");
-        response::value(200, &answer)
+        joined.control_planes = self.control_planes().await?;
+        tracing::info!(identity, id = joined.id, node = request.node.map(|node| node.name), "host joined");
+        response::value(200, &joined)
     }
 
-    /// A node that lives must not be taken for another one.
+    /// Rejects an invalid name, and that of a node that is Ready.
     fn check_name(&self, joining: &JoiningNode) -> Result<(), ApiError> {
         let name = &joining.name;
         if !is_dns_subdomain(name) {
@@ -122,7 +123,7 @@ impl Api {
         let Some(found) = state.get(&key) else { return Ok(()) };
         if node::is_ready(&call::decode(&found.bytes)?) == Some(true) {
             let text = format!(
-                "a node with name {name:?} and status \"Ready\" already exists in the cluster; take another --node-name, or delete the node first"
+                "a node with name {name:?} and status \"Ready\" already exists in the cluster; choose another --node-name, or delete the node first"
             );
             return Err(ApiError::new(Reason::Conflict, text));
         }

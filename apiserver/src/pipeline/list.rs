@@ -1,4 +1,4 @@
-//! list: the objects of a resource at one revision, in pages where that is asked for.
+//! list: the objects of a resource at one revision, optionally paginated.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-versions>
 
 use super::blocking::run_blocking;
@@ -25,19 +25,19 @@ pub(super) struct Page {
     pub items: Vec<Bytes>,
     /// `metadata` of the list.
     pub metadata: Value,
-    /// The first revision among the objects; of none the last there is.
+    /// The lowest revision among the items, or the list's revision if there are none.
     pub oldest: u64,
 }
 
 impl Api {
-    /// Answers with a page of objects in the form that was asked for.
+    /// Serves a page of a list in the requested format.
     pub(super) async fn list(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let options = ListOptions::parse(call.row(), &call.query)?;
-        let place = match options.continue_token.as_str() {
+        let position = match options.continue_token.as_str() {
             "" => None,
             token => Some(Continuation::parse(token)?),
         };
-        let freshness = match &place {
+        let freshness = match &position {
             Some(Continuation { revision: Some(revision), .. }) => Freshness::Exact(*revision),
             Some(_) => Freshness::Newest,
             None => options.freshness,
@@ -46,60 +46,60 @@ impl Api {
         call.authorize(&state)?;
         let (row, accept, namespace) = (call.row(), call.accept, call.path.namespace.clone());
         if call.custom.is_some() {
-            return self.list_custom(call, &state, freshness, options, place).await;
+            return self.list_custom(call, &state, freshness, options, position).await;
         }
-        // Long lists take their time, and the threads that carry messages have none.
-        let work = move || match chosen(row, &namespace, &state, freshness, &options, place.as_ref()) {
-            Some(page) => answer(row, accept, &page),
-            None => Ok(expired(place)),
+        // A long list would block the runtime's worker threads.
+        let work = move || match select_page(row, &namespace, &state, freshness, &options, position.as_ref()) {
+            Some(page) => respond(row, accept, &page),
+            None => Ok(expired(position)),
         };
         run_blocking("a list failed", work).await?
     }
 
-    /// The same for a custom kind, whose objects may have to be made those of another version first.
+    /// Lists custom resources, which may need conversion.
     async fn list_custom(
         &self,
         call: &Call,
         state: &State,
         freshness: Freshness,
         mut options: ListOptions,
-        place: Option<Continuation>,
+        position: Option<Continuation>,
     ) -> Result<ApiResponse, ApiError> {
         let late = call.take_late_selector(&mut options);
-        let page = chosen(call.row(), &call.path.namespace, state, freshness, &options, place.as_ref());
-        let Some(Page { items, mut metadata, oldest }) = page else { return Ok(expired(place)) };
-        let mut items = self.shown(call, items, oldest).await?;
+        let page = select_page(call.row(), &call.path.namespace, state, freshness, &options, position.as_ref());
+        let Some(Page { items, mut metadata, oldest }) = page else { return Ok(expired(position)) };
+        let mut items = self.convert_for_request(call, items, oldest).await?;
         if let Some(selector) = late {
             // The API allows a page with fewer items than its limit.
             items.retain(|item| call.selectable(item).is_ok_and(|item| selector.matches(&item.fields)));
             metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
         }
         let (row, accept) = (call.row(), call.accept);
-        let work = move || answer(row, accept, &Page { items, metadata, oldest });
+        let work = move || respond(row, accept, &Page { items, metadata, oldest });
         run_blocking("a list failed", work).await?
     }
 }
 
-/// The page that is asked for; none where the state does not go back that far.
-fn chosen(
+/// The requested page; `None` if its revision has expired.
+fn select_page(
     row: &KindRow,
     namespace: &str,
     state: &State,
     freshness: Freshness,
     options: &ListOptions,
-    place: Option<&Continuation>,
+    position: Option<&Continuation>,
 ) -> Option<Page> {
-    if place.is_some_and(|place| place.is_expired(state)) {
+    if position.is_some_and(|position| position.is_expired(state)) {
         return None;
     }
     let view = match freshness {
         Freshness::Exact(revision) => state.at(&row.resource_key(), revision).ok()?,
         Freshness::Newest | Freshness::Any | Freshness::NotOlderThan(_) => state.view(&row.resource_key()),
     };
-    Some(page(&view, namespace, options, place))
+    Some(page(&view, namespace, options, position))
 }
 
-fn answer(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, ApiError> {
+fn respond(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, ApiError> {
     match accept {
         Accept::Objects | Accept::Stream => response::list(row, &page.metadata, &page.items),
         Accept::Metadata => table::partial_list(&page.items, &page.metadata),
@@ -107,17 +107,17 @@ fn answer(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, Api
     }
 }
 
-/// 410; for a page that came too late with a token that goes on without the promise of one revision.
-fn expired(place: Option<Continuation>) -> ApiResponse {
-    let text = if place.is_some() { CONTINUE_TOO_OLD } else { TOO_OLD };
+/// A 410. For an expired `continue` token it includes a new one that continues on the latest revision.
+fn expired(position: Option<Continuation>) -> ApiResponse {
+    let text = if position.is_some() { CONTINUE_TOO_OLD } else { TOO_OLD };
     let mut status = ApiError::new(Reason::Expired, text).to_status();
-    if let Some(place) = place {
-        status["metadata"]["continue"] = json!(Continuation::new(None, &place.namespace, &place.name).to_token());
+    if let Some(position) = position {
+        status["metadata"]["continue"] = json!(Continuation::new(None, &position.namespace, &position.name).to_token());
     }
     response::failure(Reason::Expired.code(), &status)
 }
 
-/// Whether the selectors of a list take an object.
+/// Whether an object matches the list's selectors.
 pub(super) fn selects(options: &ListOptions, object: &Object) -> bool {
     if options.labels.is_empty() && options.fields.is_empty() {
         return true;
@@ -127,9 +127,9 @@ pub(super) fn selects(options: &ListOptions, object: &Object) -> bool {
 }
 
 /// The next page of a view, over one namespace or (with an empty one) all.
-pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, place: Option<&Continuation>) -> Page {
+pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, position: Option<&Continuation>) -> Page {
     let namespace = (!namespace.is_empty()).then_some(namespace);
-    let after = place.map(|place| (place.namespace.as_str(), place.name.as_str()));
+    let after = position.map(|position| (position.namespace.as_str(), position.name.as_str()));
     let mut rest = view.list(namespace, after).filter(|(_, object)| selects(options, object));
     let limit = if options.limit == 0 { usize::MAX } else { options.limit };
     let taken: Vec<(&Arc<Name>, &Arc<Object>)> = rest.by_ref().take(limit).collect();
@@ -137,7 +137,7 @@ pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, place: O
     let mut left = rest.peekable();
     if let (Some((last, _)), true) = (taken.last(), left.peek().is_some()) {
         metadata["continue"] = json!(Continuation::new(Some(view.revision()), &last.namespace, &last.name).to_token());
-        // With selectors nobody counts what is left, as in Kubernetes.
+        // As in Kubernetes, a list with selectors has no `remainingItemCount`.
         if options.labels.is_empty() && options.fields.is_empty() {
             metadata["remainingItemCount"] = json!(left.count());
         }

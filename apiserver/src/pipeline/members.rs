@@ -1,4 +1,4 @@
-//! Apiservers that come into their Raft group and leave it, and where control planes are.
+//! Raft membership changes, and the ConfigMap with the control planes' addresses.
 
 use super::{Api, response, store_error};
 use futures::future::{BoxFuture, FutureExt};
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// How often the list of control planes is written anew because somebody else changed it.
+/// How often a ConfigMap update is attempted if it conflicts.
 pub(super) const ATTEMPTS: u32 = 8;
 /// How long a member list waits for the leader.
 const LIST_BARRIER: std::time::Duration = std::time::Duration::from_millis(300);
-/// In whose name the list is kept.
+/// The identity of the API server's own requests.
 const IDENTITY: &str = "admin";
 
 impl Api {
@@ -30,7 +30,7 @@ impl Api {
         }
         let id = path.strip_prefix(MEMBERS_PATH).and_then(|id| id.strip_prefix('/')?.parse::<u64>().ok());
         let id = id.ok_or_else(|| {
-            ApiError::new(Reason::BadRequest, format!("{path}: a member is named by its number: {MEMBERS_PATH}/4"))
+            ApiError::new(Reason::BadRequest, format!("{path}: expected a numeric member ID, as in {MEMBERS_PATH}/4"))
         })?;
         let change = match method {
             Method::Put => MemberChange::Add(id),
@@ -57,7 +57,7 @@ impl Api {
         response::value(200, &self.store.status())
     }
 
-    /// Gives a control plane at `address` an id that nobody had before.
+    /// Records a control plane's address under a new id that was never used before.
     pub(super) async fn add_control_plane(&self, address: IpAddr) -> Result<u64, ApiError> {
         let mut id = 0;
         self.change_control_planes(|data| {
@@ -75,15 +75,16 @@ impl Api {
         Ok(data.iter().filter_map(|(id, address)| Some((id.parse().ok()?, address.parse().ok()?))).collect())
     }
 
-    /// A request within a request.
-    pub(super) fn ask(&self, request: ApiRequest) -> BoxFuture<'_, ApiResponse> {
+    /// Sends a request through this pipeline as the administrator.
+    pub(super) fn self_request(&self, request: ApiRequest) -> BoxFuture<'_, ApiResponse> {
         self.handle(IDENTITY, request).boxed()
     }
 
     async fn control_plane_list(&self) -> Result<(Value, BTreeMap<String, String>), ApiError> {
-        let response = self.ask(ApiRequest::new(Method::Get, list_path())).await;
+        let response = self.self_request(ApiRequest::new(Method::Get, list_path())).await;
         if response.code == 404 {
-            let text = "no other host can join: this cluster is on one machine; make one with: kubus up --address IP";
+            let text =
+                "no other host can join a single-host cluster; create a multi-host cluster with: kubus up --address IP";
             return Err(ApiError::new(Reason::BadRequest, text));
         }
         let list: Value = read(&response)?;
@@ -97,7 +98,7 @@ impl Api {
     ) -> Result<(), ApiError> {
         for _ in 0..ATTEMPTS {
             let (mut list, mut data) = match self.control_plane_list().await {
-                // Members of a cluster on one machine are in no list.
+                // A single-host cluster has no such list.
                 Err(error) if error.reason == Reason::BadRequest => return Ok(()),
                 found => found?,
             };
@@ -105,12 +106,15 @@ impl Api {
             list["data"] = json!(data);
             let body = codec::encode(&list).map_err(|error| super::internal("a list cannot be encoded", &error))?;
             let request = ApiRequest { body: body.into(), ..ApiRequest::new(Method::Put, list_path()) };
-            let response = self.ask(request).await;
+            let response = self.self_request(request).await;
             if response.code != 409 {
                 return read(&response).map(drop);
             }
         }
-        Err(ApiError::new(Reason::Conflict, "the list of control planes is changed too often; please try again"))
+        Err(ApiError::new(
+            Reason::Conflict,
+            "too many conflicting writes to the list of control planes; please try again",
+        ))
     }
 }
 
@@ -141,6 +145,7 @@ fn list_path() -> String {
 }
 
 pub(super) fn read(response: &ApiResponse) -> Result<Value, ApiError> {
-    let value = codec::decode(&response.body).map_err(|error| super::internal("an answer is damaged", &error))?;
+    let value =
+        codec::decode(&response.body).map_err(|error| super::internal("a response cannot be decoded", &error))?;
     if response.code >= 300 { Err(ApiError::from_status(&value)) } else { Ok(value) }
 }

@@ -8,27 +8,27 @@ use kubus_proto::{ApiError, KindRow, Reason, names};
 use kubus_schema::causes;
 use serde_json::{Map, Value, json};
 
-/// What a writer says when someone else was faster.
+/// The message of a resourceVersion conflict.
 pub const MODIFIED: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// What only the server knows of a new object.
+/// The nondeterministic inputs of a create, chosen once for each request.
 #[derive(Clone, Copy, Debug)]
-pub struct Birth {
-    /// Its time.
+pub struct CreateInputs {
+    /// The creation time.
     pub now: Timestamp,
-    /// Its uid.
+    /// The object's uid.
     pub uid: uuid::Uuid,
-    /// A random number, for names.
+    /// Seeds generated names.
     pub seed: u64,
 }
 
-/// A moment as objects hold it: RFC 3339 in whole seconds.
+/// Formats a Kubernetes `Time`: RFC 3339 in whole seconds.
 pub fn timestamp(moment: Timestamp) -> String {
     moment.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// `metadata` of an object, made where there is none; `None` where it is no map.
+/// The object's `metadata`, inserted if it is missing; `None` if it is not a map.
 pub fn of(object: &mut Value) -> Option<&mut Map<String, Value>> {
     let metadata = object.as_object_mut()?.entry("metadata").or_insert(Value::Null);
     if metadata.is_null() {
@@ -41,8 +41,8 @@ fn text<'a>(object: &'a Value, key: &str) -> &'a str {
     object["metadata"][key].as_str().unwrap_or_default()
 }
 
-/// Fits an object to the path it was sent to: fills in apiVersion, kind and namespace, and refuses another kind,
-/// namespace or name. With an empty name in the path any name will do.
+/// Sets an object's apiVersion, kind and namespace from its path, and fails if they or its name contradict the path. A
+/// path without a name allows any name.
 pub fn address(path: &ResourcePath, object: &mut Value) -> Result<(), ApiError> {
     let bad = |message: String| Err(ApiError::new(Reason::BadRequest, message));
     let expected = path.api_version();
@@ -88,7 +88,7 @@ pub fn address(path: &ResourcePath, object: &mut Value) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Drops what no request may set, or nobody stores: in metadata an empty list or map is the same as none.
+/// Removes the fields that a client cannot set, and empty values, which are equivalent to absent ones in metadata.
 fn drop_ignored(metadata: &mut Map<String, Value>) {
     for key in ["managedFields", "selfLink"] {
         metadata.remove(key);
@@ -102,17 +102,17 @@ fn drop_ignored(metadata: &mut Map<String, Value>) {
     metadata.retain(|_, value| !says_nothing(value));
 }
 
-/// Gives a new object its uid, time and, where it asks for one, its name.
-pub fn prepare_create(object: &mut Value, birth: &Birth) -> Result<(), ApiError> {
+/// Sets a new object's uid and creation time, and its name from `generateName`.
+pub fn prepare_create(object: &mut Value, inputs: &CreateInputs) -> Result<(), ApiError> {
     let Some(metadata) = of(object) else { return Ok(()) };
     drop_ignored(metadata);
-    // A dump of an object can be created as it is: what the server sets is set anew.
+    // Server-set fields are reset, so that an exported object can be created as it is.
     for key in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "generation"] {
         metadata.remove(key);
     }
-    metadata.insert("uid".to_owned(), json!(birth.uid.to_string()));
-    metadata.insert("creationTimestamp".to_owned(), json!(timestamp(birth.now)));
-    name_generated(metadata, birth.seed);
+    metadata.insert("uid".to_owned(), json!(inputs.uid.to_string()));
+    metadata.insert("creationTimestamp".to_owned(), json!(timestamp(inputs.now)));
+    name_generated(metadata, inputs.seed);
     Ok(())
 }
 
@@ -125,7 +125,7 @@ fn name_generated(metadata: &mut Map<String, Value>, seed: u64) {
     }
 }
 
-/// What an update takes over from the object that is there: identity, times, generation, and a deletion that has begun.
+/// Copies the server-set metadata from `old`: uid, timestamps, generation and deletion state.
 pub fn prepare_update(new: &mut Value, old: &Value) {
     let Some(metadata) = of(new) else { return };
     drop_ignored(metadata);
@@ -147,14 +147,14 @@ pub fn prepare_update(new: &mut Value, old: &Value) {
     metadata.remove("resourceVersion");
 }
 
-/// Counts `metadata.generation` up, where the object has one.
+/// Increments `metadata.generation`, if the object has one.
 pub fn bump_generation(object: &mut Value) {
     if let Some(generation) = object["metadata"]["generation"].as_i64().filter(|g| *g > 0) {
         object["metadata"]["generation"] = json!(generation + 1);
     }
 }
 
-/// Refuses a write meant for another object or another version of it. Empty texts ask for nothing.
+/// Checks the uid and resourceVersion preconditions. An empty one is not checked.
 pub fn preconditions(row: &KindRow, name: &str, uid: &str, version: &str, old: &Value) -> Result<(), ApiError> {
     let conflict = |why: &str| Err(ApiError::conflict(row.group, row.plural, name, why));
     let (old_uid, old_version) = (text(old, "uid"), text(old, "resourceVersion"));
@@ -167,8 +167,8 @@ pub fn preconditions(row: &KindRow, name: &str, uid: &str, version: &str, old: &
     Ok(())
 }
 
-/// What an update may not change in the metadata, after [`prepare_update`]. Name and namespace are held by [`address`], the
-/// uid by [`preconditions`], the rest by the kind's validation.
+/// Checks immutable metadata, after [`prepare_update`]. [`address`] checks the name and namespace, [`preconditions`]
+/// the uid, and the kind's validation the rest.
 pub fn validate_update(new: &Value, old: &Value) -> Vec<Cause> {
     let mut found = Vec::new();
     for key in ["creationTimestamp", "deletionGracePeriodSeconds"] {
@@ -185,8 +185,8 @@ mod tests {
     use super::*;
     use kubus_proto::kinds;
 
-    fn birth() -> Birth {
-        Birth { now: Timestamp::UNIX_EPOCH, uid: uuid::Uuid::from_u128(7), seed: 12_345 }
+    fn inputs() -> CreateInputs {
+        CreateInputs { now: Timestamp::UNIX_EPOCH, uid: uuid::Uuid::from_u128(7), seed: 12_345 }
     }
 
     #[test]
@@ -194,7 +194,7 @@ mod tests {
         let mut object = json!({"metadata": {"generateName": "web-", "uid": "mine", "creationTimestamp": null,
             "deletionTimestamp": "x", "managedFields": [], "generation": 9, "labels": {"a": "b"},
             "annotations": {}, "ownerReferences": []}});
-        prepare_create(&mut object, &birth()).expect("prepared");
+        prepare_create(&mut object, &inputs()).expect("prepared");
         let name = object["metadata"]["name"].as_str().expect("name").to_owned();
         assert!(name.starts_with("web-") && name.len() == 9);
         assert_eq!(
@@ -203,7 +203,7 @@ mod tests {
                 "creationTimestamp": "1970-01-01T00:00:00Z", "labels": {"a": "b"}})
         );
         let mut dump = json!({"metadata": {"name": "a", "resourceVersion": "5", "uid": "u", "generation": 9}});
-        prepare_create(&mut dump, &birth()).expect("a dump is taken");
+        prepare_create(&mut dump, &inputs()).expect("a dump is taken");
         assert_eq!(
             (&dump["metadata"]["resourceVersion"], &dump["metadata"]["generation"]),
             (&json!(null), &json!(null))

@@ -1,4 +1,4 @@
-//! NodeMetrics and PodMetrics, put together from what nodes said last and the objects it is about.
+//! NodeMetrics and PodMetrics, built from the nodes' latest usage reports.
 
 use jiff::Timestamp;
 use kubus_proto::KindRow;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What every node uses that is known in `state`.
+/// The metrics of every node in `state` that has reported.
 pub fn nodes(state: &State, usages: &[Arc<NodeUsage>]) -> Vec<Value> {
     let by_name: HashMap<&str, &NodeUsage> = usages.iter().map(|usage| (usage.node.as_str(), &**usage)).collect();
     let known = state.list(&node::ROW.resource_key(), None, None);
@@ -23,12 +23,12 @@ pub fn nodes(state: &State, usages: &[Arc<NodeUsage>]) -> Vec<Value> {
         .collect()
 }
 
-/// What the pods of a namespace use, or with an empty one all.
+/// The metrics of the pods in `namespace`, or of all pods if it is empty.
 pub fn pods(state: &State, namespace: &str, usages: &[Arc<NodeUsage>]) -> Vec<Value> {
     let all = usages.iter().flat_map(|node| node.pods.iter().map(move |pod| (pod.uid.as_str(), (&**node, pod))));
     let by_uid: HashMap<&str, (&NodeUsage, &PodUsage)> = all.collect();
     let known = state.list(&pod::ROW.resource_key(), Some(namespace).filter(|n| !n.is_empty()), None);
-    // A node speaks of its own pods only.
+    // A node's report counts only for the pods bound to it.
     let known = known.filter_map(|(name, object)| {
         let (node, pod) = by_uid.get(object.uid.as_str()).filter(|(node, _)| node.node == object.scope)?;
         Some((name, object, *node, *pod))

@@ -54,9 +54,9 @@ use crate::authorize::Access;
 use crate::error::internal;
 use crate::flow_control::{self, FlowControl};
 use crate::openapi::OpenApi;
-use crate::usage::UsageBoard;
+use crate::usage::UsageCache;
 use crate::webhook::Webhooks;
-use call::{Call, Wanted};
+use call::{Call, Parsed};
 use kubus_client::election::LEASE_LOST;
 use kubus_proto::kinds::review;
 use kubus_proto::request::Holding;
@@ -69,15 +69,15 @@ use std::sync::Arc;
 use strategy::Part;
 use write_locks::WriteLocks;
 
-/// When a client should try again after an error that will pass, in seconds.
+/// `Retry-After` for transient errors.
 const RETRY_AFTER_SECONDS: u32 = 1;
 
 /// Everything a request needs. Clones share it.
 #[derive(Clone)]
 pub struct Api {
     store: Arc<dyn Consensus>,
-    /// The Lease without which nothing is written.
-    holding: Option<Arc<Holding>>,
+    /// The Lease that must still be held when a write commits.
+    fencing_token: Option<Arc<Holding>>,
     write_locks: Arc<WriteLocks>,
     streams: Arc<dyn OpenStreams>,
     webhooks: Webhooks,
@@ -86,19 +86,19 @@ pub struct Api {
     tokens: Arc<Tokens>,
     auditor: Option<Arc<Auditor>>,
     join_handler: Option<Arc<JoinHandler>>,
-    usage: Arc<UsageBoard>,
+    usage: Arc<UsageCache>,
     aggregation: Arc<Aggregation>,
     flow_control: Arc<FlowControl>,
     epoch: u64,
 }
 
 impl Api {
-    /// A pipeline in front of `store` that opens logs and terminals through `streams`.
+    /// A pipeline in front of `store` that opens log, exec and proxy streams through `streams`.
     pub fn new(store: Arc<dyn Consensus>, streams: Arc<dyn OpenStreams>) -> Self {
         let (access, tokens) = (Arc::default(), Arc::new(Tokens::ephemeral()));
         Self {
             store,
-            holding: None,
+            fencing_token: None,
             write_locks: Arc::default(),
             streams,
             webhooks: Webhooks::default(),
@@ -114,102 +114,108 @@ impl Api {
         }
     }
 
-    /// The same for a cluster that was restored.
+    /// Sets the epoch of a cluster that was restored from a backup.
     pub(crate) fn with_epoch(self, epoch: u64) -> Self {
         Self { epoch, ..self }
     }
 
-    /// The same with an audit log.
+    /// Enables the audit log.
     pub fn with_auditor(self, auditor: Arc<Auditor>) -> Self {
         Self { auditor: Some(auditor), ..self }
     }
 
-    /// The same with what lets other hosts join.
+    /// Lets other hosts join the cluster.
     pub fn with_join_handler(self, join_handler: JoinHandler) -> Self {
         Self { join_handler: Some(Arc::new(join_handler)), ..self }
     }
 
-    /// The same with what nodes say they use.
-    pub fn with_usage(self, usage: Arc<UsageBoard>) -> Self {
+    /// Serves the metrics API from `usage`.
+    pub fn with_usage(self, usage: Arc<UsageCache>) -> Self {
         Self { usage, ..self }
     }
 
-    /// The same with the cluster's own key for tokens, which all its apiservers have.
+    /// Sets the token signing key that all API servers of the cluster share.
     pub fn with_tokens(self, tokens: Tokens) -> Self {
         Self { tokens: Arc::new(tokens), ..self }
     }
 
-    /// The same with a way to speak with other servers of the API.
+    /// Sets the client for aggregated API servers.
     pub fn with_aggregation(self, aggregation: Aggregation) -> Self {
         Self { aggregation: Arc::new(aggregation), ..self }
     }
 
-    /// What is known of other servers of the API.
+    /// The aggregation layer.
     pub fn aggregation(&self) -> &Aggregation {
         &self.aggregation
     }
 
-    /// Certificate of the cluster's authority in PEM, empty where there is none.
-    pub fn authority(&self) -> &str {
-        self.tokens.authority()
+    /// The cluster's CA certificate in PEM; empty if there is none.
+    pub fn ca_certificate(&self) -> &str {
+        self.tokens.ca_certificate()
     }
 
-    /// The newest state known here.
+    /// This replica's current state, which may lag behind the leader's.
     pub fn current(&self) -> Arc<State> {
         self.store.state()
     }
 
-    /// Answers a request of `identity`, which the bus vouches for. Every failure becomes a `Status`.
+    /// Serves a request from `identity`, which NATS has authenticated. Every failure becomes a `Status`.
     pub async fn handle(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
         if let Some(response) = self.aggregated_watch(&mut request).await {
             return response;
         }
+
+        // 1. Audit. The trail follows the request and logs its outcome, even if the request is cancelled.
         let mut trail = Trail::begin(self.auditor.as_ref(), &mut request);
-        let answered = match request.holding.take() {
-            Some(holding) => self.while_holding(holding).route(identity, request, &mut trail).await,
+        let result = match request.holding.take() {
+            Some(token) => self.with_fencing_token(token).route(identity, request, &mut trail).await,
             None => self.route(identity, request, &mut trail).await,
         };
-        let response = match answered {
-            Ok(response) => response,
-            Err(error) => response::error(&error),
-        };
+        let response = result.unwrap_or_else(|error| response::error(&error));
         trail.end(&response);
         response
     }
 
-    /// The same for one whose writes count only while it has a Lease.
-    fn while_holding(&self, holding: Holding) -> Self {
-        Self { holding: Some(Arc::new(holding)), ..self.clone() }
-    }
-
     async fn route(&self, identity: &str, request: ApiRequest, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        // 2. Authenticate, and impersonate if the request asks for it.
         let sender = self.authenticate(identity, request.on_behalf.as_ref()).await?;
         let caller = Arc::new(Caller { notes: trail.notes(), ..sender });
-        trail.sent_by(&caller);
+        trail.set_caller(&caller);
         self.refuse_removed_node(identity, &request)?;
-        let state = self.state_with(&request.path).await;
-        let call = match Call::read(caller, self.access.clone(), request, &state)? {
-            Wanted::Resource(call) => call,
-            Wanted::Path(path) => {
-                trail.about_path(path.target());
+
+        // 3. Parse. Non-resource URLs and aggregated APIs take steps 4 and 5 in `paths.rs`.
+        let state = self.state_for_path(&request.path).await;
+        let call = match Call::parse(caller, self.access.clone(), request, &state)? {
+            Parsed::Resource(call) => call,
+            Parsed::Path(path) => {
+                trail.set_path(path.target());
                 let _seat = self.admit_path(&path, &state).await?;
                 return self.path(*path).await;
             }
         };
-        trail.about(&call.path, call.verb, &call.attributes());
+        trail.set_resource(&call.path, call.verb, &call.attributes());
+
+        // 4. Flow control. The seat is held until the response is ready.
         let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
         let _seat = self.flow_control.admit(flow, &state).await?;
         drop(state);
-        let response = self.dispatch(&call).await;
-        let response = match response {
-            Ok(response) => self.answered(&call, response).await,
+
+        // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
+        let result = match self.dispatch(&call).await {
+            Ok(response) => self.convert_response(&call, response).await,
             Err(error) => Err(error),
         };
-        let mut answer = convert::answer(&call.path, call.verb, response)?;
-        answer.warnings.extend(call.duplicate_warnings());
-        Ok(answer)
+        let mut response = convert::answer(&call.path, call.verb, result)?;
+        response.warnings.extend(call.duplicate_warnings());
+        Ok(response)
     }
 
+    /// A pipeline whose writes commit only while the sender holds the Lease that `token` names.
+    fn with_fencing_token(&self, token: Holding) -> Self {
+        Self { fencing_token: Some(Arc::new(token)), ..self.clone() }
+    }
+
+    /// Calls the handler of the request's verb and subresource.
     async fn dispatch(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         match (call.path.subresource.as_str(), call.verb) {
             ("", Verb::Get | Verb::List) if computed::is_computed(call.row()) => self.computed(call).await,
@@ -252,7 +258,7 @@ fn is_binding(row: &KindRow) -> bool {
     row.group.is_empty() && row.plural == "bindings"
 }
 
-/// What a failure of the store is to a client.
+/// Maps a store error to an API error.
 fn store_error(error: StoreError) -> ApiError {
     let retry = |reason| ApiError {
         retry_after_seconds: Some(RETRY_AFTER_SECONDS),

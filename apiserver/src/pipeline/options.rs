@@ -19,11 +19,11 @@ impl Query {
         Self(query_pairs(query))
     }
 
-    /// The same with the field selector in the words of the version that is stored.
-    pub fn in_stored_words(mut self, path: &ResourcePath) -> Self {
+    /// Translates the field selector to the field names of the storage version.
+    pub fn in_storage_version(mut self, path: &ResourcePath) -> Self {
         if path.served.is_some() {
             for (_, text) in self.0.iter_mut().filter(|(key, _)| key == "fieldSelector") {
-                // One that cannot be read is refused where it is used.
+                // An invalid selector is rejected where it is used.
                 if let Ok(selector) = FieldSelector::parse(text) {
                     *text = path.stored_fields(selector).to_string();
                 }
@@ -32,7 +32,7 @@ impl Query {
         self
     }
 
-    /// A parameter's value, empty where it is not given; the first one counts.
+    /// The first value of a parameter; empty if it is absent.
     pub fn text(&self, key: &str) -> &str {
         self.0.iter().find(|(k, _)| k == key).map_or("", |(_, v)| v.as_str())
     }
@@ -42,12 +42,12 @@ impl Query {
         self.0.iter().filter(move |(k, _)| k == key).map(|(_, v)| v.as_str())
     }
 
-    /// Whether a flag is set: given, and not as off.
+    /// Whether a boolean parameter is present and not false.
     pub fn flag(&self, key: &str) -> bool {
         self.0.iter().find(|(k, _)| k == key).is_some_and(|(_, v)| is_on(v))
     }
 
-    /// A whole number; 400 for something else.
+    /// An integer parameter; 400 if it is malformed.
     pub fn number(&self, key: &str) -> Result<Option<i64>, ApiError> {
         match self.text(key) {
             "" => Ok(None),
@@ -57,12 +57,12 @@ impl Query {
         }
     }
 
-    /// Whether the request is only tried out. `options` is the kind of the options, for the error's text.
+    /// Whether the request is a dry run. `options` is the options kind that an error names.
     pub fn dry_run(&self, options: &str) -> Result<bool, ApiError> {
         dry_run(self.all("dryRun"), options)
     }
 
-    /// What to do about unknown fields; `Warn` where nothing is said.
+    /// The `fieldValidation` parameter, which defaults to `Warn`.
     pub fn field_validation(&self) -> Result<FieldValidation, ApiError> {
         match self.text("fieldValidation") {
             "" | "Warn" => Ok(FieldValidation::Warn),
@@ -109,7 +109,7 @@ pub enum Freshness {
 }
 
 impl Freshness {
-    /// What a get asks for.
+    /// The freshness that a get requests.
     pub fn of_get(query: &Query) -> Result<Self, ApiError> {
         Ok(match revision(query)? {
             None => Freshness::Newest,
@@ -126,14 +126,14 @@ fn revision(query: &Query) -> Result<Option<u64>, ApiError> {
     }
 }
 
-/// What a list, watch or deletecollection asks for.
+/// The options of a list, watch or deletecollection.
 #[derive(Clone, Debug)]
 pub struct ListOptions {
     /// Selects by labels.
     pub labels: Selector,
-    /// Selects by fields, all of which the kind has.
+    /// Selects by fields, all of which the kind supports.
     pub fields: FieldSelector,
-    /// Most items of a page, 0 for no limit.
+    /// Maximum number of items in a page; 0 for no limit.
     pub limit: usize,
     /// Where the page begins, empty for the first one.
     pub continue_token: String,
@@ -181,7 +181,7 @@ fn freshness_of_list(query: &Query, limit: usize, token: &str, watch: bool) -> R
         }
         ("Exact", Some(revision)) => Freshness::Exact(revision),
         ("" | "NotOlderThan", Some(0)) => Freshness::Any,
-        // Without a word about matching, pages are of exactly the revision that is named.
+        // Without `resourceVersionMatch`, a paginated list is at exactly that revision.
         ("", Some(revision)) if limit > 0 => Freshness::Exact(revision),
         ("" | "NotOlderThan", Some(revision)) => Freshness::NotOlderThan(revision),
         ("", None) => Freshness::Newest,
@@ -192,29 +192,29 @@ fn freshness_of_list(query: &Query, limit: usize, token: &str, watch: bool) -> R
     })
 }
 
-/// What becomes of an object's dependents.
+/// The propagation policy for an object's dependents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Propagation {
     /// The garbage collector deletes them afterwards.
     Background,
-    /// They go first.
+    /// They are deleted first.
     Foreground,
-    /// They stay.
+    /// They are kept.
     Orphan,
 }
 
-/// What a delete asks for.
+/// The options of a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
-    /// How long a pod may take to end, in seconds; the pod's own time where nothing is said.
+    /// Overrides a pod's `terminationGracePeriodSeconds`.
     pub grace_seconds: Option<i64>,
-    /// What becomes of dependents; the kind's own way where nothing is said.
+    /// Overrides the kind's default propagation policy.
     pub propagation: Option<Propagation>,
-    /// Only the object with this uid.
+    /// The uid precondition.
     pub uid: Option<String>,
-    /// Only at this resourceVersion.
+    /// The resourceVersion precondition.
     pub resource_version: Option<String>,
-    /// Only tried out.
+    /// Whether nothing will be stored.
     pub dry_run: bool,
 }
 
@@ -260,7 +260,7 @@ impl DeleteOptions {
         let body_dry = body["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let condition = |key: &str| body["preconditions"][key].as_str().filter(|v| !v.is_empty()).map(str::to_owned);
         Ok(Self {
-            // As documented, a negative time means a second.
+            // As Kubernetes documents, a negative period means one second.
             grace_seconds: grace.map(|seconds| if seconds < 0 { 1 } else { seconds }),
             propagation,
             uid: condition("uid"),

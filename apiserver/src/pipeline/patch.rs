@@ -1,4 +1,4 @@
-//! patch: a change of the object as it is, in one of the patch languages.
+//! patch: JSON patch, merge patch and strategic merge patch. Server-side apply is in `apply.rs`.
 
 use super::call::Call;
 use super::field_manager::New;
@@ -12,31 +12,31 @@ use kubus_schema::patch::PatchKind;
 use kubus_validation::strategy::apply_patch;
 use serde_json::Value;
 
-/// What the body of a patch is.
+/// The type of a PATCH body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Language {
-    /// A change.
+pub(super) enum PatchType {
+    /// A patch of the stored object.
     Patch(PatchKind),
-    /// What its applier wants, for server-side apply.
+    /// A server-side apply configuration.
     Apply,
 }
 
-/// The languages, by content type.
-const LANGUAGES: &[(&str, Language)] = &[
-    ("application/json-patch+json", Language::Patch(PatchKind::Json)),
-    ("application/merge-patch+json", Language::Patch(PatchKind::Merge)),
-    ("application/strategic-merge-patch+json", Language::Patch(PatchKind::Strategic)),
-    ("application/apply-patch+yaml", Language::Apply),
+/// The patch types by content type.
+const PATCH_TYPES: &[(&str, PatchType)] = &[
+    ("application/json-patch+json", PatchType::Patch(PatchKind::Json)),
+    ("application/merge-patch+json", PatchType::Patch(PatchKind::Merge)),
+    ("application/strategic-merge-patch+json", PatchType::Patch(PatchKind::Strategic)),
+    ("application/apply-patch+yaml", PatchType::Apply),
 ];
 
-/// The language of a call's patch; 415 for one that is not spoken. Custom kinds have no strategic merge patch, since
-/// nobody says how their lists merge in one.
-pub(super) fn language(call: &Call) -> Result<Language, ApiError> {
+/// The request's patch type; 415 if it is not supported. Custom resources have no strategic merge patch, since their
+/// schemas have no patch strategies.
+pub(super) fn patch_type(call: &Call) -> Result<PatchType, ApiError> {
     let content_type = call.content_type.split(';').next().unwrap_or_default().trim();
     let is_custom = custom::of(call.row()).is_some();
-    let spoken = || LANGUAGES.iter().filter(|(_, l)| !is_custom || *l != Language::Patch(PatchKind::Strategic));
-    spoken().find(|(name, _)| *name == content_type).map(|(_, language)| *language).ok_or_else(|| {
-        let known: Vec<&str> = spoken().map(|(name, _)| *name).collect();
+    let supported = || PATCH_TYPES.iter().filter(|(_, l)| !is_custom || *l != PatchType::Patch(PatchKind::Strategic));
+    supported().find(|(name, _)| *name == content_type).map(|(_, patch_type)| *patch_type).ok_or_else(|| {
+        let known: Vec<&str> = supported().map(|(name, _)| *name).collect();
         let message = format!(
             "the body of the request was in an unknown format - accepted media types include: {}",
             known.join(", ")
@@ -46,20 +46,19 @@ pub(super) fn language(call: &Call) -> Result<Language, ApiError> {
 }
 
 impl Api {
-    /// Patches a part of an object and answers with the object. A patch that names no resourceVersion is made again on
-    /// the newer object when it comes too late.
+    /// Serves a PATCH of `part`. After a conflict, a patch without a resourceVersion is reapplied to the newer object.
     pub(super) async fn patch(&self, call: &Call, part: Part) -> Result<ApiResponse, ApiError> {
         let patch = call.value()?;
-        let kind = match language(call)? {
-            Language::Apply => return self.apply(call, part, patch).await,
-            Language::Patch(kind) => kind,
+        let kind = match patch_type(call)? {
+            PatchType::Apply => return self.apply(call, part, patch).await,
+            PatchType::Patch(kind) => kind,
         };
         let options = UpdateOptions::parse(call, part, false)?;
-        let about_owners = is_about_owners(kind, &patch);
+        let needs_managed_fields = touches_managed_fields(kind, &patch);
         let make = |old: &Value, stored: &Value| {
             let patched = |old: &Value| apply_patch(kind, call.row(), &call.path.shown(old), &patch);
-            if !about_owners {
-                return Ok(New::made(patched(old)?));
+            if !needs_managed_fields {
+                return Ok(New::built(patched(old)?));
             }
             let mut whole = old.clone();
             managed_fields::put(&mut whole, Some(stored.clone()));
@@ -70,8 +69,8 @@ impl Api {
     }
 }
 
-/// Whether a patch looks at managed fields or writes them. Most do not, and are spared the sight of them.
-fn is_about_owners(kind: PatchKind, patch: &Value) -> bool {
+/// Whether a patch reads or writes managed fields. Most do not, which saves copying them.
+fn touches_managed_fields(kind: PatchKind, patch: &Value) -> bool {
     match kind {
         PatchKind::Merge | PatchKind::Strategic => !patch["metadata"]["managedFields"].is_null(),
         PatchKind::Json => {
@@ -100,7 +99,7 @@ mod tests {
             (PatchKind::Json, json!([{"op": "move", "from": "/metadata", "path": "/x"}]), true),
             (PatchKind::Json, json!([{"op": "add", "path": "/metadata/labels/a", "value": "b"}]), false),
         ] {
-            assert_eq!(is_about_owners(kind, &patch), expected, "{patch}");
+            assert_eq!(touches_managed_fields(kind, &patch), expected, "{patch}");
         }
     }
 }

@@ -1,12 +1,13 @@
-//! Paths that are no resources: what is served, version, health, the server's own state, and the batch of bindings.
+//! Non-resource URLs: discovery, OpenAPI, version, health checks and Kubus' own endpoints. Also routes to aggregated
+//! APIs.
 
-use super::call::{PathCall, not_allowed, nothing_here};
+use super::call::{PathCall, not_allowed, unknown_path};
 use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
 use crate::discovery::{self, Document};
 use crate::flow_control::{Request, Seat};
-use crate::openapi::Answer;
+use crate::openapi;
 use crate::{aggregation, bootstrap};
 use kubus_client::etag;
 use kubus_proto::binding::BINDINGS_PATH;
@@ -26,7 +27,8 @@ impl Api {
         if call.caller.part.is_some() {
             return Ok(None);
         }
-        let (user, aggregated) = (&call.caller.user, aggregation::Wanted::of(call.method, &call.path, &call.query));
+        let (user, aggregated) =
+            (&call.caller.user, aggregation::RequestInfo::of(call.method, &call.path, &call.query));
         let request = match &aggregated {
             Some(resource) => Request { user, attributes: resource.attributes(), path: None },
             None => Request {
@@ -38,7 +40,7 @@ impl Api {
         self.flow_control.admit(request, state).await
     }
 
-    /// Answers a request for a path that is no resource.
+    /// Serves a request that is not for a local resource.
     pub(super) async fn path(&self, call: PathCall) -> Result<ApiResponse, ApiError> {
         let path = call.path.trim_end_matches('/').to_owned();
         if path == BINDINGS_PATH && call.method == Method::Post {
@@ -51,9 +53,9 @@ impl Api {
             return self.renew(&call).await;
         }
         if let Some(remote) = aggregation::find(&self.store.state(), &path) {
-            return self.pass_on(&call, &remote).await;
+            return self.proxy_to_aggregated(&call, &remote).await;
         }
-        self.authorized(|state| call.authorize(state)).await?;
+        self.authorize(|state| call.authorize(state)).await?;
         if path == CREDENTIALS_PATH {
             return self.credentials(&call).await;
         }
@@ -61,10 +63,10 @@ impl Api {
             return self.change_member(call.method, &path).await;
         }
         if call.method == Method::Post && path.starts_with(DEFINITIONS_PATH) {
-            return self.convert_for(&path, &call.body).await;
+            return self.serve_conversion(&path, &call.body).await;
         }
         if call.method != Method::Get {
-            return Err(if path == BINDINGS_PATH { not_allowed() } else { nothing_here() });
+            return Err(if path == BINDINGS_PATH { not_allowed() } else { unknown_path() });
         }
         match path.as_str() {
             "/version" => response::value(200, &version()),
@@ -73,40 +75,42 @@ impl Api {
             BOOTSTRAP_ROLES_PATH => self.has_roles(),
             "/.well-known/openid-configuration" => response::value(200, &service_accounts::issuer_configuration()),
             "/openid/v1/jwks" => response::value(200, &self.tokens.public_keys()),
-            // A gateway that is asked for metrics asks here whether the user may see them; they are told elsewhere.
+            // The gateway serves metrics itself, and calls this only to authorize the user.
             path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
             BACKUP_PATH => Ok(response::bytes(200, self.store.backup().await.map_err(store_error)?)),
             STATUS_PATH => response::value(200, &self.store.status()),
             IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {
-                // Who asks for all of them deletes what is left of a namespace: none may be missing.
+                // The namespace controller uses this list to empty a namespace, so it must not be stale.
                 self.store.barrier().await.map_err(store_error)?;
-                self.definitions(&path, &self.store.state()).unwrap_or_else(|| Err(nothing_here()))
+                self.serve_crds(&path, &self.store.state()).unwrap_or_else(|| Err(unknown_path()))
             }
             "" => response::value(200, &discovery::index(discovery::kinds(&*self.served_state().await))),
             _ => {
                 let state = self.served_state().await;
-                if let Some(answer) = self.definitions(&path, &state) {
-                    return answer;
+                if let Some(response) = self.serve_crds(&path, &state) {
+                    return response;
                 }
-                if let Some(Answer { content_type, body }) = self.openapi.answer(&path, &call.accept, &state).await {
+                if let Some(openapi::Document { content_type, body }) =
+                    self.openapi.document(&path, &call.accept, &state).await
+                {
                     if let Some(tag) = unchanged(&call.query, &body) {
                         return Ok(response::bytes(304, tag.into()));
                     }
                     return Ok(ApiResponse { content_type: content_type.to_owned(), ..response::bytes(200, body) });
                 }
-                let document = discovery::answer(&path, &call.accept, discovery::kinds(&state));
-                let document = aggregation::extend(&path, document, &self.aggregation.known());
-                document_answer(document.ok_or_else(nothing_here)?)
+                let document = discovery::document(&path, &call.accept, discovery::kinds(&state));
+                let document = aggregation::extend(&path, document, &self.aggregation.discovered());
+                discovery_response(document.ok_or_else(unknown_path)?)
             }
         }
     }
 
-    /// The state that says what is served: the newest, or without a quorum the last that is known here, since clients
-    /// can do nothing without it.
+    /// The state for discovery: the latest, or this replica's if there is no quorum, since clients can do nothing
+    /// without discovery.
     async fn served_state(&self) -> Arc<State> {
         if let Err(error) = self.store.barrier().await {
-            tracing::debug!(%error, "discovery is answered from what is known here");
+            tracing::debug!(%error, "read barrier failed; serving discovery from the local state");
         }
         self.store.state()
     }
@@ -119,7 +123,7 @@ impl Api {
         }
     }
 
-    /// Whether this apiserver can answer requests: it knows a leader.
+    /// The readiness check: a Raft leader is known.
     fn ready(&self) -> Result<ApiResponse, ApiError> {
         match self.store.status().leader {
             Some(_) => response::value(200, "ok"),
@@ -127,7 +131,8 @@ impl Api {
         }
     }
 
-    /// Whether the default roles are there. No part of readiness as a whole: who deletes one does not want a dead cluster.
+    /// Checks that the default roles exist. Not part of `/readyz`, so that deleting a role does not make the cluster
+    /// unready.
     fn has_roles(&self) -> Result<ApiResponse, ApiError> {
         match bootstrap::has_default_roles(&self.store.state()) {
             true => response::value(200, "ok"),
@@ -142,12 +147,13 @@ fn unchanged(query: &str, document: &[u8]) -> Option<String> {
     Some(etag::of(document)).filter(|tag| etag::matches(&known, tag))
 }
 
-/// A document of discovery; one with a media type of its own goes out as the bytes of its JSON.
-fn document_answer(document: Document) -> Result<ApiResponse, ApiError> {
+/// The response for a discovery document. One with its own media type is sent as JSON instead of MessagePack.
+fn discovery_response(document: Document) -> Result<ApiResponse, ApiError> {
     if document.content_type.is_empty() {
         return response::value(200, &document.value);
     }
-    let body = serde_json::to_vec(&document.value).map_err(|e| super::internal("an answer cannot be encoded", &e))?;
+    let body =
+        serde_json::to_vec(&document.value).map_err(|e| super::internal("the response cannot be encoded", &e))?;
     Ok(ApiResponse { content_type: document.content_type.to_owned(), ..response::bytes(200, body.into()) })
 }
 

@@ -1,24 +1,24 @@
-//! Answers: stored bytes passed on as they are, lists put together around them, Status objects.
+//! Builds responses. Stored objects are copied into them without being decoded.
 
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, KindRow, codec, stream::STREAM_ACCEPT};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What a client wants an answer to look like.
+/// The response format that a client requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accept {
     /// The objects themselves.
     Objects,
     /// Only their metadata.
     Metadata,
-    /// A Table for people.
+    /// A Table for display.
     Table(Include),
     /// A ticket for a stream.
     Stream,
 }
 
-/// What stands in a Table's rows beside the cells.
+/// `includeObject`: what each Table row has besides its cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Include {
     /// Nothing.
@@ -30,7 +30,7 @@ pub enum Include {
 }
 
 impl Accept {
-    /// Reads `accept` as HTTP has it; the first form that is known here wins.
+    /// Parses an `Accept` header and the `includeObject` parameter. The first supported format wins.
     pub fn parse(accept: &str, include: &str) -> Self {
         for alternative in accept.split(',') {
             if alternative.trim() == STREAM_ACCEPT {
@@ -52,29 +52,29 @@ impl Accept {
     }
 }
 
-/// Any encoded value.
+/// A response with an already encoded body.
 pub fn bytes(code: u16, body: Bytes) -> ApiResponse {
     ApiResponse { code, body, ..ApiResponse::default() }
 }
 
-/// Any value.
+/// A response with `value` as its body.
 pub fn value<T: Serialize + ?Sized>(code: u16, value: &T) -> Result<ApiResponse, ApiError> {
-    let body = codec::encode(value).map_err(|e| super::internal("an answer cannot be encoded", &e))?;
+    let body = codec::encode(value).map_err(|e| super::internal("the response cannot be encoded", &e))?;
     Ok(bytes(code, body.into()))
 }
 
-/// A `Status` that says what went wrong.
+/// The `Status` response for an error.
 pub fn error(error: &ApiError) -> ApiResponse {
     failure(error.code(), &error.to_status())
 }
 
-/// A `Status` made by hand.
+/// An error response with a custom `Status`.
 pub fn failure(code: u16, status: &Value) -> ApiResponse {
-    // A JSON value always has a MessagePack form; an empty body still has its code.
+    // Encoding a JSON value cannot fail, and an empty body would still carry the code.
     bytes(code, codec::encode(status).unwrap_or_default().into())
 }
 
-/// A `Status` that says that it was done, with the object it is about.
+/// A successful `Status` that names the object.
 pub fn success(code: u16, row: &KindRow, name: &str, uid: &str) -> Result<ApiResponse, ApiError> {
     let mut details = json!({"name": name, "kind": row.plural});
     for (key, text) in [("group", row.group), ("uid", uid)] {
@@ -86,14 +86,14 @@ pub fn success(code: u16, row: &KindRow, name: &str, uid: &str) -> Result<ApiRes
     value(code, &status)
 }
 
-/// A list around objects that are passed on as they are stored.
+/// A list response around already encoded objects.
 pub fn list(row: &KindRow, metadata: &Value, items: &[Bytes]) -> Result<ApiResponse, ApiError> {
     let api_version = row.api_version();
     let head = json!({"apiVersion": api_version, "kind": row.list_kind(), "metadata": metadata});
     let encoded = codec::encode(&head).map_err(|e| super::internal("a list cannot be encoded", &e))?;
     let count = u32::try_from(items.len()).map_err(|e| super::internal("a list is too long", &e))?;
     let mut body = Vec::with_capacity(encoded.len() + 16 + items.iter().map(Bytes::len).sum::<usize>());
-    // The head is a map of three fields whose first byte says so; `items` is the fourth.
+    // `encoded` is a map of three fields with a one-byte header. Replace the header and append `items` as the fourth.
     let fields = 4;
     rmp::encode::write_map_len(&mut body, fields)
         .and_then(|_| {

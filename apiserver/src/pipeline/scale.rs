@@ -1,10 +1,10 @@
-//! scale: the number of replicas as an object of its own, `autoscaling/v1` Scale.
+//! The `scale` subresource, which presents an object's replicas as an `autoscaling/v1` Scale.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/scale-v1/>
 
 use super::call::{Call, decode};
 use super::field_manager::{New, Owners};
 use super::options::Freshness;
-use super::patch::{self, Language};
+use super::patch::{self, PatchType};
 use super::response::{self, Accept};
 use super::strategy::Part;
 use super::table::partial;
@@ -21,83 +21,83 @@ use serde_json::{Value, json};
 
 /// Columns of a Scale's Table.
 const COLUMNS: [Column; 4] = [NAME, integer("Desired"), integer("Available"), AGE];
-/// The replicas that a patch finds where an object does not say how many it wants. Nobody can mean so few.
-const UNSAID: i64 = i32::MIN as i64;
+/// The sentinel for a custom resource without a replicas field. It is not a valid replica count.
+const UNSET_REPLICAS: i64 = i32::MIN as i64;
 
-/// Where the parts of a Scale stand in the objects of a kind.
+/// Where a kind stores the fields of its Scale.
 #[derive(Clone, Copy)]
-enum Places<'a> {
-    /// Where workloads have them.
+enum ScaleFields<'a> {
+    /// At the standard paths of built-in workloads.
     Workload,
-    /// Where the definition of a custom kind says.
+    /// At the paths that the CRD declares.
     Custom(&'a ScalePaths),
 }
 
-/// What a path of plain names such as `.spec.replicas` leads to.
-fn follow<'v>(object: &'v Value, path: &str) -> &'v Value {
+/// The value at a simple field path such as `.spec.replicas`.
+fn get<'v>(object: &'v Value, path: &str) -> &'v Value {
     path.split('.').filter(|step| !step.is_empty()).fold(object, |value, step| &value[step])
 }
 
-/// Sets what such a path leads to.
+/// Sets the value at a simple field path.
 fn put(object: &mut Value, path: &str, value: Value) {
-    let mut place = object;
+    let mut field = object;
     for step in path.split('.').filter(|step| !step.is_empty()) {
-        if !place.is_object() {
-            *place = json!({});
+        if !field.is_object() {
+            *field = json!({});
         }
-        place = &mut place[step];
+        field = &mut field[step];
     }
-    *place = value;
+    *field = value;
 }
 
 impl Call {
-    fn places(&self) -> Places<'_> {
+    fn scale_fields(&self) -> ScaleFields<'_> {
         let paths = self.custom.as_ref().and_then(|custom| custom.version().scale.as_ref());
-        paths.map_or(Places::Workload, Places::Custom)
+        paths.map_or(ScaleFields::Workload, ScaleFields::Custom)
     }
 }
 
-impl<'a> Places<'a> {
-    /// Where objects say how many replicas they want.
-    fn wanted(self) -> &'a str {
+impl<'a> ScaleFields<'a> {
+    /// The path of the desired replicas.
+    fn spec_path(self) -> &'a str {
         match self {
-            Places::Workload => ".spec.replicas",
-            Places::Custom(paths) => &paths.spec,
+            ScaleFields::Workload => ".spec.replicas",
+            ScaleFields::Custom(paths) => &paths.spec,
         }
     }
 
-    /// The Scale of an object; 500 for a custom one that does not say how many it wants.
+    /// The Scale of an object; 500 for a custom resource without a replicas field.
     fn view(self, object: &Value) -> Result<Value, ApiError> {
         let scale = self.patchable(object);
-        if scale["spec"]["replicas"] == UNSAID {
-            let path = self.wanted();
+        if scale["spec"]["replicas"] == UNSET_REPLICAS {
+            let path = self.spec_path();
             let message = format!("Internal error occurred: the spec replicas field {path:?} does not exist");
             return Err(ApiError::new(Reason::InternalError, message));
         }
         Ok(scale)
     }
 
-    /// The Scale of an object, also of one that does not say how many it wants: a patch may be the first to say it.
+    /// The Scale to apply a patch to. The replicas field may be missing, since the patch can set it.
     fn patchable(self, object: &Value) -> Value {
-        let Places::Custom(paths) = self else { return view(object) };
-        let mut scale = bare(object);
-        scale["spec"]["replicas"] = json!(follow(object, &paths.spec).as_i64().unwrap_or(UNSAID));
-        scale["status"]["replicas"] = json!(follow(object, &paths.status).as_i64().unwrap_or(0));
+        let ScaleFields::Custom(paths) = self else { return view(object) };
+        let mut scale = empty_scale(object);
+        scale["spec"]["replicas"] = json!(get(object, &paths.spec).as_i64().unwrap_or(UNSET_REPLICAS));
+        scale["status"]["replicas"] = json!(get(object, &paths.status).as_i64().unwrap_or(0));
         if !paths.selector.is_empty() {
-            scale["status"]["selector"] = json!(follow(object, &paths.selector).as_str().unwrap_or_default());
+            scale["status"]["selector"] = json!(get(object, &paths.selector).as_str().unwrap_or_default());
         }
         scale
     }
 
-    /// An object with so many wanted replicas, or the part of one that says so.
+    /// Sets the desired replicas in a full or partial object.
     fn with(self, mut object: Value, replicas: Value) -> Value {
-        put(&mut object, self.wanted(), replicas);
+        put(&mut object, self.spec_path(), replicas);
         object
     }
 }
 
-/// A Scale of nothing, with the metadata of an object.
-fn bare(object: &Value) -> Value {
+/// An empty Scale with the object's metadata.
+fn empty_scale(object: &Value) -> Value {
     let metadata = &object["metadata"];
     let mut scale = json!({"apiVersion": "autoscaling/v1", "kind": "Scale", "metadata": {}, "spec": {}, "status": {}});
     for key in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
@@ -110,8 +110,8 @@ fn bare(object: &Value) -> Value {
 
 /// The Scale of a workload.
 fn view(object: &Value) -> Value {
-    let mut scale = bare(object);
-    // A ReplicationController without a word about replicas has one.
+    let mut scale = empty_scale(object);
+    // A ReplicationController's replicas default to 1.
     scale["spec"]["replicas"] = json!(object["spec"]["replicas"].as_i64().unwrap_or(1));
     scale["status"]["replicas"] = json!(object["status"]["replicas"].as_i64().unwrap_or(0));
     let selector = &object["spec"]["selector"];
@@ -123,8 +123,8 @@ fn view(object: &Value) -> Value {
     scale
 }
 
-/// A Scale in the form that was asked for.
-fn answer_with(call: &Call, scale: Value) -> Result<ApiResponse, ApiError> {
+/// Responds with a Scale in the requested format.
+fn respond(call: &Call, scale: Value) -> Result<ApiResponse, ApiError> {
     if !matches!(call.accept, Accept::Table(_)) {
         return response::value(200, &scale);
     }
@@ -135,7 +135,7 @@ fn answer_with(call: &Call, scale: Value) -> Result<ApiResponse, ApiError> {
     response::value(200, &table(&COLUMNS, vec![(cells, partial(scale))], version, json!({})))
 }
 
-/// The object with the replicas of a Scale; 422 for a Scale that is none.
+/// Validates a Scale and returns `old` with its replicas.
 fn with_replicas(call: &Call, old: &Value, scale: &Value) -> Result<Value, ApiError> {
     let bad = |message: String| ApiError::new(Reason::BadRequest, message);
     let kind = scale["kind"].as_str().unwrap_or("Scale");
@@ -153,53 +153,55 @@ fn with_replicas(call: &Call, old: &Value, scale: &Value) -> Result<Value, ApiEr
         Value::Null => 0,
         number => number.as_i64().ok_or_else(|| bad("spec.replicas is not a number".to_owned()))?,
     };
-    if replicas == UNSAID {
-        return Err(bad(format!("the spec replicas field {:?} cannot be empty", call.places().wanted())));
+    if replicas == UNSET_REPLICAS {
+        return Err(bad(format!("the spec replicas field {:?} cannot be empty", call.scale_fields().spec_path())));
     }
     if replicas < 0 {
         let cause = causes::invalid("spec.replicas", replicas, "must be greater than or equal to 0");
         return Err(ApiError::invalid("autoscaling", "Scale", name, vec![cause]));
     }
-    Ok(call.places().with(old.clone(), json!(replicas)))
+    Ok(call.scale_fields().with(old.clone(), json!(replicas)))
 }
 
 impl Api {
-    /// Answers with the Scale of an object.
+    /// Serves a GET of the Scale.
     pub(super) async fn get_scale(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::of_get(&call.query)?).await?;
         call.authorize(&state)?;
         let object = state.get(&call.key()).ok_or_else(|| call.not_found())?;
-        let items = self.shown(call, vec![object.bytes.clone()], object.revision).await?;
-        answer_with(call, call.places().view(&decode(items.first().map(Bytes::as_ref).unwrap_or_default())?)?)
+        let items = self.convert_for_request(call, vec![object.bytes.clone()], object.revision).await?;
+        respond(call, call.scale_fields().view(&decode(items.first().map(Bytes::as_ref).unwrap_or_default())?)?)
     }
 
-    /// Takes the replicas of the Scale that is sent.
+    /// Serves a PUT of the Scale.
     pub(super) async fn update_scale(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let body = call.value()?;
         self.change_scale(call, |_| Ok(body.clone())).await
     }
 
-    /// Takes the replicas of the patched Scale.
+    /// Serves a PATCH of the Scale.
     pub(super) async fn patch_scale(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let patch = call.value()?;
-        match patch::language(call)? {
-            Language::Apply => self.apply_scale(call, &patch).await,
-            Language::Patch(kind) => {
-                self.change_scale(call, |old| apply_patch(kind, call.row(), &call.places().patchable(old), &patch))
-                    .await
+        match patch::patch_type(call)? {
+            PatchType::Apply => self.apply_scale(call, &patch).await,
+            PatchType::Patch(kind) => {
+                self.change_scale(call, |old| {
+                    apply_patch(kind, call.row(), &call.scale_fields().patchable(old), &patch)
+                })
+                .await
             }
         }
     }
 
-    /// Applies a Scale: its replicas are the object's.
+    /// Serves a server-side apply of the Scale.
     async fn apply_scale(&self, call: &Call, config: &Value) -> Result<ApiResponse, ApiError> {
         let (options, force) = (UpdateOptions::parse(call, Part::Whole, true)?, call.query.flag("force"));
         let make = |old: &Value, stored: &Value| {
-            // The checks of a Scale are made of the whole one; only what it says of replicas is owned.
+            // The whole Scale is validated, but the manager owns only the replicas.
             with_replicas(call, old, config)?;
             let replicas = config["spec"].get("replicas");
-            let said = replicas.map(|replicas| call.places().with(json!({}), replicas.clone()));
-            let applied = options.ownership.applied((old, stored), &said.unwrap_or_else(|| json!({})), force)?;
+            let owned = replicas.map(|replicas| call.scale_fields().with(json!({}), replicas.clone()));
+            let applied = options.ownership.applied((old, stored), &owned.unwrap_or_else(|| json!({})), force)?;
             let object = call.path.shown(&applied.object).into_owned();
             Ok(New { object, owners: Owners::Applied(applied.managed) })
         };
@@ -209,10 +211,10 @@ impl Api {
 
     /// The Scale of an object that was written.
     fn scale_of(&self, call: &Call, written: &[u8]) -> Result<ApiResponse, ApiError> {
-        // Written objects are of the stored version, whose Scale may stand elsewhere.
+        // The written object is in the storage version, whose scale paths may differ.
         let stored = call.custom.as_ref().and_then(|custom| custom.kind.version(&custom.kind.storage)?.scale.as_ref());
-        let places = stored.map_or(Places::Workload, Places::Custom);
-        answer_with(call, places.view(&decode(written)?)?)
+        let scale_fields = stored.map_or(ScaleFields::Workload, ScaleFields::Custom);
+        respond(call, scale_fields.view(&decode(written)?)?)
     }
 
     async fn change_scale(
@@ -221,7 +223,7 @@ impl Api {
         scale: impl Fn(&Value) -> Result<Value, ApiError> + Send + Sync,
     ) -> Result<ApiResponse, ApiError> {
         let options = UpdateOptions::parse(call, Part::Whole, false)?;
-        let make = |old: &Value, _: &Value| Ok(New::made(with_replicas(call, &call.path.shown(old), &scale(old)?)?));
+        let make = |old: &Value, _: &Value| Ok(New::built(with_replicas(call, &call.path.shown(old), &scale(old)?)?));
         let (written, _) = self.update_object(call, &options, make).await?;
         self.scale_of(call, &written)
     }

@@ -28,7 +28,7 @@ impl Call {
 impl Api {
     /// The labels and fields of stored objects in the request's version.
     pub(super) async fn selectables(&self, call: &Call, stored: Vec<Bytes>) -> Result<Vec<Selectable>, ApiError> {
-        self.shown(call, stored, 0).await?.iter().map(|object| call.selectable(object)).collect()
+        self.convert_for_request(call, stored, 0).await?.iter().map(|object| call.selectable(object)).collect()
     }
 
     /// Recomputes what each object was before its change. A watcher needs that to tell entering a selection from staying in it.

@@ -1,4 +1,4 @@
-//! Objects in other forms: as a Table for people, as metadata only.
+//! The Table and PartialObjectMetadata response formats.
 
 use super::call::decode;
 use super::response::{self, Include};

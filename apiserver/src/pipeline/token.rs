@@ -1,9 +1,9 @@
-//! token: a new token of a service account, for as long and for whom it is asked.
+//! The `token` subresource of a ServiceAccount: TokenRequest.
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>
 
 use super::call::Call;
 use super::{Api, internal, response};
-use crate::authenticate::service_accounts::{BOUND, ISSUER, Issue, Reference};
+use crate::authenticate::service_accounts::{BOUND, ISSUER, Reference, TokenSpec};
 use crate::objects::decode_stored;
 use crate::pipeline::metadata::timestamp;
 use jiff::{Timestamp, ToSpan};
@@ -15,20 +15,20 @@ use serde_json::{Value, json};
 
 /// API group of TokenRequest.
 const GROUP: &str = "authentication.k8s.io";
-/// Lifetime where none is asked for, in seconds.
+/// The default token lifetime.
 const DEFAULT_SECONDS: i64 = 3_600;
-/// The shortest lifetime, in seconds.
-const LEAST_SECONDS: i64 = 600;
-/// The longest one, in seconds.
-const MOST_SECONDS: i64 = 1 << 32;
-/// The lifetime asked for by volumes that admission adds. Programs may never read such a token a second time, so it lives for
-/// a year (or as long as its pod), and using it later than this is worth a warning.
-const ADDED_SECONDS: i64 = 3_607;
-/// How long such a token lives, in seconds.
+/// The minimum token lifetime.
+const MIN_SECONDS: i64 = 600;
+/// The maximum token lifetime.
+const MAX_SECONDS: i64 = 1 << 32;
+/// The lifetime in the projected volume that admission adds. Applications may never reload such a token, so it is
+/// extended to a year (while its pod exists), and this becomes its `warnafter`.
+const PROJECTED_SECONDS: i64 = 3_607;
+/// The lifetime of an extended token.
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3_600;
 
 impl Api {
-    /// Answers with the TokenRequest that was sent and the token in it.
+    /// Issues a token and responds with the TokenRequest that contains it.
     pub(super) async fn request_token(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let mut body = call.value()?;
         let state = self.state(super::options::Freshness::Newest).await?;
@@ -52,7 +52,7 @@ impl Api {
     }
 }
 
-/// What is asked for.
+/// The spec of a TokenRequest.
 struct Request {
     audiences: Vec<String>,
     seconds: i64,
@@ -73,8 +73,8 @@ fn read(body: &Value) -> Result<Request, ApiError> {
         given => given.as_i64().ok_or_else(|| bad(format!("{path}: must be a number, not {given}")))?,
     };
     let wrong = match seconds {
-        ..LEAST_SECONDS => Some("may not specify a duration less than 10 minutes"),
-        LEAST_SECONDS..=MOST_SECONDS => None,
+        ..MIN_SECONDS => Some("may not specify a duration less than 10 minutes"),
+        MIN_SECONDS..=MAX_SECONDS => None,
         _ => Some("may not specify a duration larger than 2^32 seconds"),
     };
     if let Some(wrong) = wrong {
@@ -99,8 +99,8 @@ fn bad(message: String) -> ApiError {
     ApiError::new(Reason::BadRequest, message)
 }
 
-/// The token that a request is answered with, as things are in `state`.
-fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Result<Issue, ApiError> {
+/// Validates the request against `state` and returns the token to issue.
+fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Result<TokenSpec, ApiError> {
     let (namespace, name) = (&call.path.namespace, &call.path.name);
     let account = state.get(&call.key()).ok_or_else(|| call.not_found())?;
     restrict_node(call, state, request)?;
@@ -134,8 +134,8 @@ fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Resu
         }
     }
     let of_pod = bound.iter().any(|(kind, _)| *kind == "pod");
-    let extended = of_pod && request.seconds == ADDED_SECONDS && request.audiences == [ISSUER];
-    Ok(Issue {
+    let extended = of_pod && request.seconds == PROJECTED_SECONDS && request.audiences == [ISSUER];
+    Ok(TokenSpec {
         namespace: namespace.clone(),
         account: Reference { name: name.clone(), uid: account.uid.clone() },
         bound,
@@ -147,7 +147,7 @@ fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Resu
     })
 }
 
-/// Whether a volume of the pod is to hold a token for `audience`.
+/// Whether the pod has a projected token volume for `audience`.
 fn has_token_for(pod: &Value, audience: &str) -> bool {
     let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
     let sources = volumes.flat_map(|volume| volume["projected"]["sources"].as_array().into_iter().flatten());
@@ -155,8 +155,8 @@ fn has_token_for(pod: &Value, audience: &str) -> bool {
     tokens.any(|token| token["audience"].as_str().filter(|named| !named.is_empty()).unwrap_or(ISSUER) == audience)
 }
 
-/// A node gets tokens for its own pods, bound to them, and for nobody but those that the pods themselves speak to: a stolen
-/// node must not become their accounts elsewhere.
+/// A node gets only tokens that are bound to its own pods, for audiences in their specs. A compromised node must not be
+/// able to use their accounts elsewhere.
 fn restrict_node(call: &Call, state: &State, request: &Request) -> Result<(), ApiError> {
     let Some(node) = call.caller.node() else { return Ok(()) };
     let refuse = |why: &str| Err(ApiError::forbidden("", "serviceaccounts", &call.path.name, why));

@@ -10,7 +10,7 @@ use super::{Api, graceful_deletion, metadata, response};
 use crate::admission;
 use crate::admission::dynamic::Operation;
 use crate::objects::{decode_stored, encode_for_response, encode_for_store};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, Verb};
 use kubus_schema::{causes, managed_fields};

@@ -1,4 +1,4 @@
-//! watch: the changes since a revision, answered at once; what comes later the watcher hears on the bus.
+//! watch: responds at once with the changes since a revision. The watcher receives later changes from the bus.
 
 use super::blocking::run_blocking;
 use super::call::Call;
@@ -8,17 +8,17 @@ use kubus_proto::event::{Change, ChangeType, Changes};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
 use kubus_storage::state::State;
 
-/// Most bytes of one answer; a watcher that is further behind asks again.
+/// Maximum size of one response. A watcher that is further behind sends another request.
 const CATCH_UP_BYTES: usize = 8 << 20;
 
 impl Api {
-    /// Answers with [`Changes`]: those after `resourceVersion`, or, without one, every object as an ADDED.
+    /// Responds with the [`Changes`] after `resourceVersion` or, without one, with an ADDED event for every object.
     pub(super) async fn watch(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let options = ListOptions::parse(call.row(), &call.query)?;
         let state = self.state(options.freshness).await?;
         call.authorize(&state)?;
         let row = call.row();
-        let only = Only::of(call, &options);
+        let filter = Filter::of(call, &options);
         let scope = row.scope_field().and_then(|field| options.fields.required(field)).map(str::to_owned);
         let work = move || {
             let changes = match options.freshness {
@@ -27,10 +27,10 @@ impl Api {
                     let mut found = state
                         .changes(&resource, scope.as_deref(), after, CATCH_UP_BYTES)
                         .map_err(|_| too_old(after, &state))?;
-                    found.changes.retain(|change| only.holds(&change.namespace, &change.name));
+                    found.changes.retain(|change| filter.matches(&change.namespace, &change.name));
                     found
                 }
-                _ => everything(row, scope.as_deref(), &only, &state),
+                _ => initial_events(row, scope.as_deref(), &filter, &state),
             };
             Ok(changes)
         };
@@ -39,7 +39,7 @@ impl Api {
         if call.custom.is_some() {
             let oldest = changes.changes.iter().map(|change| change.revision).min().unwrap_or(changes.revision);
             let objects = changes.changes.iter().map(|change| change.object.clone()).collect();
-            let shown = self.shown(call, objects, oldest).await?;
+            let shown = self.convert_for_request(call, objects, oldest).await?;
             changes.changes.iter_mut().zip(shown).for_each(|(change, object)| change.object = object);
             self.reselect(call, &mut changes.changes).await?;
         }
@@ -47,21 +47,21 @@ impl Api {
     }
 }
 
-/// What a watcher may be answered with beside its scope: namespace and name never change on an object, so a watcher that
-/// asks for one, and perhaps has a right to no other, gets all it needs and nothing else.
-struct Only {
+/// Restricts a watch to a namespace and a name, which may be all that the watcher is authorized for. Both are
+/// immutable, so no object enters or leaves the filter.
+struct Filter {
     namespace: Option<String>,
     name: Option<String>,
 }
 
-impl Only {
+impl Filter {
     fn of(call: &Call, options: &ListOptions) -> Self {
         let required = |field: &str| options.fields.required(field).map(str::to_owned);
         let path = Some(call.path.namespace.clone()).filter(|namespace| !namespace.is_empty());
         Self { namespace: path.or_else(|| required("metadata.namespace")), name: required("metadata.name") }
     }
 
-    fn holds(&self, namespace: &str, name: &str) -> bool {
+    fn matches(&self, namespace: &str, name: &str) -> bool {
         self.namespace.as_deref().is_none_or(|wanted| wanted == namespace)
             && self.name.as_deref().is_none_or(|wanted| wanted == name)
     }
@@ -71,12 +71,12 @@ fn too_old(after: u64, state: &State) -> ApiError {
     ApiError::new(Reason::Expired, format!("too old resource version: {after} ({})", state.revision()))
 }
 
-/// The objects as they are, each as if it had just been added.
-fn everything(row: &KindRow, scope: Option<&str>, only: &Only, state: &State) -> Changes {
+/// An ADDED event for each existing object.
+fn initial_events(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &State) -> Changes {
     let resource = row.resource_key();
     let objects = state.list(&resource, None, None);
     let changes = objects.filter(|(name, object)| {
-        scope.is_none_or(|scope| object.scope == scope) && only.holds(&name.namespace, &name.name)
+        scope.is_none_or(|scope| object.scope == scope) && filter.matches(&name.namespace, &name.name)
     });
     let change = |(name, object): (
         &std::sync::Arc<kubus_storage::state::Name>,

@@ -12,7 +12,7 @@ type Lock = Arc<tokio::sync::Mutex<()>>;
 #[derive(Default)]
 pub struct WriteLocks(Mutex<HashMap<Key, Lock>>);
 
-/// The head of a lock; the next one follows when it is dropped.
+/// Holds a write lock until it is dropped.
 pub struct WriteGuard<'a> {
     locks: &'a WriteLocks,
     key: Key,
@@ -20,13 +20,13 @@ pub struct WriteGuard<'a> {
 }
 
 impl WriteLocks {
-    /// Waits for the guard to write `key`.
+    /// Waits for the write lock of `key`.
     pub async fn lock(&self, key: &Key) -> WriteGuard<'_> {
         let lock = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             locks.entry(key.clone()).or_default().clone()
         };
-        // The guard is made first, so that a writer who gives up while waiting leaves the lock tidy.
+        // Created before the wait, so that a cancelled writer also removes an unused entry.
         let mut guard = WriteGuard { locks: self, key: key.clone(), guard: None };
         guard.guard = Some(lock.lock_owned().await);
         guard
@@ -36,9 +36,10 @@ impl WriteLocks {
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         let mut locks = self.locks.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Left only now: two who leave at once would each take the other for one who stays, and the lock would be kept.
+        // Released under the map's lock. Otherwise two concurrent drops could each see the other's reference and leak
+        // the entry.
         drop(self.guard.take());
-        // Only the map has it: nobody stands in the lock, and nobody can enter it without the map.
+        // Only the map has a reference, so there is no holder or waiter, and a new one needs the map's lock.
         if locks.get(&self.key).is_some_and(|lock| Arc::strong_count(lock) == 1) {
             locks.remove(&self.key);
         }

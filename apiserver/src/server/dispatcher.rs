@@ -1,4 +1,4 @@
-//! Answers requests, whoever carried them here: reads their messages, bounds how many are in work, and counts them.
+//! Passes requests to the pipeline, independently of their transport.
 
 use super::in_flight::InFlightWrites;
 use crate::pipeline::Api;
@@ -13,10 +13,10 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Most requests in work at a time; what comes beyond them is told to come again.
+/// Maximum number of requests in flight. Further ones get 429.
 const IN_FLIGHT_LIMIT: usize = 4_096;
 
-/// See the module.
+/// Decodes requests, limits their concurrency and duration, and records their metrics.
 #[derive(Clone)]
 pub struct Dispatcher {
     api: Api,
@@ -26,20 +26,21 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// Answers with `api`, and counts in `registry`.
+    /// Serves requests with `api` and adds metrics to `registry`.
     pub fn new(api: Api, registry: &mut Registry) -> Self {
         let requests = RequestMetrics::register(registry);
         Self { api, in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)), writes: InFlightWrites::default(), requests }
     }
 
-    /// Returns when no request is in work.
-    pub async fn rest(&self) {
-        // Nobody closes the semaphore.
+    /// Waits until no request is in flight.
+    pub async fn wait_idle(&self) {
+        // The semaphore is never closed.
         let _all = self.in_flight.acquire_many(u32::try_from(IN_FLIGHT_LIMIT).unwrap_or(u32::MAX)).await;
     }
 
-    /// Takes a request of `identity`, which the bus vouches for; its place is taken from now on, and given up with the answer.
-    pub fn take(
+    /// Accepts a request from `identity`, which NATS has authenticated. It counts as in flight from this call until its
+    /// response is ready.
+    pub fn submit(
         &self,
         identity: String,
         payload: Bytes,
@@ -48,13 +49,13 @@ impl Dispatcher {
         let (permit, dispatcher) = (self.in_flight.clone().try_acquire_owned(), self.clone());
         async move {
             match permit {
-                Ok(_permit) => dispatcher.answer(&identity, payload, route).await,
+                Ok(_permit) => dispatcher.handle(&identity, payload, route).await,
                 Err(_) => refuse(Reason::TooManyRequests, "the server is busy; please try again"),
             }
         }
     }
 
-    async fn answer(&self, identity: &str, payload: Bytes, route: Route) -> ApiResponse {
+    async fn handle(&self, identity: &str, payload: Bytes, route: Route) -> ApiResponse {
         let request = match ApiRequest::decode(&payload) {
             Ok(request) => request,
             Err(error) => return refuse(Reason::BadRequest, format!("the request cannot be read: {error}")),
@@ -65,20 +66,20 @@ impl Dispatcher {
         let (method, path, trace_id) = (request.method, request.path.clone(), request.trace_id);
         let connect = request.accept == STREAM_ACCEPT;
         let subject = Subject::of(method, &path, request.query.contains("watch=true"), connect);
-        let in_work = self.requests.begin(method);
+        let in_flight = self.requests.begin(method);
         let start = Instant::now();
         let limit = Duration::from_millis(REQUEST_TIMEOUT_MS);
         let (api, id, sender) = (self.api.clone(), request.id, identity.to_owned());
         let work = async move { api.handle(&sender, request).await };
         let response = if method.is_write() {
-            tokio::time::timeout(limit, self.writes.answer(identity, id, work)).await
+            tokio::time::timeout(limit, self.writes.run(identity, id, work)).await
         } else {
             tokio::time::timeout(limit, work).await
         };
-        let response = response.unwrap_or_else(|_| refuse(Reason::Timeout, "the request took too long"));
-        self.requests.end(&subject, Some(in_work), response.code);
+        let response = response.unwrap_or_else(|_| refuse(Reason::Timeout, "the request timed out"));
+        self.requests.end(&subject, Some(in_flight), response.code);
         let elapsed_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-        tracing::debug!(identity, ?method, path, trace_id, code = response.code, elapsed_us, "answered");
+        tracing::debug!(identity, ?method, path, trace_id, code = response.code, elapsed_us, "request completed");
         response
     }
 }

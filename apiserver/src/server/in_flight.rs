@@ -1,5 +1,5 @@
-//! Attempts of one write join: a client asks again while a slow webhook is still being waited for, and must not have the
-//! write begun a second time.
+//! Deduplicates concurrent attempts of one write. A client that retries during a slow webhook call must not start the
+//! write again.
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -8,37 +8,37 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
-type Answer = Shared<BoxFuture<'static, ApiResponse>>;
+type SharedResponse = Shared<BoxFuture<'static, ApiResponse>>;
 
-/// Writes in work, by who sent them and under which id. Bounded by the number of requests in work.
+/// The writes in flight by sender and request id. Bounded by the dispatcher's limit.
 #[derive(Clone, Default)]
-pub struct InFlightWrites(Arc<Mutex<HashMap<(String, Uuid), Answer>>>);
+pub struct InFlightWrites(Arc<Mutex<HashMap<(String, Uuid), SharedResponse>>>);
 
 impl InFlightWrites {
-    /// Begins a write, or joins the attempt that has begun it.
-    pub async fn answer(
+    /// Starts a write, or joins an attempt that is already running.
+    pub async fn run(
         &self,
         identity: &str,
         id: Uuid,
         begin: impl Future<Output = ApiResponse> + Send + 'static,
     ) -> ApiResponse {
         let key = (identity.to_owned(), id);
-        let answer = {
+        let response = {
             let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             all.entry(key.clone()).or_insert_with(|| begin.boxed().shared()).clone()
         };
-        // Whoever gives up first must not leave the others' entry behind for ever.
-        let _leave = Leave { all: self, key };
-        answer.await
+        // The entry is removed even if this attempt is cancelled.
+        let _guard = RemoveOnDrop { all: self, key };
+        response.await
     }
 }
 
-struct Leave<'a> {
+struct RemoveOnDrop<'a> {
     all: &'a InFlightWrites,
     key: (String, Uuid),
 }
 
-impl Drop for Leave<'_> {
+impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
         self.all.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
     }
@@ -66,7 +66,7 @@ mod tests {
                         body: Vec::new().into(),
                     }
                 };
-                writes.answer("admin", Uuid::nil(), work).await.code
+                writes.run("admin", Uuid::nil(), work).await.code
             })
         };
         let attempts: Vec<_> = (0..3).map(|_| attempt()).collect();

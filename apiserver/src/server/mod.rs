@@ -1,4 +1,4 @@
-//! Takes requests from the bus and answers them: reads always, writes only while this apiserver leads.
+//! Receives requests from NATS. Every API server serves reads; only the leader serves writes.
 
 mod dispatcher;
 mod in_flight;
@@ -18,12 +18,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How long a subscription, and requests in work, may take to end, in milliseconds.
+/// Timeout for draining a subscription, and for the requests in flight at shutdown.
 const DRAIN_MS: u64 = 2_000;
-/// How long to wait before a subscription that failed is tried again, in milliseconds.
+/// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY_MS: u64 = 200;
 
-/// Streams opened over the bus.
+/// Delivers stream requests to nodes over NATS.
 pub struct BusStreams(pub async_nats::Client);
 
 impl OpenStreams for BusStreams {
@@ -38,7 +38,7 @@ impl OpenStreams for BusStreams {
     }
 }
 
-/// The bus' side of an apiserver.
+/// The NATS front end of an API server.
 #[derive(Clone)]
 pub struct Server {
     nats: async_nats::Client,
@@ -46,32 +46,32 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server that answers with `api` what comes over `nats`, and counts it in `registry`.
+    /// Serves the requests from `nats` with `api` and adds metrics to `registry`.
     pub fn new(nats: async_nats::Client, api: Api, registry: &mut Registry) -> Self {
         Self { nats, dispatcher: Dispatcher::new(api, registry) }
     }
 
-    /// Serves until `stop`: reads from now on, writes whenever `leadership` says so. Returns when the requests in work
-    /// have ended.
+    /// Serves reads, and writes while `leadership` is true, until `stop`. Then waits for the requests in flight.
     pub async fn serve(&self, leadership: watch::Receiver<bool>, stop: CancellationToken) {
         let (_always, reading) = watch::channel(true);
         tokio::join!(self.route(Route::Read, reading, &stop), self.route(Route::Write, leadership, &stop));
-        if tokio::time::timeout(Duration::from_millis(DRAIN_MS), self.dispatcher.rest()).await.is_err() {
-            tracing::warn!("stopping with requests in work");
+        if tokio::time::timeout(Duration::from_millis(DRAIN_MS), self.dispatcher.wait_idle()).await.is_err() {
+            tracing::warn!("stopping with requests still in flight");
         }
     }
 
-    /// Follows `wanted`: subscribed while it is true.
-    async fn route(&self, route: Route, mut wanted: watch::Receiver<bool>, stop: &CancellationToken) {
+    /// Subscribes to the requests of `route` while `enabled` is true.
+    async fn route(&self, route: Route, mut enabled: watch::Receiver<bool>, stop: &CancellationToken) {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
-                changed = wanted.wait_for(|wanted| *wanted) => if changed.is_err() { return },
+                changed = enabled.wait_for(|enabled| *enabled) => if changed.is_err() { return },
             }
             let subject = subject::api_all(route);
             let subscribed = match route {
                 Route::Read => self.nats.queue_subscribe(subject, APISERVER_QUEUE.to_owned()).await,
-                // Not in a group: were two in doubt about who leads, the one that does must hear of every write.
+                // No queue group: if two servers both believe they lead, the real leader must still receive every
+                // write.
                 Route::Write => self.nats.subscribe(subject).await,
             };
             let mut messages = match subscribed {
@@ -82,44 +82,44 @@ impl Server {
                     continue;
                 }
             };
-            tracing::info!(subject, "taking requests");
+            tracing::info!(subject, "accepting requests");
             loop {
                 tokio::select! {
                     () = stop.cancelled() => break,
-                    _ = wanted.wait_for(|wanted| !*wanted) => break,
+                    _ = enabled.wait_for(|enabled| !*enabled) => break,
                     message = messages.next() => match message {
                         Some(message) => self.accept(message, route),
                         None => break,
                     },
                 }
             }
-            tracing::info!(subject, "taking no more requests");
-            // What has come already is answered, if only with a refusal. What crosses the bus' own farewell is lost, and its
-            // sender asks again.
+            tracing::info!(subject, "no longer accepting requests");
+            // Requests that have arrived get a response, if only an error. One that races with the unsubscribe is lost,
+            // and its client retries.
             if let Err(error) = messages.drain().await {
                 tracing::warn!(%error, subject, "cannot unsubscribe");
             }
-            let rest = async {
+            let drain = async {
                 while let Some(message) = messages.next().await {
                     self.accept(message, route);
                 }
             };
-            if tokio::time::timeout(Duration::from_millis(DRAIN_MS), rest).await.is_err() {
-                tracing::warn!(subject, "a subscription did not end");
+            if tokio::time::timeout(Duration::from_millis(DRAIN_MS), drain).await.is_err() {
+                tracing::warn!(subject, "timed out draining a subscription");
             }
         }
     }
 
-    /// Hands a message to a task of its own, so that the next one need not wait.
+    /// Handles a message in its own task.
     fn accept(&self, message: async_nats::Message, route: Route) {
-        // The bus lets a sender name any subject for its answer, also one on which only apiservers may speak.
+        // NATS lets a sender choose any reply subject, including one on which only API servers may publish.
         let Some(reply) = message.reply.filter(|reply| reply.starts_with(subject::INBOXES)) else { return };
         let Some(identity) = subject::api_identity(&message.subject) else { return };
         let split =
             if subject::node_of(&identity).is_some() { chunk::split_response_finely } else { chunk::split_response };
-        let answer = self.dispatcher.take(identity, message.payload, route);
+        let response = self.dispatcher.submit(identity, message.payload, route);
         let nats = self.nats.clone();
-        tokio::spawn(async move { send(&nats, reply, split(&answer.await)).await });
+        tokio::spawn(async move { send(&nats, reply, split(&response.await)).await });
     }
 }
 
@@ -130,12 +130,12 @@ async fn send(
 ) {
     let messages = match messages {
         Ok(messages) => messages,
-        Err(error) => return tracing::error!(%error, "an answer cannot be encoded"),
+        Err(error) => return tracing::error!(%error, "failed to encode a response"),
     };
     for message in messages {
-        // A client that gets no answer asks again.
+        // A client that gets no response retries.
         if let Err(error) = nats.publish(reply.clone(), message).await {
-            return tracing::warn!(%error, "an answer cannot be sent");
+            return tracing::warn!(%error, "failed to send a response");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Looks after other servers: what they serve, whether they can be reached, and, where this apiserver leads, the condition
-//! of their APIServices that says so.
+//! Checks the availability and discovery of aggregated API servers. The leader also updates the `Available` condition
+//! of their APIServices.
 
-use crate::aggregation::{Known, Remote, Sent, remote};
+use crate::aggregation::{DiscoveredServer, ProxyRequest, Remote, remote};
 use crate::pipeline::Api;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -16,33 +16,33 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often APIServices are looked at, in milliseconds. Where there is none with a Service that costs nothing.
-const LOOK_MS: u64 = 250;
-/// How often a server that answers is asked again, in milliseconds.
-const GOOD_MS: u64 = 10_000;
-/// How often one that does not, in milliseconds.
-const BAD_MS: u64 = 1_000;
-/// Whose right is used.
+/// How often APIServices are polled for changes. A poll only compares revisions.
+const POLL_INTERVAL_MS: u64 = 250;
+/// Interval between checks while all servers are available.
+const AVAILABLE_INTERVAL_MS: u64 = 10_000;
+/// Interval between checks while a server is unavailable.
+const UNAVAILABLE_INTERVAL_MS: u64 = 1_000;
+/// The identity of this task's requests.
 const IDENTITY: &str = "admin";
 
-/// Whether a server can be reached, as its condition says it.
+/// The reason and message of an `Available` condition.
 #[derive(Debug, PartialEq, Eq)]
-struct Verdict {
+struct Availability {
     reason: &'static str,
     message: String,
 }
 
-impl Verdict {
+impl Availability {
     fn new(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into() }
     }
 
-    fn is_good(&self) -> bool {
+    fn is_available(&self) -> bool {
         self.reason == "Passed"
     }
 }
 
-/// Looks after them for as long as the store lives.
+/// Runs until the store shuts down.
 pub async fn run(api: Api, leadership: watch::Receiver<bool>) {
     let resource = api_service::ROW.resource_key();
     let (mut seen, mut next) = (None, None);
@@ -51,30 +51,40 @@ pub async fn run(api: Api, leadership: watch::Receiver<bool>) {
         let revision = state.resource_revision(&resource);
         if seen != Some(revision) || next.is_some_and(|next| next <= Instant::now()) {
             let leads = *leadership.borrow();
-            let pause = look(&api, &state, leads).await;
-            (seen, next) = (Some(revision), pause.map(|pause| Instant::now() + pause));
+            let interval = sync(&api, &state, leads).await;
+            (seen, next) = (Some(revision), interval.map(|interval| Instant::now() + interval));
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
 }
 
-/// Asks all of them; when to ask again, none where there is nobody to ask.
-async fn look(api: &Api, state: &State, leads: bool) -> Option<Duration> {
+/// Checks every server. Returns the time until the next check, or `None` if there are no servers.
+async fn sync(api: &Api, state: &State, leads: bool) -> Option<Duration> {
     let remotes = remote::all(state);
-    let (known, verdicts): (Vec<Known>, Vec<Verdict>) =
-        join_all(remotes.into_iter().map(|remote| ask(api, state, remote))).await.into_iter().unzip();
+    let (discovered, availabilities): (Vec<DiscoveredServer>, Vec<Availability>) =
+        join_all(remotes.into_iter().map(|remote| check(api, state, remote))).await.into_iter().unzip();
     if leads {
-        join_all(known.iter().zip(&verdicts).map(|(known, verdict)| tell(api, state, &known.remote, verdict))).await;
+        join_all(
+            discovered
+                .iter()
+                .zip(&availabilities)
+                .map(|(discovered, availability)| update_condition(api, state, &discovered.remote, availability)),
+        )
+        .await;
     }
-    let pause = if verdicts.iter().all(Verdict::is_good) { GOOD_MS } else { BAD_MS };
-    let pause = (!known.is_empty()).then(|| Duration::from_millis(pause));
-    api.aggregation().set_known(known);
-    pause
+    let interval = if availabilities.iter().all(Availability::is_available) {
+        AVAILABLE_INTERVAL_MS
+    } else {
+        UNAVAILABLE_INTERVAL_MS
+    };
+    let interval = (!discovered.is_empty()).then(|| Duration::from_millis(interval));
+    api.aggregation().set_discovered(discovered);
+    interval
 }
 
-async fn ask(api: &Api, state: &State, remote: Remote) -> (Known, Verdict) {
-    if let Some(verdict) = obstacle(state, &remote) {
-        return (Known { remote, resources: None }, verdict);
+async fn check(api: &Api, state: &State, remote: Remote) -> (DiscoveredServer, Availability) {
+    if let Some(availability) = check_service(state, &remote) {
+        return (DiscoveredServer { remote, resources: None }, availability);
     }
     let path = remote.path();
     let user = UserInfo {
@@ -82,7 +92,7 @@ async fn ask(api: &Api, state: &State, remote: Remote) -> (Known, Verdict) {
         groups: vec!["system:masters".into()],
         ..UserInfo::default()
     };
-    let sent = Sent {
+    let request = ProxyRequest {
         method: Method::Get,
         path: &path,
         query: "",
@@ -91,29 +101,31 @@ async fn ask(api: &Api, state: &State, remote: Remote) -> (Known, Verdict) {
         body: Vec::new(),
         user: &user,
     };
-    let answer = api.aggregation().pass(&remote, sent, state).await.and_then(|answer| {
-        if !answer.status().is_success() {
-            return Err(format!("bad status from the server: {}", answer.status().as_u16()));
+    let response = api.aggregation().proxy(&remote, request, state).await.and_then(|response| {
+        if !response.status().is_success() {
+            return Err(format!("bad status from the server: {}", response.status().as_u16()));
         }
-        serde_json::from_slice::<Value>(answer.body()).map_err(|error| error.to_string())
+        serde_json::from_slice::<Value>(response.body()).map_err(|error| error.to_string())
     });
-    match answer {
-        Ok(list) => (Known { remote, resources: Some(list) }, Verdict::new("Passed", "all checks passed")),
+    match response {
+        Ok(list) => {
+            (DiscoveredServer { remote, resources: Some(list) }, Availability::new("Passed", "all checks passed"))
+        }
         Err(error) => {
-            let place = format!("https://{}.{}.svc:{}{path}", remote.service, remote.namespace, remote.port);
-            let message = format!("failing or missing response from {place}: {error}");
-            (Known { remote, resources: None }, Verdict::new("FailedDiscoveryCheck", message))
+            let url = format!("https://{}.{}.svc:{}{path}", remote.service, remote.namespace, remote.port);
+            let message = format!("failing or missing response from {url}: {error}");
+            (DiscoveredServer { remote, resources: None }, Availability::new("FailedDiscoveryCheck", message))
         }
     }
 }
 
-/// What keeps a server from being reached, as far as objects tell.
-fn obstacle(state: &State, remote: &Remote) -> Option<Verdict> {
+/// Why the server is unavailable, if its Service and EndpointSlices already show that.
+fn check_service(state: &State, remote: &Remote) -> Option<Availability> {
     let Remote { namespace, service: name, .. } = remote;
     let Some(found) = state.get(&Key::new(service::ROW.resource_key(), namespace.as_str(), name.as_str())) else {
-        return Some(Verdict::new("ServiceNotFound", format!("service/{name} in {namespace:?} is not present")));
+        return Some(Availability::new("ServiceNotFound", format!("service/{name} in {namespace:?} is not present")));
     };
-    // A name outside has no endpoints here, and one without a selector is somebody else's to fill.
+    // An ExternalName Service has no endpoints to check.
     let spec = found.decode().ok()?["spec"].take();
     if spec["type"] == "ExternalName" {
         return None;
@@ -124,35 +136,38 @@ fn obstacle(state: &State, remote: &Remote) -> Option<Verdict> {
         let endpoints = slice["endpoints"].as_array_mut().map(std::mem::take);
         endpoints.unwrap_or_default()
     });
-    // Ready unless said otherwise.
+    // An endpoint without a `ready` condition is ready.
     if endpoints.any(|endpoint| endpoint["conditions"]["ready"] != false) {
         return None;
     }
     let message = format!("endpoints for service/{name} in {namespace:?} have no addresses");
-    Some(Verdict::new("MissingEndpoints", message))
+    Some(Availability::new("MissingEndpoints", message))
 }
 
-/// Writes the condition where it says something else.
-async fn tell(api: &Api, state: &State, remote: &Remote, verdict: &Verdict) {
+/// Patches the `Available` condition if it has changed.
+async fn update_condition(api: &Api, state: &State, remote: &Remote, availability: &Availability) {
     let name = remote.name();
     let Some(object) = state.get(&Key::new(api_service::ROW.resource_key(), "", name.as_str())) else { return };
     let Ok(object) = object.decode() else { return };
-    let status = if verdict.is_good() { "True" } else { "False" };
+    let status = if availability.is_available() { "True" } else { "False" };
     let old = object["status"]["conditions"].as_array().into_iter().flatten().find(|c| c["type"] == "Available");
     let is_same = |old: &&Value| old["status"] == status;
-    if old.filter(is_same).is_some_and(|old| old["reason"] == verdict.reason && old["message"] == verdict.message) {
+    if old
+        .filter(is_same)
+        .is_some_and(|old| old["reason"] == availability.reason && old["message"] == availability.message)
+    {
         return;
     }
     let since = old.filter(is_same).map(|old| old["lastTransitionTime"].clone());
     let now = Timestamp::from_second(chance::now().as_second()).unwrap_or_default();
-    let condition = json!({"type": "Available", "status": status, "reason": verdict.reason,
-        "message": verdict.message, "lastTransitionTime": since.unwrap_or_else(|| json!(now.to_string()))});
+    let condition = json!({"type": "Available", "status": status, "reason": availability.reason,
+        "message": availability.message, "lastTransitionTime": since.unwrap_or_else(|| json!(now.to_string()))});
     let mut request = ApiRequest::new(Method::Patch, ResourcePath::of(&api_service::ROW, "", &name, "status"));
     request.content_type = "application/merge-patch+json".to_owned();
     request.body = codec::encode(&json!({"status": {"conditions": [condition]}})).unwrap_or_default().into();
     let code = api.handle(IDENTITY, request).await.code;
     // 404: it is gone already.
     if !matches!(code, 200 | 404) {
-        tracing::warn!(name, code, "cannot say whether a server can be reached");
+        tracing::warn!(name, code, "failed to update the Available condition of an APIService");
     }
 }

@@ -1,5 +1,4 @@
-//! Looks after definitions while this apiserver leads: deletes the objects of those that are being deleted, and lets
-//! names be accepted that another definition has given up.
+//! Finalizes terminating CRDs by deleting their objects, and retries CRDs whose names were in conflict.
 
 use crate::pipeline::Api;
 use kubus_proto::kinds::{custom_resource_definition, namespace};
@@ -13,87 +12,88 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often definitions are looked at, in milliseconds. Where nothing has changed that costs nothing.
-const LOOK_MS: u64 = 200;
-/// How soon objects are told to go again that neither go nor change, in milliseconds.
-const ASK_AGAIN_MS: u64 = 5_000;
-/// Whose right is used.
+/// How often CRDs are polled for changes. A poll only compares revisions.
+const POLL_INTERVAL_MS: u64 = 200;
+/// Delay before a delete is repeated for objects that have not changed.
+const RETRY_INTERVAL_MS: u64 = 5_000;
+/// The identity of this task's requests.
 const IDENTITY: &str = "admin";
 
-/// Looks after definitions whenever this apiserver leads. Ends when the store does.
+/// Runs while this API server leads. Returns when the store shuts down.
 pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
     let resource = custom_resource_definition::ROW.resource_key();
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        let (mut seen, mut asked) = (None, Asked::default());
+        let (mut seen, mut attempts) = (None, Attempts::default());
         while *leadership.borrow() {
             let state = api.current();
             let revision = state.resource_revision(&resource);
-            if seen != Some(revision) && look(&api, &state, &mut asked).await {
+            if seen != Some(revision) && sync(&api, &state, &mut attempts).await {
                 seen = Some(revision);
             }
-            tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+            tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     }
 }
 
-/// By definition: the revision its objects were at when they were last told to go, and when that was.
-type Asked = HashMap<String, (u64, Instant)>;
+/// For each CRD, the revision of its objects at the last delete, and the time of that delete.
+type Attempts = HashMap<String, (u64, Instant)>;
 
-/// Does what is to be done; whether nothing is left to do as long as no definition changes.
-async fn look(api: &Api, state: &State, asked: &mut Asked) -> bool {
+/// Reconciles every CRD. Returns whether there is nothing more to do until a CRD changes.
+async fn sync(api: &Api, state: &State, attempts: &mut Attempts) -> bool {
     let mut done = true;
     for (name, object) in state.list(&custom_resource_definition::ROW.resource_key(), None, None) {
-        let Ok(definition) = object.decode() else { continue };
-        let finalizers = definition["metadata"]["finalizers"].as_array();
+        let Ok(crd) = object.decode() else { continue };
+        let finalizers = crd["metadata"]["finalizers"].as_array();
         let holds = finalizers.is_some_and(|all| all.iter().any(|finalizer| finalizer == FINALIZER));
-        if !definition["metadata"]["deletionTimestamp"].is_null() && holds {
-            done &= finish(api, &name.name, &definition, state, asked).await;
-        } else if is_refused(&definition) {
-            // Every write looks at the names anew; this one asks for nothing else.
+        if !crd["metadata"]["deletionTimestamp"].is_null() && holds {
+            done &= finalize(api, &name.name, &crd, state, attempts).await;
+        } else if has_name_conflict(&crd) {
+            // Any write reevaluates the names, so an empty patch is enough.
             patch(api, &name.name, &json!({})).await;
         }
     }
     done
 }
 
-fn is_refused(definition: &Value) -> bool {
-    let conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
+fn has_name_conflict(crd: &Value) -> bool {
+    let conditions = crd["status"]["conditions"].as_array().into_iter().flatten();
     conditions.into_iter().any(|c| c["type"] == "NamesAccepted" && c["status"] == "False")
 }
 
-/// Deletes what is left of a kind, and lets its definition go when nothing is.
-async fn finish(api: &Api, name: &str, definition: &Value, state: &State, asked: &mut Asked) -> bool {
+/// Deletes a CRD's remaining objects, and removes its finalizer once there are none. Returns whether it is done.
+async fn finalize(api: &Api, name: &str, crd: &Value, state: &State, attempts: &mut Attempts) -> bool {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let spec = &definition["spec"];
+    let spec = &crd["spec"];
     let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
     let resource = format!("{group}/{plural}");
     if state.list(&resource, None, None).next().is_none() {
-        let others = definition["metadata"]["finalizers"].as_array().into_iter().flatten();
+        let others = crd["metadata"]["finalizers"].as_array().into_iter().flatten();
         let left: Vec<&Value> = others.filter(|finalizer| *finalizer != FINALIZER).collect();
-        asked.remove(name);
-        // A list is replaced as a whole, and must not bring back a finalizer that somebody else has removed meanwhile.
-        let version = &definition["metadata"]["resourceVersion"];
+        attempts.remove(name);
+        // A merge patch replaces the whole list. The resourceVersion keeps it from restoring a concurrently removed
+        // finalizer.
+        let version = &crd["metadata"]["resourceVersion"];
         return patch(api, name, &json!({"metadata": {"finalizers": left, "resourceVersion": version}})).await;
     }
     let revision = state.resource_revision(&resource);
-    let patience = Duration::from_millis(ASK_AGAIN_MS);
-    if asked.get(name).is_some_and(|(known, at)| *known == revision && at.elapsed() < patience) {
+    let interval = Duration::from_millis(RETRY_INTERVAL_MS);
+    if attempts.get(name).is_some_and(|(known, at)| *known == revision && at.elapsed() < interval) {
         return false;
     }
-    asked.insert(name.to_owned(), (revision, Instant::now()));
+    attempts.insert(name.to_owned(), (revision, Instant::now()));
     let versions = spec["versions"].as_array().into_iter().flatten();
     let stored = versions.into_iter().find(|version| version["storage"] == true).map(|version| text(&version["name"]));
     let root = format!("/apis/{group}/{}", stored.unwrap_or_default());
-    let mut places = vec![root.clone()];
+    let mut prefixes = vec![root.clone()];
     if spec["scope"] == "Namespaced" {
         let namespaces = state.list(&namespace::ROW.resource_key(), None, None);
         let occupied = namespaces.filter(|(n, _)| state.list(&resource, Some(&n.name), None).next().is_some());
-        places = occupied.map(|(namespace, _)| format!("{root}/namespaces/{}", namespace.name)).collect();
+        prefixes = occupied.map(|(namespace, _)| format!("{root}/namespaces/{}", namespace.name)).collect();
     }
-    for place in places {
-        let code = api.handle(IDENTITY, ApiRequest::new(Method::Delete, format!("{place}/{plural}"))).await.code;
+    for prefix in prefixes {
+        let code = api.handle(IDENTITY, ApiRequest::new(Method::Delete, format!("{prefix}/{plural}"))).await.code;
         if code != 200 {
-            tracing::warn!(name, place, code, "cannot delete the objects of a definition that is being deleted");
+            tracing::warn!(name, prefix, code, "failed to delete the objects of a terminating CRD");
         }
     }
     false

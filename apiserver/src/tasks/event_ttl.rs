@@ -1,5 +1,4 @@
-//! Lets events go an hour after they were last written, as `--event-ttl` of Kubernetes' apiserver does: whatever happens leaves
-//! some, and nobody else deletes them.
+//! Deletes Events some time after their last update, like kube-apiserver's `--event-ttl`. Nothing else deletes them.
 //! <https://kubernetes.io/docs/reference/command-line-tools-reference/kube-apiserver/>
 
 use crate::pipeline::Api;
@@ -12,17 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked which events are old.
-const LOOK_PAUSE: Duration = Duration::from_secs(30);
-/// Most events that go with one write.
+/// Interval between scans for expired Events.
+const SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of deletions proposed at once.
 const BATCH_COUNT: usize = 256;
-/// Between two such writes: watchers and the change log must keep up where a cluster has long kept all of them.
+/// Pause between batches, so that watchers and the change log keep up with a large backlog.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
 
-/// When events were last written, beside the revision that says so.
+/// The revision of each Event and the time of its last update.
 type Written = HashMap<Arc<Name>, (u64, Timestamp)>;
 
-/// Deletes events that are older than `ttl` while this apiserver leads, or none where that is zero. Ends when the store does.
+/// Deletes Events older than `ttl` while this API server leads; a `ttl` of zero disables that. Returns when the store
+/// shuts down.
 pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration) {
     if ttl.is_zero() {
         return;
@@ -30,30 +30,31 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration)
     let mut written = Written::default();
     while leadership.wait_for(|leads| *leads).await.is_ok() {
         let (state, now, mut before) = (api.current(), chance::now(), std::mem::take(&mut written));
-        // The first look reads every event there is.
-        let look = move || (old(&state, &mut before, now, ttl), before);
-        let old: Vec<Op>;
-        (old, written) = run_blocking("looking for old events", look).await.unwrap_or_default();
-        for batch in old.chunks(BATCH_COUNT) {
-            // Each by itself: one that was written again meanwhile stays, and the others go.
+        // The first scan decodes every Event.
+        let scan = move || (expired(&state, &mut before, now, ttl), before);
+        let expired: Vec<Op>;
+        (expired, written) = run_blocking("the scan for expired events failed", scan).await.unwrap_or_default();
+        for batch in expired.chunks(BATCH_COUNT) {
+            // One transaction each, so that a concurrent update of one Event does not fail the others.
             let request = chance::uuid();
             let id = |part| RequestId { request, part };
             let deletions = (0..).zip(batch).map(|(part, op)| Transaction { id: id(part), ops: vec![op.clone()] });
             if let Err(error) = api.propose(deletions.collect()).await {
-                tracing::debug!(%error, "old events stay for now");
+                tracing::debug!(%error, "failed to delete expired events; retrying later");
                 break;
             }
             tokio::time::sleep(BATCH_PAUSE).await;
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(SCAN_INTERVAL).await;
     }
 }
 
-/// Deletions of those events that were last written longer than `ttl` before `now`. `written` is what was found at the last look.
-fn old(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) -> Vec<Op> {
+/// The deletions of the Events that were last updated more than `ttl` ago. `written` carries over from the previous
+/// scan.
+fn expired(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) -> Vec<Op> {
     let ttl = SignedDuration::try_from(ttl).unwrap_or(SignedDuration::MAX);
     let before = std::mem::take(written);
-    let mut old = Vec::new();
+    let mut expired = Vec::new();
     for (name, object) in state.list(&event::ROW.resource_key(), None, None) {
         let at = match before.get(name) {
             Some((revision, at)) if *revision == object.revision => *at,
@@ -62,14 +63,14 @@ fn old(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) -> V
         };
         if now.duration_since(at) > ttl {
             let key = Key::new(event::ROW.resource_key(), &*name.namespace, &*name.name);
-            old.push(Op { key, require: Require::revision(object.revision), action: Action::Delete });
+            expired.push(Op { key, require: Require::revision(object.revision), action: Action::Delete });
         }
         written.insert(name.clone(), (object.revision, at));
     }
-    old
+    expired
 }
 
-/// The latest moment an event tells of, which is at most `now`: clocks of those who write events may be wrong.
+/// An Event's latest timestamp, capped at `now` because its writer's clock may be wrong.
 fn last_written(event: &Object, now: Timestamp) -> Timestamp {
     let event = event.decode().unwrap_or_default();
     let moments = [
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_go_when_nobody_has_written_them_for_long() {
+    async fn events_expire_after_their_last_update() {
         let (store, mut written) = (Local::default(), Written::default());
         let (hour, at) = (Duration::from_secs(3_600), |time: &str| format!("2026-01-01T{time}Z"));
         let now = |time: &str| at(time).parse::<Timestamp>().expect("a time");
@@ -109,8 +110,8 @@ mod tests {
         put(&store, "wrong-clock", json!({"lastTimestamp": at("23:00:00")})).await;
         put(&store, "no-time", json!({})).await;
         let mut names = |time: &str| {
-            let old = old(&store.state(), &mut written, now(time), hour);
-            old.into_iter().map(|op| op.key.name).collect::<Vec<_>>()
+            let expired = expired(&store.state(), &mut written, now(time), hour);
+            expired.into_iter().map(|op| op.key.name).collect::<Vec<_>>()
         };
         assert_eq!(names("10:59:00"), [""; 0]);
         assert_eq!(names("11:00:01"), ["once"]);
@@ -121,7 +122,7 @@ mod tests {
             "an hour after they were first seen"
         );
         put(&store, "once", json!({"lastTimestamp": at("11:30:00")})).await;
-        let left = old(&store.state(), &mut written, now("12:00:00"), hour);
+        let left = expired(&store.state(), &mut written, now("12:00:00"), hour);
         assert_eq!(left.len(), 3, "one was written again");
     }
 }

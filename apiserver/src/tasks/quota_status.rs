@@ -1,6 +1,6 @@
-//! Keeps the status of resource quotas true when objects go or change: the leader counts anew.
+//! Recounts the status of ResourceQuotas on the leader when objects change or are deleted.
 //!
-//! Admission counts for itself and does not rely on this; people and clients read it.
+//! The status is for users and clients; admission counts usage itself.
 //! <https://kubernetes.io/docs/concepts/policy/resource-quotas/>
 
 use crate::admission::plugins::resource_quota::recount;
@@ -14,12 +14,12 @@ use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Whose right is used.
+/// The identity of this task's requests.
 const IDENTITY: &str = "admin";
-/// Pause between two counts, in milliseconds. Nothing is counted while nothing has changed.
+/// Interval between recounts. A recount is skipped if the state has not changed.
 const COUNT_INTERVAL_MS: u64 = 1_000;
 
-/// Counts while this apiserver leads. Ends when the store does.
+/// Runs while this API server leads. Returns when the store shuts down.
 pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
     let mut counted_at = 0;
     while leadership.wait_for(|leads| *leads).await.is_ok() {
@@ -28,7 +28,7 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
     }
 }
 
-/// Counts once, unless the state is still at `counted_at`; gives the revision that was counted.
+/// Recounts once, unless the state is still at revision `counted_at`. Returns the revision that was counted.
 pub async fn count(api: &Api, counted_at: u64) -> u64 {
     if api.revision() == counted_at {
         return counted_at;
@@ -41,9 +41,9 @@ pub async fn count(api: &Api, counted_at: u64) -> u64 {
         request.user_agent = "kube-controller-manager".to_owned();
         request.body = codec::encode::<Value>(&quota).unwrap_or_default().into();
         let code = api.handle(IDENTITY, request).await.code;
-        // 404, 409: it has changed meanwhile and is counted again.
+        // 404, 409: the quota changed concurrently, which causes another recount.
         if !matches!(code, 200 | 404 | 409) {
-            tracing::warn!(code, quota = text("name"), "the status of a quota cannot be written");
+            tracing::warn!(code, quota = text("name"), "failed to update the status of a ResourceQuota");
         }
     }
     revision

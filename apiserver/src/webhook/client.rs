@@ -1,8 +1,8 @@
-//! Carries out one call: connects, checks the certificate, posts, reads.
+//! The HTTPS client for webhooks.
 
 use super::exchange::{ExchangeError, Server, exchange, service_host};
-use super::trust::Trust;
-use super::{Answer, Place, Question, USER_AGENT, WebhookError};
+use super::tls::TlsConfigs;
+use super::{Address, USER_AGENT, WebhookError, WebhookRequest, WebhookResult};
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -12,54 +12,54 @@ use serde_json::Value;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Most calls at a time.
+/// Maximum number of concurrent calls.
 const IN_FLIGHT_LIMIT: usize = 512;
-/// Longest answer, as an object and its patches may have it, in bytes.
-const ANSWER_LIMIT_BYTES: usize = 4 * 1024 * 1024;
-/// How much of a refusal is told.
-const REFUSAL_LIMIT_CHARS: usize = 1_024;
+/// Maximum size of a response, enough for an object and its patch.
+const RESPONSE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
+/// How much of an error response is quoted.
+const ERROR_BODY_LIMIT_CHARS: usize = 1_024;
 
-/// Calls webhooks. Clones share connections' trust and the limit.
+/// Calls webhooks. Clones share the TLS configurations and the concurrency limit.
 #[derive(Clone)]
 pub struct Webhooks {
-    trust: Arc<Trust>,
+    tls_configs: Arc<TlsConfigs>,
     in_flight: Arc<Semaphore>,
 }
 
 impl Default for Webhooks {
     fn default() -> Self {
-        Self { trust: Arc::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)) }
+        Self { tls_configs: Arc::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)) }
     }
 }
 
-/// Where to connect, and what is asked for there.
+/// The resolved address of a webhook.
 #[derive(Debug, PartialEq)]
 struct Target {
-    /// Whom to reach.
+    /// The server to connect to.
     server: Server,
     /// Path and query.
     path: String,
-    /// As messages show it.
+    /// The URL for error messages.
     url: String,
 }
 
 impl Webhooks {
-    /// Asks a webhook. Services are looked up in `state`.
-    pub async fn ask(&self, question: &Question, state: &State) -> Answer {
-        let seconds = question.timeout.as_secs();
-        let target = target(&question.endpoint.place, seconds, state)?;
+    /// Calls a webhook. Services are resolved in `state`.
+    pub async fn call(&self, request: &WebhookRequest, state: &State) -> WebhookResult {
+        let seconds = request.timeout.as_secs();
+        let target = target(&request.endpoint.place, seconds, state)?;
         let Ok(_permit) = self.in_flight.try_acquire() else { return Err(WebhookError::Busy(IN_FLIGHT_LIMIT)) };
-        let tls = self.trust.of(Some(&question.endpoint.ca_bundle))?;
-        let body = serde_json::to_vec(&question.body).map_err(|e| WebhookError::Unreadable(e.to_string()))?;
-        let late = || WebhookError::Timeout { url: target.url.clone() };
-        tokio::time::timeout(question.timeout, post(&target, tls, body)).await.map_err(|_| late())?
+        let tls = self.tls_configs.of(Some(&request.endpoint.ca_bundle))?;
+        let body = serde_json::to_vec(&request.body).map_err(|e| WebhookError::Unreadable(e.to_string()))?;
+        let timed_out = || WebhookError::Timeout { url: target.url.clone() };
+        tokio::time::timeout(request.timeout, post(&target, tls, body)).await.map_err(|_| timed_out())?
     }
 }
 
-/// Reads a place, with the time a webhook has as a parameter, as Kubernetes sends it.
-fn target(place: &Place, seconds: u64, state: &State) -> Result<Target, WebhookError> {
+/// Resolves an address and, as Kubernetes does, adds the timeout as a query parameter.
+fn target(place: &Address, seconds: u64, state: &State) -> Result<Target, WebhookError> {
     match place {
-        Place::Url(url) => {
+        Address::Url(url) => {
             let wrong = || WebhookError::Address(format!("unable to parse webhook url {url:?}"));
             let uri: Uri = url.parse().map_err(|_| wrong())?;
             let host = uri.host().ok_or_else(wrong)?.trim_matches(['[', ']']).to_owned();
@@ -72,7 +72,7 @@ fn target(place: &Place, seconds: u64, state: &State) -> Result<Target, WebhookE
             let server = Server { host: host.clone(), port: uri.port_u16().unwrap_or(443), name: host };
             Ok(Target { server, path, url })
         }
-        Place::Service { namespace, name, path, port } => {
+        Address::Service { namespace, name, path, port } => {
             let name_inside = format!("{name}.{namespace}.svc");
             let path = format!("/{}?timeout={seconds}s", path.trim_start_matches('/'));
             let url = format!("https://{name_inside}:{port}{path}");
@@ -83,7 +83,7 @@ fn target(place: &Place, seconds: u64, state: &State) -> Result<Target, WebhookE
     }
 }
 
-async fn post(target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> Answer {
+async fn post(target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> WebhookResult {
     let broken = |why: String| WebhookError::Connection { url: target.url.clone(), why };
     let request = Request::post(target.path.as_str())
         .header(header::HOST, target.server.name.as_str())
@@ -92,23 +92,23 @@ async fn post(target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> Answer 
         .header(header::USER_AGENT, USER_AGENT)
         .body(Full::new(Bytes::from(body)))
         .map_err(|error| broken(error.to_string()))?;
-    let response = exchange(&target.server, tls, request, ANSWER_LIMIT_BYTES).await.map_err(|error| match error {
+    let response = exchange(&target.server, tls, request, RESPONSE_LIMIT_BYTES).await.map_err(|error| match error {
         ExchangeError::Broken(why) => broken(why),
         ExchangeError::TooLarge(limit) => WebhookError::TooLarge(limit),
     })?;
     read(response.status(), response.body())
 }
 
-/// An answer as JSON; what is no success is told as Kubernetes' client tells it.
-fn read(status: StatusCode, body: &[u8]) -> Answer {
+/// Parses a response as JSON. An error status gets the message that Kubernetes' client would report.
+fn read(status: StatusCode, body: &[u8]) -> WebhookResult {
     if status.is_success() {
         return serde_json::from_slice::<Value>(body).map_err(|error| WebhookError::Unreadable(error.to_string()));
     }
-    let told = || String::from_utf8_lossy(body).chars().take(REFUSAL_LIMIT_CHARS).collect::<String>();
+    let text = || String::from_utf8_lossy(body).chars().take(ERROR_BODY_LIMIT_CHARS).collect::<String>();
     Err(WebhookError::Refused(match status.as_u16() {
         400 => "the server rejected our request for an unknown reason".to_owned(),
         404 => "the server could not find the requested resource".to_owned(),
-        500.. => format!("an error on the server ({:?}) has prevented the request from succeeding", told().trim()),
+        500.. => format!("an error on the server ({:?}) has prevented the request from succeeding", text().trim()),
         code => format!("the server responded with the status code {code} but did not return more information"),
     }))
 }
@@ -125,14 +125,17 @@ mod tests {
             ("https://127.0.0.1:8443", ("127.0.0.1", 8443), "/?timeout=10s"),
             ("https://[::1]:8443/x", ("::1", 8443), "/x?timeout=10s"),
         ] {
-            let target = target(&Place::Url(url.to_owned()), 10, &state).expect(url);
+            let target = target(&Address::Url(url.to_owned()), 10, &state).expect(url);
             assert_eq!((target.server.host.as_str(), target.server.port), address);
             assert_eq!(target.path, path);
         }
         for url in ["http://hooks.example.com", "hooks", ""] {
-            assert!(matches!(target(&Place::Url(url.to_owned()), 10, &state), Err(WebhookError::Address(_))), "{url}");
+            assert!(
+                matches!(target(&Address::Url(url.to_owned()), 10, &state), Err(WebhookError::Address(_))),
+                "{url}"
+            );
         }
-        let service = Place::Service { namespace: "ns".into(), name: "hook".into(), path: "p".into(), port: 443 };
+        let service = Address::Service { namespace: "ns".into(), name: "hook".into(), path: "p".into(), port: 443 };
         let error = target(&service, 3, &state).expect_err("no service");
         assert_eq!(error.to_string(), "Post \"https://hook.ns.svc:443/p?timeout=3s\": service \"hook\" not found");
     }
@@ -145,8 +148,8 @@ mod tests {
             (500, "boom\n", Err("an error on the server (\"boom\") has prevented the request from succeeding")),
             (302, "", Err("the server responded with the status code 302 but did not return more information")),
         ] {
-            let answer = read(StatusCode::from_u16(status).expect("status"), body.as_bytes());
-            assert_eq!(answer.map_err(|e| e.to_string()), expected.map_err(str::to_owned), "{status}");
+            let result = read(StatusCode::from_u16(status).expect("status"), body.as_bytes());
+            assert_eq!(result.map_err(|e| e.to_string()), expected.map_err(str::to_owned), "{status}");
         }
         assert!(matches!(read(StatusCode::OK, b"<html>"), Err(WebhookError::Unreadable(_))));
     }

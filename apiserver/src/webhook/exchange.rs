@@ -1,5 +1,4 @@
-//! One HTTPS exchange with a server that a user of the cluster runs: connects, checks the certificate, sends, and reads
-//! within limits.
+//! One HTTPS request to a webhook or an aggregated API server, with a limit on the response size.
 
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
@@ -12,32 +11,32 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// Resource of Services, which may name a server's place.
+/// The resource key of Services.
 const SERVICES: &str = "/services";
 
-/// Whom to reach.
+/// The server to connect to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Server {
     /// Host to dial.
     pub host: String,
     /// Port to dial.
     pub port: u16,
-    /// Whom the certificate must be for, and the `Host` of requests.
+    /// The name that its certificate must have, and the `Host` header.
     pub name: String,
 }
 
-/// No whole answer came.
+/// No complete response was received.
 #[derive(Debug, thiserror::Error)]
 pub enum ExchangeError {
-    /// There is no connection, or it broke.
+    /// The connection failed or broke.
     #[error("{0}")]
     Broken(String),
-    /// The answer is too long.
-    #[error("the answer has more than {0} bytes")]
+    /// The response exceeds the limit.
+    #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
 }
 
-/// Where a Service of the cluster is reached: at its address, or at the name outside that it stands for.
+/// The host of a Service: its cluster IP or its external name.
 pub fn service_host(state: &State, namespace: &str, name: &str) -> Result<String, String> {
     let service = state.get(&Key::new(SERVICES, namespace, name));
     let service = service.ok_or_else(|| format!("service {name:?} not found"))?;
@@ -47,7 +46,7 @@ pub fn service_host(state: &State, namespace: &str, name: &str) -> Result<String
     host.map(str::to_owned).ok_or_else(|| format!("no endpoints available for service {name:?}"))
 }
 
-/// Sends a request over a connection of its own and reads the whole answer, of at most `limit_bytes`.
+/// Sends a request over a new connection and reads the whole response, of at most `limit_bytes`.
 pub async fn exchange(
     server: &Server,
     tls: Arc<ClientConfig>,

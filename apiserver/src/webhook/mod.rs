@@ -1,10 +1,10 @@
 //! Calls to webhooks: one HTTPS POST of a JSON document, one JSON document back, in bounded time and size.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#contacting-the-webhook>
 
+pub mod cache;
 mod client;
 pub mod exchange;
-pub mod memo;
-pub mod trust;
+pub mod tls;
 mod verifier;
 
 #[doc(hidden)]
@@ -14,13 +14,13 @@ pub use client::Webhooks;
 use serde_json::Value;
 use std::time::Duration;
 
-/// What the apiserver calls itself where it asks others.
+/// The user agent for calls to webhooks and aggregated API servers.
 pub const USER_AGENT: &str = concat!("kubus-apiserver/", env!("CARGO_PKG_VERSION"));
 
-/// Where a webhook is.
+/// The address of a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
-    /// An address of its own, `https://…`.
+pub enum Address {
+    /// An `https://` URL.
     Url(String),
     /// A Service of the cluster.
     Service {
@@ -38,86 +38,86 @@ pub enum Place {
 /// A webhook as a `clientConfig` describes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Endpoint {
-    /// Where it is.
-    pub place: Place,
-    /// PEM of the authorities that vouch for it; empty for the system's.
+    /// Its address.
+    pub place: Address,
+    /// The CA bundle in PEM; empty for the system's CAs.
     pub ca_bundle: Vec<u8>,
 }
 
-/// One call.
+/// A request to a webhook.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Question {
-    /// Whom to ask.
+pub struct WebhookRequest {
+    /// The webhook.
     pub endpoint: Endpoint,
-    /// What is sent.
+    /// The JSON body.
     pub body: Value,
-    /// How long the answer may take.
+    /// The timeout of the whole call.
     pub timeout: Duration,
 }
 
-/// Why a call gave no answer; worded as Kubernetes words it, since users read it.
+/// Why a call failed. Users see these messages, so they follow Kubernetes' wording.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WebhookError {
-    /// The address is none.
+    /// The URL is invalid.
     #[error("{0}")]
     Address(String),
-    /// The Service is not there, or has no address.
+    /// The Service does not exist or has no address.
     #[error("Post {url:?}: {why}")]
     Service {
-        /// What was asked.
+        /// The webhook's URL.
         url: String,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// The authorities cannot be read.
+    /// The CA bundle cannot be loaded.
     #[error("unable to load root certificates: {0}")]
     Trust(String),
-    /// No connection, or one that broke.
+    /// The connection failed or broke.
     #[error("Post {url:?}: {why}")]
     Connection {
-        /// What was asked.
+        /// The webhook's URL.
         url: String,
-        /// What the network said.
+        /// The network or TLS error.
         why: String,
     },
-    /// Too late.
+    /// The call timed out.
     #[error("Post {url:?}: context deadline exceeded")]
     Timeout {
-        /// What was asked.
+        /// The webhook's URL.
         url: String,
     },
-    /// An answer that says no.
+    /// The response has an error status.
     #[error("{0}")]
     Refused(String),
-    /// An answer that is no JSON document.
+    /// The response is not JSON.
     #[error("couldn't get version/kind; json parse error: {0}")]
     Unreadable(String),
-    /// An answer that is too long.
-    #[error("the answer has more than {0} bytes")]
+    /// The response exceeds the size limit.
+    #[error("the response is larger than {0} bytes")]
     TooLarge(usize),
-    /// Too many calls at a time.
-    #[error("{0} calls of webhooks are in work; please try again")]
+    /// Too many calls are in flight.
+    #[error("{0} webhook calls are in flight; please try again")]
     Busy(usize),
 }
 
-/// What a call came to.
-pub type Answer = Result<Value, WebhookError>;
+/// The response body of a call, or its error.
+pub type WebhookResult = Result<Value, WebhookError>;
 
 impl Endpoint {
-    /// Reads a `clientConfig` (or a conversion's, which looks the same); its validation has passed.
+    /// Reads a validated `clientConfig` of an admission or conversion webhook.
     pub fn of(config: &Value) -> Self {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let ca_bundle = kubus_validation::ca_bundle::of(config);
         let service = &config["service"];
         let place = if service.is_object() {
-            Place::Service {
+            Address::Service {
                 namespace: text(&service["namespace"]),
                 name: text(&service["name"]),
                 path: text(&service["path"]),
                 port: service["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(443),
             }
         } else {
-            Place::Url(text(&config["url"]))
+            Address::Url(text(&config["url"]))
         };
         Self { place, ca_bundle }
     }

@@ -1,5 +1,5 @@
-//! Whether a server is who it should be: an authority has signed its certificate, or the certificate is itself among
-//! those that are trusted, as webhooks have it that sign their own.
+//! Verifies server certificates. Besides one that a trusted CA signed, it accepts one that is itself in the bundle, as
+//! with self-signed webhooks.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
@@ -9,12 +9,12 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Checks servers' certificates.
+/// Verifies server certificates against a CA bundle.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// The certificates that are trusted.
+    /// The certificates in the bundle.
     pub(super) trusted: Vec<CertificateDer<'static>>,
-    /// Checks what they have signed.
+    /// Verifies chains that end in the bundle.
     pub(super) authorities: Arc<WebPkiServerVerifier>,
 }
 
@@ -22,13 +22,13 @@ impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         revocation: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if !self.trusted.contains(certificate) {
-            return self.authorities.verify_server_cert(certificate, between, name, revocation, now);
+            return self.authorities.verify_server_cert(certificate, intermediates, name, revocation, now);
         }
         check_time(certificate, now)?;
         verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;

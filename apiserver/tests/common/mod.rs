@@ -1,20 +1,20 @@
-//! A pipeline over the in-memory store, asked without a bus.
+//! A pipeline over the in-memory store, called without NATS.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use futures::future::{BoxFuture, FutureExt};
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::{Api, OpenStreams};
-use kubus_apiserver::state::{Limits, State};
-use kubus_apiserver::store::{Consensus, Local};
 use kubus_proto::request::Method;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, codec};
+use kubus_storage::state::{Limits, State};
+use kubus_storage::store::{Consensus, Local};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use tokio::sync::OnceCell;
 
-/// Remembers the streams it was asked for.
+/// Records the streams that are opened.
 #[derive(Clone, Default)]
 pub struct Opened(pub Arc<Mutex<Vec<OpenStream>>>);
 
@@ -34,16 +34,16 @@ pub struct Cluster {
     pub opened: Opened,
 }
 
-/// A request in the making.
+/// A request builder.
 pub struct Ask<'a> {
     cluster: &'a Cluster,
     identity: &'static str,
     request: ApiRequest,
 }
 
-/// What came back.
+/// A response.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Reply {
     pub code: u16,
     pub warnings: Vec<String>,
     pub content_type: String,
@@ -53,7 +53,7 @@ pub struct Answer {
 
 impl Cluster {
     pub async fn new() -> Self {
-        // What every cluster begins with is made once in a process.
+        // The bootstrap objects are created once for each process.
         static BEGINNING: OnceCell<Arc<State>> = OnceCell::const_new();
         let begin = async || {
             let store = Arc::new(Local::new(State::default()));
@@ -83,23 +83,23 @@ impl Cluster {
         Ask { cluster: self, identity: "admin", request }
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> Reply {
         self.ask(Method::Get, path).send().await
     }
 
-    pub async fn post(&self, path: &str, body: Value) -> Answer {
+    pub async fn post(&self, path: &str, body: Value) -> Reply {
         self.ask(Method::Post, path).body(&body).send().await
     }
 
-    pub async fn put(&self, path: &str, body: Value) -> Answer {
+    pub async fn put(&self, path: &str, body: Value) -> Reply {
         self.ask(Method::Put, path).body(&body).send().await
     }
 
-    pub async fn merge(&self, path: &str, body: Value) -> Answer {
+    pub async fn merge(&self, path: &str, body: Value) -> Reply {
         self.ask(Method::Patch, path).content_type("application/merge-patch+json").body(&body).send().await
     }
 
-    pub async fn delete(&self, path: &str, options: Value) -> Answer {
+    pub async fn delete(&self, path: &str, options: Value) -> Reply {
         self.ask(Method::Delete, path).body(&options).send().await
     }
 
@@ -143,7 +143,7 @@ impl Ask<'_> {
         self
     }
 
-    /// Through a gateway, for whoever has shown this.
+    /// Sends through a gateway with this credential.
     pub fn on_behalf(mut self, on_behalf: OnBehalf) -> Self {
         self.identity = "gateway-1";
         self.request.on_behalf = Some(on_behalf);
@@ -157,12 +157,12 @@ impl Ask<'_> {
         self.on_behalf(OnBehalf { credential, ..OnBehalf::default() })
     }
 
-    /// Through a gateway, for whoever holds this token.
+    /// Sends through a gateway with this bearer token.
     pub fn bearer(self, token: &str) -> Self {
         self.on_behalf(OnBehalf { credential: Credential::Bearer(token.to_owned()), ..OnBehalf::default() })
     }
 
-    /// As somebody else; after whatever says who asks.
+    /// Impersonates a user. Call it after setting the credential.
     pub fn acting_as(mut self, user: UserInfo) -> Self {
         self.request.on_behalf.get_or_insert_default().impersonate = Some(user);
         self
@@ -195,16 +195,16 @@ impl Ask<'_> {
         self
     }
 
-    pub async fn send(self) -> Answer {
+    pub async fn send(self) -> Reply {
         let ApiResponse { code, warnings, content_type, body } =
             self.cluster.api.handle(self.identity, self.request).await;
-        // Not every answer is a JSON value: changes hold bytes.
-        Answer { code, warnings, content_type, body: codec::decode(&body).unwrap_or_default(), bytes: body }
+        // Not every response is a JSON value: changes contain bytes.
+        Reply { code, warnings, content_type, body: codec::decode(&body).unwrap_or_default(), bytes: body }
     }
 }
 
-impl Answer {
-    /// The body of an answer that must have this code.
+impl Reply {
+    /// The body of a response that must have this code.
     #[track_caller]
     pub fn ok(self, code: u16) -> Value {
         assert_eq!(self.code, code, "{}", self.body);

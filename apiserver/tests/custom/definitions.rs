@@ -1,7 +1,7 @@
-//! The story of the CronTab: defined, used, changed, taken away.
+//! The lifecycle of the CronTab CRD: created, used, updated and deleted.
 
 use super::{CRONTABS, DEFINITIONS, cluster, crontab, eventually, my_crontab};
-use crate::common::{Answer, Cluster};
+use crate::common::{Cluster, Reply};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ async fn defined() -> Cluster {
     cluster
 }
 
-fn causes(answer: &Answer) -> Vec<String> {
+fn causes(answer: &Reply) -> Vec<String> {
     let causes = answer.body["details"]["causes"].as_array().into_iter().flatten();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     causes.map(|cause| format!("{}: {}", text(&cause["field"]), text(&cause["message"]))).collect()
@@ -296,7 +296,7 @@ async fn objects_are_counted_by_quotas() {
     let counted = "count/crontabs.stable.example.com=1";
     let why = format!("exceeded quota: q, requested: {counted}, used: {counted}, limited: {counted}");
     assert_eq!(message, format!("crontabs.stable.example.com \"other\" is forbidden: {why}"));
-    kubus_apiserver::quota_status::count(&cluster.api, 0).await;
+    kubus_apiserver::tasks::quota_status::count(&cluster.api, 0).await;
     let status = cluster.get(&format!("{quotas}/q")).await.ok(200)["status"].clone();
     assert_eq!(status["used"], json!({"count/crontabs.stable.example.com": "1"}));
 }

@@ -1,4 +1,4 @@
-//! Kinds that are defined while the cluster runs, webhooks and admission policies, through the whole pipeline.
+//! CRDs, webhooks and admission policies, through the whole pipeline.
 
 mod definitions;
 mod policies;
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/default/crontabs";
-/// How long a condition may take to come true on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for a condition, allowing for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The definition of Kubernetes' documents, with what the documents add to it step by step.
+/// The CRD from the Kubernetes documentation, with the features that it adds step by step.
 pub fn crontab() -> Value {
     json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
@@ -55,7 +55,7 @@ pub fn my_crontab() -> Value {
         "spec": {"cronSpec": "* * * * */5", "image": "my-awesome-cron-image"}})
 }
 
-/// A cluster whose definitions are looked after.
+/// A cluster that runs the CRD finalizer.
 pub async fn cluster() -> Cluster {
     let cluster = Cluster::new().await;
     let (_always, leadership) = tokio::sync::watch::channel(true);
@@ -64,23 +64,23 @@ pub async fn cluster() -> Cluster {
         let _held = _always;
         std::future::pending::<()>().await;
     });
-    tokio::spawn(kubus_apiserver::custom::keeper::run(cluster.api.clone(), leadership));
+    tokio::spawn(kubus_apiserver::tasks::crd_finalizer::run(cluster.api.clone(), leadership));
     cluster
 }
 
-/// Waits until `path` answers as `holds` wants.
+/// Waits until the response for `path` satisfies `holds`.
 pub async fn eventually(
     cluster: &Cluster,
     path: &str,
-    holds: impl Fn(&crate::common::Answer) -> bool,
-) -> crate::common::Answer {
+    holds: impl Fn(&crate::common::Reply) -> bool,
+) -> crate::common::Reply {
     let start = Instant::now();
     loop {
         let answer = cluster.get(path).await;
         if holds(&answer) {
             return answer;
         }
-        assert!(start.elapsed() < PATIENCE, "{path} never came to it: {} {}", answer.code, answer.body);
+        assert!(start.elapsed() < TIMEOUT, "{path} never came to it: {} {}", answer.code, answer.body);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -238,7 +238,7 @@ async fn policies_change_objects() {
         let binding = json!({"metadata": {"name": name}, "spec": {"policyName": name}});
         cluster.post(&bindings, binding).await.ok(201);
     };
-    // It sees the label that the one after it sets only when it is asked again.
+    // It sees the label that the next policy sets only when it is reinvoked.
     let noted = "object.metadata.?labels.late.hasValue() ? \
         Object{metadata: Object.metadata{annotations: {'seen': 'late'}}} : Object{}";
     add("a", "IfNeeded", json!([{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": noted}}]))
@@ -264,7 +264,7 @@ async fn policies_change_objects() {
     assert_eq!(containers[1]["imagePullPolicy"], "IfNotPresent", "what is added has its defaults");
     assert_eq!(made["metadata"]["labels"], json!({"example.com/mesh": "on", "late": "2"}));
     assert_eq!(made["metadata"]["annotations"]["seen"], "late");
-    // A policy that cannot do its work refuses, unless it is to be overlooked.
+    // A policy that fails denies the request, unless its failurePolicy is Ignore.
     let message = cluster.post(DEPLOYMENTS, replicas(4)).await.fails(422);
     let refused = "deployments.apps \"nginx\" is forbidden: policy 'b' with binding 'b' denied request: ";
     assert!(message.starts_with(refused), "{message}");

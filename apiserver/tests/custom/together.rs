@@ -1,4 +1,4 @@
-//! Webhooks and policies beside what the server itself decides: rights, and the admission that is built in.
+//! Webhooks and policies together with authorization and the built-in admission plugins.
 
 use super::cluster;
 use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};

@@ -53,14 +53,14 @@ async fn what_was_stored_in_another_version_is_shown_in_the_one_asked_for() {
     definition["spec"]["versions"][0]["storage"] = json!(true);
     definition["spec"]["versions"][1]["storage"] = json!(false);
     cluster.merge(&format!("{DEFINITIONS}/hosts.example.com"), definition).await.ok(200);
-    // A deletion marks the object as it is stored, and gives it a revision behind that of the definition.
+    // A delete marks the object in its stored version, at a revision after that of the CRD.
     let path = format!("{V1BETA1}/a");
     for answer in [cluster.delete(&path, Value::Null).await, cluster.get(&path).await] {
         assert_eq!(answer.ok(200)["apiVersion"], "example.com/v1beta1");
     }
 }
 
-/// A webhook that makes hosts of one version those of the other.
+/// A webhook that converts hosts between the two versions.
 async fn converter() -> Hook {
     Hook::new(|review| {
         let request = &review["request"];

@@ -1,4 +1,4 @@
-//! Admission webhooks: asked over HTTPS, obeyed, bounded.
+//! Admission webhooks: their calls over HTTPS, their verdicts and their limits.
 
 use super::{CRONTABS, DEFINITIONS, cluster, crontab, eventually, my_crontab};
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};

@@ -1,4 +1,5 @@
-//! Where Kubus differs from the server the facts were observed on, and what any two answers may differ in.
+//! Where Kubus differs from the server that the facts were recorded on, and which differences between responses are
+//! ignored.
 
 use serde_json::{Value, json};
 
@@ -8,7 +9,7 @@ pub struct Difference {
     pub facts: &'static [&'static str],
     /// Why Kubus differs.
     pub reason: &'static str,
-    /// Makes of what was observed what Kubus is to do.
+    /// Turns the recorded result into the one expected from Kubus.
     pub change: fn(&mut Value),
 }
 
@@ -54,7 +55,7 @@ fn without_projection(pod: &mut Value, name: &str) {
     }
 }
 
-/// What the facts leave out, what is random and what is given out, made comparable.
+/// Normalizes fields that the facts omit, random values and allocated values.
 pub fn comparable(mut object: Value) -> Value {
     let uid = object["metadata"]["uid"].clone();
     if let Some(metadata) = object["metadata"].as_object_mut() {

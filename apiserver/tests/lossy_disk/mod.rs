@@ -1,5 +1,4 @@
-//! A file system in memory that knows what was synced. When its power fails, of everything else some blocks are there and
-//! others are not, in no order.
+//! An in-memory file system that tracks what was synced. A power cut keeps a random subset of the unsynced blocks.
 
 use fuser::{
     BackgroundSession, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
@@ -16,7 +15,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// What a disk writes at once, in bytes.
 const BLOCK: usize = 4_096;
-/// How long the kernel may believe what it was told.
+/// How long the kernel may cache attributes.
 const TTL: Duration = Duration::from_secs(1);
 
 /// What was done to a file since it was last synced.
@@ -127,7 +126,7 @@ pub struct LossyDisk {
 }
 
 impl LossyDisk {
-    /// Mounts files at a folder.
+    /// Mounts the files at a directory.
     pub fn mount(files: Files, place: &Path) -> std::io::Result<Self> {
         let files = Arc::new(Mutex::new(files));
         let session = fuser::spawn_mount(Handler(files.clone()), place, &fuser::Config::default())?;
@@ -157,7 +156,7 @@ impl Handler {
     fn remove(&self, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let mut files = self.files();
         match files.find(parent.0, name) {
-            // Whoever has it open goes on using it.
+            // Open handles remain valid.
             Some(number) => {
                 if let Some(node) = files.0.get_mut(&number) {
                     node.parent = 0;

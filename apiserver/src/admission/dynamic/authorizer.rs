@@ -34,7 +34,7 @@ impl AuthorizerVariables {
     }
 
     /// Makes the variables visible to expressions.
-    pub(super) fn show(&self, scope: &mut Scope<'_>) {
+    pub(super) fn add_to(&self, scope: &mut Scope<'_>) {
         scope.set("authorizer", Box::new(self.authorizer.clone()));
         scope.set("authorizer.requestResource", Box::new(self.request_resource.clone()));
     }
@@ -63,11 +63,11 @@ impl Permissions for Subject {
     }
 
     fn check(&self, attributes: &Attributes<'_>) -> Decision {
-        self.access.see(&self.state, |sight| decide(self.component, &self.user, attributes, sight))
+        self.access.with_context(&self.state, |context| decide(self.component, &self.user, attributes, context))
     }
 
     fn check_path(&self, verb: &str, path: &str) -> Decision {
-        self.access.see(&self.state, |sight| decide_path(self.component, &self.user, verb, path, sight))
+        self.access.with_context(&self.state, |context| decide_path(self.component, &self.user, verb, path, context))
     }
 
     fn of_service_account(&self, namespace: &str, name: &str) -> Arc<dyn Permissions> {

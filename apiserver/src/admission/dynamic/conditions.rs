@@ -1,4 +1,4 @@
-//! Conditions of webhooks and policies (`matchConditions`): expressions that must all hold.
+//! The `matchConditions` of webhooks and policies: CEL expressions that must all be true.
 
 use super::authorizer::AuthorizerVariables;
 use super::matching::Version;
@@ -7,16 +7,16 @@ use kubus_storage::state::State;
 use kubus_validation::cel::{Budget, Expression, Kind, Scope, dynamic};
 use serde_json::Value;
 
-/// Variables that conditions may look at.
+/// The variables available to a webhook's conditions.
 pub const VARIABLES: [(&str, Kind<'static>); 4] =
     [("object", Kind::Dyn), ("oldObject", Kind::Dyn), ("request", Kind::Dyn), ("authorizer", Kind::Dyn)];
 
-/// Expressions with their names; one that cannot be read fails whenever it is asked.
+/// Named expressions. One that does not compile fails whenever it is evaluated.
 #[derive(Debug, Default)]
 pub struct Conditions(Vec<(String, Result<Expression, String>)>);
 
 impl Conditions {
-    /// Reads `matchConditions`, over `variables`.
+    /// Compiles `matchConditions` with `variables` in scope.
     pub fn read(list: &Value, variables: &[(&str, Kind<'_>)]) -> Self {
         let read = |condition: &Value| {
             let source = condition["expression"].as_str().unwrap_or_default();
@@ -31,8 +31,8 @@ impl Conditions {
         self.0.is_empty()
     }
 
-    /// Whether all hold. One that does not hold decides, even where others fail.
-    pub fn hold(&self, scope: &Scope<'_>, budget: &mut Budget) -> Result<bool, String> {
+    /// Whether all conditions are true. A false one decides, even if others fail to evaluate.
+    pub fn matches(&self, scope: &Scope<'_>, budget: &mut Budget) -> Result<bool, String> {
         let mut failures = Vec::new();
         for (name, expression) in &self.0 {
             let outcome = match expression {
@@ -48,20 +48,20 @@ impl Conditions {
         if failures.is_empty() { Ok(true) } else { Err(failures.join(", ")) }
     }
 
-    /// The same over a request and its objects, which are in `version`.
-    pub fn hold_for(
+    /// Evaluates the conditions for a request whose objects are in `version`.
+    pub fn matches_request(
         &self,
         write: &Write<'_>,
         version: &Version<'_>,
         objects: Objects<'_>,
         state: &State,
     ) -> Result<bool, String> {
-        let described = request::describe(write, version);
+        let request = request::describe(write, version);
         let mut scope = Scope::default();
         scope.set("object", dynamic(objects.new));
         scope.set("oldObject", dynamic(objects.old));
-        scope.set("request", dynamic(&described));
-        AuthorizerVariables::of(write, version, state).show(&mut scope);
-        self.hold(&scope, &mut Budget::default())
+        scope.set("request", dynamic(&request));
+        AuthorizerVariables::of(write, version, state).add_to(&mut scope);
+        self.matches(&scope, &mut Budget::default())
     }
 }

@@ -1,8 +1,8 @@
-//! Which requests a webhook or a policy looks at.
+//! Selects the requests that a webhook or policy applies to.
 
 use super::{Objects, Operation, Write};
 use crate::crd::{convert, registry};
-use crate::webhook::memo::{Memo, Stop};
+use crate::webhook::cache::{ResponseCache, Stop};
 use kubus_proto::kinds::namespace;
 use kubus_proto::kinds::versions::{SERVED_VERSIONS, ServedVersion};
 use kubus_proto::selector::Selector;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// One rule: what is done to which resources.
+/// One rule: operations on resources.
 #[derive(Clone, Debug, Default)]
 struct Rule {
     operations: Vec<String>,
@@ -24,18 +24,18 @@ struct Rule {
     scope: String,
 }
 
-/// Which requests are looked at.
+/// The rules and selectors of a webhook, policy or binding.
 #[derive(Clone, Debug, Default)]
 pub struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
     namespaces: Selector,
     objects: Selector,
-    /// Whether a rule about one version of a kind is about all of them.
+    /// `matchPolicy: Equivalent`: a rule for one version of a resource matches all of them.
     equivalent: bool,
 }
 
-/// A version of a kind in which a request was matched.
+/// The API version in which a request matched.
 #[derive(Debug)]
 pub struct Version<'a> {
     /// Its group.
@@ -47,11 +47,11 @@ pub struct Version<'a> {
 
 #[derive(Debug)]
 enum Form {
-    /// The one the pipeline works on.
-    AsItIs,
+    /// The version that the pipeline works in.
+    Unconverted,
     /// Another version of a built-in kind.
     Served(&'static ServedVersion),
-    /// Another version of a custom kind, which may have a webhook that converts.
+    /// Another version of a custom resource, which may need a conversion webhook.
     Custom(Arc<CustomKind>),
 }
 
@@ -64,7 +64,7 @@ fn selector(value: &Value) -> Selector {
     parsed.and_then(|selector| Selector::from_label_selector(&selector).ok()).unwrap_or_else(Selector::everything)
 }
 
-fn holds(list: &[String], wanted: &str) -> bool {
+fn contains(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == "*" || item == wanted)
 }
 
@@ -92,16 +92,16 @@ impl Rule {
             _ => true,
         };
         scope
-            && holds(&self.operations, write.operation.name())
-            && holds(&self.groups, group)
-            && holds(&self.versions, version)
+            && contains(&self.operations, write.operation.name())
+            && contains(&self.groups, group)
+            && contains(&self.versions, version)
             && self.resources.iter().any(resource)
             && (self.names.is_empty() || self.names.iter().any(|name| name == write.name))
     }
 }
 
 impl Matcher {
-    /// Reads what stands beside a webhook (`rules`) or in the constraints of a policy (`resourceRules`).
+    /// Reads the matching fields of a webhook (`rules`) or of a policy's constraints (`resourceRules`).
     pub fn read(holder: &Value) -> Self {
         let rules = |key: &str| holder[key].as_array().into_iter().flatten().map(Rule::read).collect::<Vec<_>>();
         Self {
@@ -113,7 +113,7 @@ impl Matcher {
         }
     }
 
-    /// The version in which a request is looked at, if it is.
+    /// The version in which the request matches, if it does.
     pub fn matches<'a>(&self, write: &Write<'a>, objects: Objects<'_>, state: &'a State) -> Option<Version<'a>> {
         if !self.selects(write, objects, state) {
             return None;
@@ -125,7 +125,7 @@ impl Matcher {
         if versions.iter().any(excluded) {
             return None;
         }
-        // Constraints of a binding may be without rules: then they narrow nothing.
+        // A binding's constraints may have no rules, and then restrict nothing.
         if self.rules.is_empty() {
             return versions.into_iter().next();
         }
@@ -165,10 +165,10 @@ impl Matcher {
     }
 }
 
-/// Versions of the kind that a request is about, the one it was made in first.
+/// The versions of the requested resource, starting with that of the request.
 fn versions<'a>(write: &Write<'a>, equivalent: bool, state: &'a State) -> Vec<Version<'a>> {
     let path = write.path;
-    let own = Version { group: path.group(), version: path.version.as_str(), form: Form::AsItIs };
+    let own = Version { group: path.group(), version: path.version.as_str(), form: Form::Unconverted };
     let mut found = match path.served {
         Some(served) => vec![Version { form: Form::Served(served), ..own }],
         None => vec![own],
@@ -178,7 +178,7 @@ fn versions<'a>(write: &Write<'a>, equivalent: bool, state: &'a State) -> Vec<Ve
     }
     let row = path.row;
     if path.served.is_some() {
-        found.push(Version { group: row.group, version: row.version, form: Form::AsItIs });
+        found.push(Version { group: row.group, version: row.version, form: Form::Unconverted });
     }
     let others = SERVED_VERSIONS.iter().filter(|served| std::ptr::eq(served.row, row));
     found.extend(others.map(|served| Version {
@@ -198,24 +198,24 @@ fn versions<'a>(write: &Write<'a>, equivalent: bool, state: &'a State) -> Vec<Ve
 }
 
 impl Version<'_> {
-    /// The objects of a request in this version, new and old. Stops where a webhook must convert them first.
-    pub fn show(&self, objects: Objects<'_>, memo: &Memo) -> Result<(Value, Value), Stop> {
+    /// Converts the new and the old object to this version. Stops if a conversion webhook must be called first.
+    pub fn convert(&self, objects: Objects<'_>, memo: &ResponseCache) -> Result<(Value, Value), Stop> {
         let both = [objects.new, objects.old];
-        let mut there: Vec<Value> = both.into_iter().filter(|object| object.is_object()).cloned().collect();
+        let mut present: Vec<Value> = both.into_iter().filter(|object| object.is_object()).cloned().collect();
         match &self.form {
-            Form::AsItIs => {}
-            Form::Served(served) => there.iter_mut().for_each(|object| served.from_stored(object)),
-            Form::Custom(kind) => there = convert(kind, there, self.version, memo)?,
+            Form::Unconverted => {}
+            Form::Served(served) => present.iter_mut().for_each(|object| served.from_stored(object)),
+            Form::Custom(kind) => present = convert(kind, present, self.version, memo)?,
         }
-        let mut shown = there.into_iter();
-        let mut take = |object: &Value| object.is_object().then(|| shown.next()).flatten().unwrap_or_default();
+        let mut converted = present.into_iter();
+        let mut take = |object: &Value| object.is_object().then(|| converted.next()).flatten().unwrap_or_default();
         Ok((take(objects.new), take(objects.old)))
     }
 
-    /// An object of this version in `own`, the one the pipeline works on.
-    pub fn take_back(&self, mut object: Value, own: &str, memo: &Memo) -> Result<Value, Stop> {
+    /// Converts an object from this version back to `own`, the pipeline's version.
+    pub fn convert_back(&self, mut object: Value, own: &str, memo: &ResponseCache) -> Result<Value, Stop> {
         match &self.form {
-            Form::AsItIs => {}
+            Form::Unconverted => {}
             Form::Served(served) => served.to_stored(&mut object),
             Form::Custom(kind) => {
                 let version = own.rsplit('/').next().unwrap_or_default();
@@ -225,11 +225,11 @@ impl Version<'_> {
         Ok(object)
     }
 
-    /// How objects of this version merge. `own` says it of the one the pipeline works on, which may have other fields.
+    /// The merge types of this version. `own` are those of the pipeline's version, whose fields may differ.
     pub fn types<'t>(&'t self, own: &'t Types) -> &'t Types {
         match &self.form {
-            Form::Custom(kind) => kind.version(self.version).map_or(own, |shown| shown.types.as_ref()),
-            Form::AsItIs | Form::Served(_) => own,
+            Form::Custom(kind) => kind.version(self.version).map_or(own, |converted| converted.types.as_ref()),
+            Form::Unconverted | Form::Served(_) => own,
         }
     }
 }
@@ -256,8 +256,8 @@ mod tests {
         });
         let kind = Arc::new(CustomKind::read(&definition, 1).expect("kind"));
         let own = kind.version("v1").expect("version").types.clone();
-        let shown = Version { group: "example.com", version: "v2", form: Form::Custom(kind) };
+        let converted = Version { group: "example.com", version: "v2", form: Form::Custom(kind) };
         let (live, config) = (json!({"ports": [{"name": "a"}]}), json!({"ports": [{"name": "b"}]}));
-        assert_eq!(merged(shown.types(&own), &live, &config), Ok(json!({"ports": [{"name": "a"}, {"name": "b"}]})));
+        assert_eq!(merged(converted.types(&own), &live, &config), Ok(json!({"ports": [{"name": "a"}, {"name": "b"}]})));
     }
 }

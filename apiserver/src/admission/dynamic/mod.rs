@@ -1,5 +1,6 @@
-//! Admission that users define: webhooks and policies. Pure: what needs a webhook's answer asks for it through the memo
-//! of its request. <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>
+//! Dynamic admission: the webhooks and policies that users configure. No I/O: webhook responses come from the request's
+//! [`ResponseCache`].
+//! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>
 
 pub(crate) mod authorizer;
 mod conditions;
@@ -8,14 +9,17 @@ pub mod policies;
 mod request;
 pub mod webhooks;
 
+#[doc(hidden)]
+pub use crate::compat::dynamic::*;
+
 use crate::authenticate::Caller;
 use crate::authorize::Access;
-use crate::webhook::memo::Memo;
+use crate::webhook::cache::ResponseCache;
 use kubus_proto::path::ResourcePath;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What is done to an object.
+/// The operation of an admission request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Operation {
@@ -26,7 +30,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// As rules and reviews name it.
+    /// Its name in rules and AdmissionReviews.
     pub fn name(self) -> &'static str {
         match self {
             Operation::Create => "CREATE",
@@ -37,55 +41,55 @@ impl Operation {
     }
 }
 
-/// A request as admission sees it.
+/// A request as webhooks and policies see it.
 #[derive(Clone)]
 pub struct Write<'a> {
-    /// Identifies the request over its retries.
+    /// Identifies the request across its retries.
     pub id: uuid::Uuid,
-    /// What is done.
+    /// The operation.
     pub operation: Operation,
-    /// Which objects.
+    /// The resource, subresource and namespace.
     pub path: &'a ResourcePath,
-    /// Name of the object, empty where it is to be made.
+    /// The object's name; empty if it is yet to be generated.
     pub name: &'a str,
-    /// Who does it.
+    /// The authenticated user.
     pub caller: &'a Caller,
-    /// Everybody's rights.
+    /// The index of roles and bindings.
     pub access: &'a Arc<Access>,
-    /// What webhooks have answered so far.
-    pub memo: &'a Memo,
-    /// Whether it is only tried out.
+    /// The responses of the webhooks called so far.
+    pub memo: &'a ResponseCache,
+    /// Whether nothing will be stored.
     pub dry_run: bool,
     /// The request's options.
     pub options: Value,
 }
 
-/// An object before and after, as far as there is one. Both are in the version that the pipeline works on.
+/// The new and the old object, both in the pipeline's version.
 #[derive(Clone, Copy, Debug)]
 pub struct Objects<'a> {
-    /// What it is to be; null for a delete.
+    /// The new object; null for a delete.
     pub new: &'a Value,
-    /// What it was; null for a create.
+    /// The stored object; null for a create.
     pub old: &'a Value,
 }
 
-/// What comes of asking beside yes or no.
+/// What webhooks and policies produce when they allow a request.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Remarks {
-    /// Whether the object is another one now.
+pub struct Outcome {
+    /// Whether the object was mutated.
     pub changed: bool,
-    /// Texts for the sender.
+    /// Warnings for the client.
     pub warnings: Vec<String>,
-    /// Texts for the audit log, by key.
+    /// Audit annotations as keys and values.
     pub annotations: Vec<(String, String)>,
 }
 
-/// Most bytes of all warnings of one request.
+/// Maximum total size of the warnings of one request.
 const WARNINGS_LIMIT_BYTES: usize = 4 * 1024;
-/// Longest warning, in characters.
+/// Maximum length of one warning.
 const WARNING_LIMIT_CHARS: usize = 256;
 
-impl Remarks {
+impl Outcome {
     fn warn(&mut self, text: &str) {
         let total: usize = self.warnings.iter().map(String::len).sum();
         if total + text.len() <= WARNINGS_LIMIT_BYTES && !self.warnings.iter().any(|known| known == text) {

@@ -1,4 +1,4 @@
-//! A request as reviews and expressions see it.
+//! The AdmissionRequest that webhooks and CEL expressions receive.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#request>
 
 use super::Write;
@@ -10,10 +10,10 @@ use sha2::{Digest, Sha256};
 pub(super) fn describe(write: &Write<'_>, version: &Version<'_>) -> Value {
     let path = write.path;
     let row = path.row;
-    // What is sent to a subresource may be of another kind than the object.
-    let part = row.subresource(&path.subresource);
-    let kind = part.map_or(row.kind, |part| part.kind);
-    let own = part.map(|part| part.group_version).filter(|version| !version.is_empty());
+    // A subresource may have a different kind than its object.
+    let subresource = row.subresource(&path.subresource);
+    let kind = subresource.map_or(row.kind, |subresource| subresource.kind);
+    let own = subresource.map(|subresource| subresource.group_version).filter(|version| !version.is_empty());
     let kind_of = |group: &str, version: &str| match own.map(|own| own.split_once('/').unwrap_or(("", own))) {
         Some((group, version)) => json!({"group": group, "version": version, "kind": kind}),
         None => json!({"group": group, "version": version, "kind": kind}),
@@ -50,25 +50,25 @@ pub(super) fn describe(write: &Write<'_>, version: &Version<'_>) -> Value {
     request
 }
 
-/// An AdmissionReview of the request with its objects, new and old, as they are in `version`; under an id that is the
-/// same whenever the same is asked.
+/// Builds an AdmissionReview from the new and the old object in `version`. Its uid is deterministic, so that a repeated
+/// call is found in the response cache.
 pub(super) fn review(
     write: &Write<'_>,
     version: &Version<'_>,
     (new, old): (Value, Value),
-    asked: &str,
-    spoken: &str,
+    call_key: &str,
+    review_version: &str,
 ) -> Value {
     let mut request = describe(write, version);
-    request["uid"] = json!(id_of(write, asked));
+    request["uid"] = json!(id_of(write, call_key));
     request["object"] = new;
     request["oldObject"] = old;
-    json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{spoken}"), "request": request})
+    json!({"kind": "AdmissionReview", "apiVersion": format!("admission.k8s.io/{review_version}"), "request": request})
 }
 
-/// An id made of the request's and of whom is asked.
-fn id_of(write: &Write<'_>, asked: &str) -> String {
-    let about = format!("{asked}/{}/{}", write.path.namespace, write.name);
+/// Derives the review's uid from the request id, the webhook call and the object's name.
+fn id_of(write: &Write<'_>, call_key: &str) -> String {
+    let about = format!("{call_key}/{}/{}", write.path.namespace, write.name);
     let digest = Sha256::new().chain_update(write.id.as_bytes()).chain_update(about.as_bytes()).finalize();
     let mut bytes = [0; 16];
     bytes.copy_from_slice(&digest[..16]);

@@ -1,4 +1,4 @@
-//! Certificate requests: who may approve and sign for a signer, and which subjects nobody gets.
+//! The plugins for CertificateSigningRequests: permission to approve and sign for a signer, and forbidden subjects.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#authorization>
 
 use crate::admission::guard::Write;
@@ -15,7 +15,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::x509::AttributeTypeAndValue;
 
 const GROUP: &str = "certificates.k8s.io";
-/// The signer whose certificates the API takes for users.
+/// The signer whose certificates authenticate users to the API.
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 pub static CERTIFICATE_APPROVAL: Plugin =
@@ -27,7 +27,7 @@ pub static CERTIFICATE_SIGNING: Plugin =
 pub static CERTIFICATE_SUBJECT_RESTRICTION: Plugin =
     Plugin::new("CertificateSubjectRestriction", &[Hook::on(CREATE, &[(&ROW, "")], Step::Guard(subject))]);
 
-/// Whether the writer may do `verb` for the request's signer, or for all of its domain.
+/// Whether the caller is authorized for `verb` on the request's signer or on its whole domain.
 fn may(write: &Write<'_>, verb: &str) -> bool {
     let signer = write.new["spec"]["signerName"].as_str().unwrap_or_default();
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
@@ -41,12 +41,12 @@ fn refuse(write: &Write<'_>, what: &str) -> ApiError {
     write.forbidden(&format!("user not permitted to {what} requests with signerName {signer:?}"))
 }
 
-/// A decision about a request.
+/// Approving or denying requires the `approve` verb.
 fn approval(write: &Write<'_>) -> Result<(), ApiError> {
     if may(write, "approve") { Ok(()) } else { Err(refuse(write, "approve")) }
 }
 
-/// A certificate, or a word about it.
+/// Changing the certificate or the conditions requires the `sign` verb.
 fn status(write: &Write<'_>) -> Result<(), ApiError> {
     let status = |object: &Value, key: &str| object["status"][key].clone();
     let old = write.old.unwrap_or(&Value::Null);
@@ -54,7 +54,7 @@ fn status(write: &Write<'_>) -> Result<(), ApiError> {
     if untouched || may(write, "sign") { Ok(()) } else { Err(refuse(write, "sign")) }
 }
 
-/// A new request.
+/// Rejects client certificates for privileged subjects.
 fn subject(write: &Write<'_>) -> Result<(), ApiError> {
     if write.old.is_some() || write.new["spec"]["signerName"] != CLIENT_SIGNER {
         return Ok(());
@@ -65,14 +65,14 @@ fn subject(write: &Write<'_>) -> Result<(), ApiError> {
     if subject.organizations.iter().any(|name| name == MASTERS) {
         return refuse(&format!("{MASTERS} group"));
     }
-    // Other servers of the API believe whoever has this name, whatever user it speaks for.
+    // Aggregated API servers let a client with this name assert any user.
     if subject.names.iter().any(|name| name == FRONT_PROXY) {
         return refuse(&format!("the name {FRONT_PROXY}"));
     }
     Ok(())
 }
 
-/// The subject of a request; empty for one that cannot be read, which is refused elsewhere.
+/// The subject of a request. Empty if the request cannot be parsed, which validation rejects.
 #[derive(Default)]
 struct Subject {
     names: Vec<String>,

@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{Hook, Output, Plugin, Step, UPDATE};
 use crate::objects::name_of;
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::{persistent_volume_claim, storage_class};
 use kubus_proto::pod_resources::amounts;

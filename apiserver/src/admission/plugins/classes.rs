@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Step, UPDATE};
 use crate::objects::{decode_stored, list};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{self, ingress, persistent_volume_claim, pod};
 use kubus_storage::state::Key;
 use kubus_validation::admission::{ingress_class, priority, runtime_class, storage_class};

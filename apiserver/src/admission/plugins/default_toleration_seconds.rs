@@ -2,7 +2,7 @@
 
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::pod;
 use kubus_validation::admission::default_tolerations;
 use serde_json::Value;

@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
 use crate::objects::list;
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::unsupported;
@@ -24,7 +24,7 @@ fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<()
     if is_served(&ingress, &classes) {
         let mut found: Vec<_> = unsupported(&ingress).collect();
         found.sort_by_key(|annotation| std::cmp::Reverse(annotation.effect));
-        output.remarks.warnings.extend(found.iter().take(WARNING_LIMIT).map(ToString::to_string));
+        output.outcome.warnings.extend(found.iter().take(WARNING_LIMIT).map(ToString::to_string));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Resource, Step};
 use crate::objects::{list, namespace_of};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{self, persistent_volume_claim, pod};
 use kubus_validation::admission::limit_range;
 use serde_json::Value;

@@ -4,7 +4,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE, DELETE, Hook, Output, Plugin, Step};
 use crate::objects::{name_of, namespace_of};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_proto::status::Cause;

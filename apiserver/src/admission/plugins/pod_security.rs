@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Step, UPDATE};
 use crate::objects::namespace_of;
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::namespace;
 use kubus_storage::state::Key;
 use kubus_validation::admission::pod_security;
@@ -22,7 +22,7 @@ fn check(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(
     let key = Key::new(namespace::ROW.resource_key(), "", namespace_of(object));
     let labels = request.state.get(&key).map(|namespace| namespace.selectable().labels).unwrap_or_default();
     let warnings = pod_security::check(request.row(), object, &json!({"metadata": {"labels": labels}}))?;
-    output.remarks.warnings.extend(warnings);
+    output.outcome.warnings.extend(warnings);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Roles and bindings: nobody hands out rights it does not hold, unless it may `escalate` or `bind`.
+//! RBACEscalation: users can grant only permissions that they hold, unless they may `escalate` or `bind`.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#privilege-escalation-prevention-and-bootstrapping>
 
 use crate::admission::guard::Write;
@@ -19,7 +19,7 @@ pub static RBAC_ESCALATION: Plugin = Plugin::new(
     ],
 );
 
-/// Whether nobody asks what the caller hands out: it may do everything, or is a part of Kubus that may write roles.
+/// Whether the caller is exempt: a member of `system:masters`, or a component that may write roles.
 fn is_trusted(write: &Write<'_>) -> bool {
     write.caller.in_group(MASTERS) || write.caller.part.is_some()
 }
@@ -28,8 +28,8 @@ fn rules_in(role: &Value) -> Vec<PolicyRule> {
     serde_json::from_value(role["rules"].clone()).unwrap_or_default()
 }
 
-/// The rules that let their holder do everything.
-fn everything() -> Vec<PolicyRule> {
+/// Rules that allow everything.
+fn cluster_admin_rules() -> Vec<PolicyRule> {
     let all = || vec!["*".to_owned()];
     let resources = PolicyRule { verbs: all(), api_groups: all(), resources: all(), ..PolicyRule::default() };
     vec![resources, PolicyRule { verbs: all(), non_resource_urls: all(), ..PolicyRule::default() }]
@@ -42,34 +42,34 @@ fn confirm(write: &Write<'_>, granted: &[PolicyRule]) -> Result<(), ApiError> {
     cover::confirm(user, &held, granted).map_err(|why| write.forbidden(&why))
 }
 
-/// What may change in a role's metadata whatever the role hands out: what the garbage collector needs, and what the server
-/// writes. Labels are not among it, since other roles gather rules by them.
-const FREE_METADATA: [&str; 4] = ["finalizers", "managedFields", "ownerReferences", "resourceVersion"];
+/// Metadata that may change without a check: what the garbage collector and the server write. Labels are checked,
+/// because ClusterRoles are aggregated by them.
+const UNPROTECTED_METADATA: [&str; 4] = ["finalizers", "managedFields", "ownerReferences", "resourceVersion"];
 
-/// A role without what may change freely.
-fn essence(role: &Value) -> Value {
+/// The role without [`UNPROTECTED_METADATA`].
+fn protected_fields(role: &Value) -> Value {
     let mut role = role.clone();
     if let Some(metadata) = role.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.retain(|key, _| !FREE_METADATA.contains(&key.as_str()));
+        metadata.retain(|key, _| !UNPROTECTED_METADATA.contains(&key.as_str()));
     }
     role
 }
 
-/// A role that is made or changed: whoever changes anything of it must hold what it hands out.
+/// Creating a role or changing any protected field requires all the permissions that it grants.
 fn role(write: &Write<'_>) -> Result<(), ApiError> {
-    let unchanged = write.old.is_some_and(|old| essence(old) == essence(write.new));
+    let unchanged = write.old.is_some_and(|old| protected_fields(old) == protected_fields(write.new));
     let escalates = Attributes { verb: "escalate", ..write.wanted };
     if is_trusted(write) || unchanged || write.may(&escalates) {
         return Ok(());
     }
-    let gathers = |role: &Value| role["aggregationRule"].is_object();
-    if (gathers(write.new) || write.old.is_some_and(gathers)) && confirm(write, &everything()).is_err() {
+    let aggregates = |role: &Value| role["aggregationRule"].is_object();
+    if (aggregates(write.new) || write.old.is_some_and(aggregates)) && confirm(write, &cluster_admin_rules()).is_err() {
         return Err(write.forbidden("must have cluster-admin privileges to use the aggregationRule"));
     }
     confirm(write, &rules_in(write.new))
 }
 
-/// A binding that is made or changed.
+/// Creating a binding or changing its subjects requires all the permissions of its role.
 fn binding(write: &Write<'_>) -> Result<(), ApiError> {
     let text = |key: &str| write.new["roleRef"][key].as_str().unwrap_or_default();
     let (kind, name) = (text("kind"), text("name"));

@@ -6,7 +6,7 @@ use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Resource, Step, UPDATE};
 use crate::crd::registry;
 use crate::objects::{encode_for_store, key_of, list, namespace_of};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, KIND_TABLE, KindRow};

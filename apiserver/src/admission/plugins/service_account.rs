@@ -3,7 +3,7 @@
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE, Hook, Output, Plugin, Step};
 use crate::objects::{decode_stored, name_of, namespace_of};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::ApiError;
 use kubus_proto::kinds::{self, namespace, pod};
 use kubus_storage::state::{Key, State};

@@ -2,7 +2,7 @@
 
 use crate::admission::Request;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::unsupported::{self, Found};
 use serde_json::Value;
@@ -14,7 +14,7 @@ pub static UNSUPPORTED_FIELDS: Plugin =
     Plugin::new("UnsupportedFields", &[Hook::on(CREATE_OR_UPDATE, ANY_RESOURCE, Step::Validate(warn))]);
 
 fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
-    output.remarks.warnings.extend(warnings(request.path, object));
+    output.outcome.warnings.extend(warnings(request.path, object));
     Ok(())
 }
 

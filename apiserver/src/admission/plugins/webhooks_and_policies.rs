@@ -1,10 +1,10 @@
 //! The plugins that run the webhooks and CEL policies that users configure. [`crate::admission::dynamic`] implements them.
 
 use crate::admission::Request;
-use crate::admission::dynamic::policies::Tools;
-use crate::admission::dynamic::{Objects, Remarks, policies, webhooks};
+use crate::admission::dynamic::policies::KindRules;
+use crate::admission::dynamic::{Objects, Outcome, policies, webhooks};
 use crate::admission::plugin::{ANY_OPERATION, ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{
     mutating_admission_policy_binding, mutating_webhook_configuration, validating_admission_policy_binding,
     validating_webhook_configuration,
@@ -43,9 +43,9 @@ fn run_mutating_policies(request: &Request<'_>, object: &mut Value, output: &mut
         return Ok(());
     }
     let (name, types) = (request.name_in(object).to_owned(), request.strategy.merge_types());
-    let tools = Tools { types: &types, default: &|object| request.strategy.default(object) };
-    let (write, seen) = (request.for_dynamic(&name), &mut output.seen_by_policies);
-    output.remarks.changed |= policies::mutate(&write, object, request.old, request.state, tools, seen)?;
+    let rules = KindRules { types: &types, default: &|object| request.strategy.default(object) };
+    let (write, seen) = (request.for_dynamic(&name), &mut output.policy_results);
+    output.outcome.changed |= policies::mutate(&write, object, request.old, request.state, rules, seen)?;
     Ok(())
 }
 
@@ -72,8 +72,8 @@ fn call_validating_webhooks(request: &Request<'_>, new: &Value, output: &mut Out
     Ok(())
 }
 
-fn record(output: &mut Output, remarks: Remarks) {
-    output.remarks.changed |= remarks.changed;
-    output.remarks.warnings.extend(remarks.warnings);
-    output.remarks.annotations.extend(remarks.annotations);
+fn record(output: &mut Output, outcome: Outcome) {
+    output.outcome.changed |= outcome.changed;
+    output.outcome.warnings.extend(outcome.warnings);
+    output.outcome.annotations.extend(outcome.annotations);
 }

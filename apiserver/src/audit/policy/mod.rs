@@ -1,5 +1,8 @@
-//! The audit policy: how much is noted of which request. Pure. The first rule that matches decides; without one nothing is
-//! noted. <https://kubernetes.io/docs/reference/config-api/apiserver-audit.v1/>
+//! The audit policy, which selects how much of a request is logged. The first matching rule decides; without one
+//! nothing is logged. <https://kubernetes.io/docs/reference/config-api/apiserver-audit.v1/>
+
+#[doc(hidden)]
+pub use crate::compat::audit_policy::*;
 
 use crate::authorize::{Attributes, in_group};
 use kubus_proto::user::UserInfo;
@@ -9,29 +12,29 @@ use std::path::{Path, PathBuf};
 const API_VERSION: &str = "audit.k8s.io/v1";
 const KIND: &str = "Policy";
 
-/// How much is noted.
+/// How much of a request is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Level {
     /// Nothing.
     None,
-    /// Who, what, when and how it ended.
+    /// The user, verb, resource, time and status.
     Metadata,
-    /// That and what was sent.
+    /// Also the request body.
     Request,
-    /// That and what was answered.
+    /// Also the response body.
     RequestResponse,
 }
 
-/// When an event is noted.
+/// The point in a request at which an event is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// Before anything is done.
+    /// Before the request is handled.
     RequestReceived,
-    /// When something that lasts has begun: a watch, a log that is followed, a terminal.
+    /// When a long-running request has started: a watch, a followed log or an exec.
     ResponseStarted,
-    /// When the answer is made.
+    /// When the response is complete.
     ResponseComplete,
-    /// When the server failed over it.
+    /// When the handler panicked.
     Panic,
 }
 
@@ -50,7 +53,7 @@ pub struct Policy {
     omit_managed_fields: bool,
 }
 
-/// One rule. What it does not name may be anything.
+/// One rule. An empty list matches everything.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Rule {
@@ -84,42 +87,42 @@ struct GroupResources {
     resource_names: Vec<String>,
 }
 
-/// The policy cannot be used.
+/// A policy cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read the audit policy {file}: {source}")]
     Read {
-        /// Which file.
+        /// The policy file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is none.
-    #[error("{file} is no audit policy: {reason}")]
+    /// The file is not a valid policy.
+    #[error("{file} is not a valid audit policy: {reason}")]
     Syntax {
-        /// Which file.
+        /// The policy file.
         file: PathBuf,
-        /// What was found.
+        /// What is invalid.
         reason: String,
     },
 }
 
-/// What a request is about.
+/// The target of a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Target<'a> {
-    /// Objects.
+    /// A resource.
     Resource(&'a Attributes<'a>),
-    /// A path that is no resource.
+    /// A non-resource URL.
     Path(&'a str),
 }
 
-/// What a policy says of a request.
+/// How a policy audits one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Terms {
-    /// How much is noted.
+pub struct AuditConfig {
+    /// How much is logged.
     pub level: Level,
-    /// When not.
+    /// The stages that are not logged.
     pub omitted: Vec<Stage>,
     /// Whether managed fields are left out of objects.
     pub omit_managed_fields: bool,
@@ -133,7 +136,7 @@ impl Policy {
             .map_err(|reason| PolicyError::Syntax { file: file.to_owned(), reason })
     }
 
-    /// Reads the text of a policy; says what is wrong with it.
+    /// Parses and validates a policy.
     pub fn parse(text: &str) -> Result<Self, String> {
         let policy: Self = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
         if (policy.api_version.as_str(), policy.kind.as_str()) != (API_VERSION, KIND) {
@@ -149,19 +152,19 @@ impl Policy {
             let star = |url: &&String| url.trim_end_matches('*').contains('*') || !url.starts_with(['/', '*']);
             if let Some(url) = rule.non_resource_urls.iter().find(star) {
                 return Err(format!(
-                    "rules[{i}].nonResourceURLs: {url:?} must begin with a \"/\", and \"*\" may only stand at its end"
+                    "rules[{i}].nonResourceURLs: {url:?} must begin with a \"/\", and \"*\" is only allowed at its end"
                 ));
             }
         }
         Ok(policy)
     }
 
-    /// What is noted of a request. `user` is who really asks, none where nobody knows.
-    pub fn terms(&self, user: Option<&UserInfo>, verb: &str, target: Target<'_>) -> Terms {
+    /// Evaluates the policy for a request. `user` is the user before impersonation; `None` if authentication failed.
+    pub fn evaluate(&self, user: Option<&UserInfo>, verb: &str, target: Target<'_>) -> AuditConfig {
         let Some(rule) = self.rules.iter().find(|rule| rule.matches(user, verb, target)) else {
-            return Terms { level: Level::None, omitted: Vec::new(), omit_managed_fields: false };
+            return AuditConfig { level: Level::None, omitted: Vec::new(), omit_managed_fields: false };
         };
-        Terms {
+        AuditConfig {
             level: rule.level,
             omitted: self.omit_stages.iter().chain(&rule.omit_stages).copied().collect(),
             omit_managed_fields: rule.omit_managed_fields.unwrap_or(self.omit_managed_fields),
@@ -179,8 +182,8 @@ impl Rule {
             let in_one = self.user_groups.iter().any(|group| in_group(user, group));
             names(&self.users, &user.name) && (self.user_groups.is_empty() || in_one)
         };
-        let anybody = self.users.is_empty() && self.user_groups.is_empty();
-        if !names(&self.verbs, verb) || !user.map_or(anybody, is_user) {
+        let matches_all_users = self.users.is_empty() && self.user_groups.is_empty();
+        if !names(&self.verbs, verb) || !user.map_or(matches_all_users, is_user) {
             return false;
         }
         let of_resources = !self.resources.is_empty() || !self.namespaces.is_empty();

@@ -1,4 +1,4 @@
-//! Which rule decides, and what is said of policies that are none.
+//! Tests of rule matching and of the errors for invalid policies.
 
 use super::*;
 
@@ -49,8 +49,8 @@ fn the_first_rule_that_matches_decides() {
         (Some(&jane), "update", "batch/cronjobs", Level::None),
     ] {
         // `!path`, or `group/resource[/subresource][:name][@namespace]`.
-        let terms = if let Some(path) = path.strip_prefix('!') {
-            policy.terms(who, verb, Target::Path(path))
+        let config = if let Some(path) = path.strip_prefix('!') {
+            policy.evaluate(who, verb, Target::Path(path))
         } else {
             let (path, namespace) = path.split_once('@').unwrap_or((path, ""));
             let (path, name) = path.split_once(':').unwrap_or((path, ""));
@@ -58,13 +58,13 @@ fn the_first_rule_that_matches_decides() {
             let mut next = || parts.next().unwrap_or_default();
             let (group, resource, subresource) = (next(), next(), next());
             let wanted = Attributes { group, resource, subresource, name, namespace, ..Attributes::default() };
-            policy.terms(who, verb, Target::Resource(&wanted))
+            policy.evaluate(who, verb, Target::Resource(&wanted))
         };
-        assert_eq!(terms.level, expected, "{verb} {path}");
+        assert_eq!(config.level, expected, "{verb} {path}");
     }
     let pods = Attributes { resource: "pods", ..Attributes::default() };
-    let terms = policy.terms(None, "get", Target::Resource(&pods));
-    assert_eq!(terms.omitted, [Stage::RequestReceived, Stage::ResponseStarted]);
+    let config = policy.evaluate(None, "get", Target::Resource(&pods));
+    assert_eq!(config.omitted, [Stage::RequestReceived, Stage::ResponseStarted]);
 }
 
 #[test]

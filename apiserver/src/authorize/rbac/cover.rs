@@ -1,11 +1,11 @@
-//! Whether the rights somebody holds are enough to hand out others: nobody grants what it does not hold itself.
+//! Checks that a user's permissions cover those that it grants.
 
 use kubus_proto::policy_rule::{PolicyRule, quoted};
 pub use kubus_proto::policy_rule::{compact, missing};
 use kubus_proto::user::UserInfo;
 use std::collections::BTreeSet;
 
-/// Refuses to hand out `granted` where `held` does not cover it, in Kubernetes' words.
+/// Fails with Kubernetes' message unless `held` covers `granted`.
 pub fn confirm(user: &UserInfo, held: &[&PolicyRule], granted: &[PolicyRule]) -> Result<(), String> {
     let missing = missing(held, granted);
     if missing.is_empty() {

@@ -1,10 +1,12 @@
-//! RBAC: what roles bound to a user let it do. Pure; the rules come from the state.
+//! RBAC: evaluates the roles that are bound to a user. No I/O; the rules come from the state.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>
 
 pub mod cover;
 pub mod index;
 pub mod rule;
 
+#[doc(hidden)]
+pub use crate::compat::rbac::*;
 pub use index::{Grant, Index};
 pub use kubus_proto::policy_rule::PolicyRule;
 
@@ -14,31 +16,31 @@ use kubus_proto::user::UserInfo;
 /// API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 
-/// What RBAC says of a request.
+/// The RBAC decision on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// A binding lets it pass; says which.
+pub enum Outcome {
+    /// Allowed, with the binding that allows it.
     Allowed(String),
-    /// No binding lets it pass; says what went wrong on the way, if anything did.
+    /// No binding allows it. Lists the bound roles that do not exist, if any.
     NoOpinion(String),
 }
 
-/// Whether `user` may do something with a resource.
-pub fn resource(index: &Index, user: &UserInfo, wanted: &Attributes<'_>) -> Answer {
-    answer(index, user, wanted.namespace, |rule| rule::allows(rule, wanted))
+/// Evaluates a resource request.
+pub fn resource(index: &Index, user: &UserInfo, attributes: &Attributes<'_>) -> Outcome {
+    evaluate(index, user, attributes.namespace, |rule| rule::allows(rule, attributes))
 }
 
-/// Whether `user` may do something with a path that is no resource.
-pub fn path(index: &Index, user: &UserInfo, verb: &str, path: &str) -> Answer {
-    answer(index, user, "", |rule| rule::allows_path(rule, verb, path))
+/// Evaluates a non-resource request.
+pub fn path(index: &Index, user: &UserInfo, verb: &str, path: &str) -> Outcome {
+    evaluate(index, user, "", |rule| rule::allows_path(rule, verb, path))
 }
 
-fn answer(index: &Index, user: &UserInfo, namespace: &str, allows: impl Fn(&PolicyRule) -> bool) -> Answer {
+fn evaluate(index: &Index, user: &UserInfo, namespace: &str, allows: impl Fn(&PolicyRule) -> bool) -> Outcome {
     let mut missing: Vec<String> = Vec::new();
     for grant in index.grants(user, namespace) {
         match &grant.rules {
             Some(rules) if rules.iter().any(&allows) => {
-                return Answer::Allowed(format!("RBAC: allowed by {}", grant.origin));
+                return Outcome::Allowed(format!("RBAC: allowed by {}", grant.origin));
             }
             Some(_) => {}
             None => missing.push(grant.missing()),
@@ -46,7 +48,7 @@ fn answer(index: &Index, user: &UserInfo, namespace: &str, allows: impl Fn(&Poli
     }
     missing.sort();
     missing.dedup();
-    Answer::NoOpinion(match missing.as_slice() {
+    Outcome::NoOpinion(match missing.as_slice() {
         [] => String::new(),
         [one] => format!("RBAC: {one}"),
         many => format!("RBAC: [{}]", many.join(", ")),

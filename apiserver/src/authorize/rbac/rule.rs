@@ -1,27 +1,27 @@
-//! What one rule of a role lets its holders do.
+//! Matches a request against one RBAC rule.
 
 use crate::authorize::Attributes;
 use kubus_proto::policy_rule::PolicyRule;
 
-/// What stands for every verb, group, resource or path.
+/// The wildcard for verbs, groups, resources and paths.
 const ALL: &str = "*";
 
-fn holds(list: &[String], wanted: &str) -> bool {
+fn contains(list: &[String], wanted: &str) -> bool {
     list.iter().any(|own| own == ALL || own == wanted)
 }
 
-/// Whether a rule lets a request for a resource pass.
+/// Whether a rule allows a resource request.
 pub fn allows(rule: &PolicyRule, wanted: &Attributes<'_>) -> bool {
     let named = rule.resource_names.is_empty() || rule.resource_names.iter().any(|name| name == wanted.name());
     named
-        && holds(&rule.verbs, wanted.verb)
-        && holds(&rule.api_groups, wanted.group)
+        && contains(&rule.verbs, wanted.verb)
+        && contains(&rule.api_groups, wanted.group)
         && rule.resources.iter().any(|own| resource_matches(own, wanted.resource, wanted.subresource))
 }
 
-/// Whether a rule lets a request for a path that is no resource pass.
+/// Whether a rule allows a non-resource request.
 pub fn allows_path(rule: &PolicyRule, verb: &str, path: &str) -> bool {
-    holds(&rule.verbs, verb) && rule.non_resource_urls.iter().any(|own| path_matches(own, path))
+    contains(&rule.verbs, verb) && rule.non_resource_urls.iter().any(|own| path_matches(own, path))
 }
 
 fn resource_matches(own: &str, resource: &str, subresource: &str) -> bool {

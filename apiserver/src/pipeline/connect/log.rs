@@ -1,4 +1,4 @@
-//! Which log a request means, and what stands in its way.
+//! Validates a request for a container's log.
 
 use super::{bad, container};
 use crate::pipeline::options::Query;
@@ -6,7 +6,7 @@ use kubus_proto::ApiError;
 use kubus_proto::stream::Operation;
 use serde_json::Value;
 
-/// What stands in the way of a container's log, in the kubelet's words.
+/// Fails with the kubelet's message if the container has no such log yet.
 fn check_log(pod: &Value, container: &str, previous: bool) -> Result<(), ApiError> {
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let statuses = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
@@ -36,7 +36,7 @@ fn check_log(pod: &Value, container: &str, previous: bool) -> Result<(), ApiErro
     }
 }
 
-/// What a request for a log asks of the node.
+/// Builds the node's operation for a log request.
 pub(super) fn logs(pod: &Value, query: &Query) -> Result<Operation, ApiError> {
     let container = container(pod, query.text("container"))?;
     let previous = query.flag("previous");
@@ -91,8 +91,8 @@ mod tests {
             ),
         ] {
             let pod = json!({"metadata": {"name": "p"}, "status": {"containerStatuses": [status]}});
-            let answer = check_log(&pod, "c", previous).map_err(|e| e.message);
-            assert_eq!(answer, expected.map_err(str::to_owned), "{status}");
+            let result = check_log(&pod, "c", previous).map_err(|e| e.message);
+            assert_eq!(result, expected.map_err(str::to_owned), "{status}");
         }
     }
 }

@@ -1,9 +1,9 @@
-//! log, exec, attach, portforward, proxy: the apiserver checks, asks webhooks and policies, tells the node, and hands
-//! out a ticket; the bytes go past it.
+//! log, exec, attach, portforward and proxy. The API server authorizes and admits the request, notifies the node and
+//! returns a ticket. The stream itself bypasses the API server.
 
 mod log;
+mod options;
 mod proxy;
-mod reviewed;
 
 use super::Api;
 use super::call::{Call, decode};
@@ -17,36 +17,36 @@ use kubus_proto::{ApiError, ApiResponse, Reason, Verb, chance};
 use kubus_storage::state::{Object, State};
 use serde_json::Value;
 
-/// Subresources that run something or reach into a pod, whatever the method.
+/// The subresources that require the `create` permission for every HTTP method.
 const UPGRADES: [&str; 3] = ["exec", "attach", "portforward"];
 
-/// Carries a request for a stream to its node.
+/// Delivers stream requests to nodes.
 pub trait OpenStreams: Send + Sync + 'static {
-    /// Tells the node; whether it hears is seen by the client.
+    /// Notifies the node. There is no acknowledgement; the client notices if the node does not respond.
     fn open(&self, stream: OpenStream) -> BoxFuture<'_, Result<(), ApiError>>;
 }
 
-/// What is asked of a pod's node.
+/// A stream request for a pod's node.
 struct Request {
     /// Namespace, name and uid of the pod.
     namespace: String,
     name: String,
     uid: String,
-    /// Empty while the pod has none.
+    /// Empty if the pod is not scheduled.
     node: String,
-    /// None where the request only asks whether it may, or where the node's answer needs no stream.
+    /// `None` if the request only checks authorization, or if the node's response needs no stream.
     operation: Option<Operation>,
 }
 
 impl Api {
-    /// Opens a stream to a pod and answers with its ticket.
+    /// Opens a stream to a pod and responds with its ticket.
     pub(super) async fn connect(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::Newest).await?;
         call.authorize(&state)?;
         if call.verb == Verb::Get && UPGRADES.contains(&call.path.subresource.as_str()) {
-            // A WebSocket always begins with GET; the right to read is not the right to run something.
+            // A WebSocket always starts with GET, but read permission must not allow running commands.
             let create = Attributes { verb: Verb::Create.as_str(), ..call.attributes() };
-            call.access.see(&state, |sight| authorize::authorize(&call.caller, &create, sight))?;
+            call.access.with_context(&state, |context| authorize::authorize(&call.caller, &create, context))?;
         }
         let warnings = self.review_stream(call).await?;
         if call.accept != Accept::Stream {
@@ -82,11 +82,11 @@ impl Api {
         Ok(ApiResponse { warnings, ..response::value(200, &ticket)? })
     }
 
-    /// Asks webhooks and policies whether a stream may be opened; gives the warnings.
+    /// Runs admission for a CONNECT. Returns the warnings.
     async fn review_stream(&self, call: &Call) -> Result<Vec<String>, ApiError> {
         let part = call.path.subresource.as_str();
         let kind = call.row().subresource(part).map_or("", |subresource| subresource.kind);
-        let Some(options) = reviewed::options(part, kind, &call.query) else { return Ok(Vec::new()) };
+        let Some(options) = options::for_admission(part, kind, &call.query) else { return Ok(Vec::new()) };
         self.with_webhooks(|state| {
             admission::review_subresource(
                 &call.admission(dynamic::Operation::Connect, &Value::Null, false, state),
@@ -97,7 +97,7 @@ impl Api {
     }
 }
 
-/// Everything but proxies: the pod is the path's object.
+/// The request for a subresource of a pod other than `proxy`.
 fn pod_request(state: &State, call: &Call) -> Result<Request, ApiError> {
     let object = state.get(&call.key()).ok_or_else(|| call.not_found())?;
     let pod: Value = decode(&object.bytes)?;
@@ -124,17 +124,17 @@ fn names<'a>(pod: &'a Value, list: &str) -> Vec<&'a str> {
     pod["spec"][list].as_array().into_iter().flatten().filter_map(|c| c["name"].as_str()).collect()
 }
 
-/// The container a request means: the one it names, or the only one.
-fn container(pod: &Value, asked: &str) -> Result<String, ApiError> {
+/// The requested container, or the pod's only one.
+fn container(pod: &Value, requested: &str) -> Result<String, ApiError> {
     let pod_name = pod["metadata"]["name"].as_str().unwrap_or_default();
     let (main, init) = (names(pod, "containers"), names(pod, "initContainers"));
     let ephemeral = names(pod, "ephemeralContainers");
-    if !asked.is_empty() {
-        let known = main.iter().chain(&init).chain(&ephemeral).any(|name| *name == asked);
+    if !requested.is_empty() {
+        let known = main.iter().chain(&init).chain(&ephemeral).any(|name| *name == requested);
         return if known {
-            Ok(asked.to_owned())
+            Ok(requested.to_owned())
         } else {
-            Err(bad(format!("container {asked} is not valid for pod {pod_name}")))
+            Err(bad(format!("container {requested} is not valid for pod {pod_name}")))
         };
     }
     match main.as_slice() {
@@ -158,17 +158,17 @@ fn exec(pod: &Value, query: &Query) -> Result<Operation, ApiError> {
         return Err(bad("you must specify at least one command for the container".to_owned()));
     }
     let container = container(pod, query.text("container"))?;
-    let Ends { stdin, stdout, stderr, tty } = ends(query)?;
+    let Stdio { stdin, stdout, stderr, tty } = stdio(query)?;
     Ok(Operation::Exec { container, command, stdin, stdout, stderr, tty })
 }
 
 fn attach(pod: &Value, query: &Query) -> Result<Operation, ApiError> {
     let container = container(pod, query.text("container"))?;
-    let Ends { stdin, stdout, stderr, tty } = ends(query)?;
+    let Stdio { stdin, stdout, stderr, tty } = stdio(query)?;
     Ok(Operation::Attach { container, stdin, stdout, stderr, tty })
 }
 
-/// A connection to the one port that is named. Clients that name none, or several, ask for each when it is needed.
+/// The operation for a single port. A client that names none or several requests each port when it needs it.
 fn port_forward(query: &Query) -> Result<Option<Operation>, ApiError> {
     let ports = query.all("ports").flat_map(|ports| ports.split(',')).map(port).collect::<Result<Vec<_>, _>>()?;
     Ok(match ports.as_slice() {
@@ -177,27 +177,27 @@ fn port_forward(query: &Query) -> Result<Option<Operation>, ApiError> {
     })
 }
 
-/// A port's number.
+/// Parses a port number.
 fn port(text: &str) -> Result<u16, ApiError> {
     let number = text.parse().ok().filter(|port: &u16| *port > 0);
     number.ok_or_else(|| bad(format!("{text:?} is not a valid port number: must be between 1 and 65535, inclusive")))
 }
 
-struct Ends {
+struct Stdio {
     stdin: bool,
     stdout: bool,
     stderr: bool,
     tty: bool,
 }
 
-/// Which ends of the process the client wants; a terminal has no errors of its own.
-fn ends(query: &Query) -> Result<Ends, ApiError> {
+/// The standard streams that the client requests. A TTY has no separate stderr.
+fn stdio(query: &Query) -> Result<Stdio, ApiError> {
     let tty = query.flag("tty");
     let (stdin, stdout, stderr) = (query.flag("stdin"), query.flag("stdout"), query.flag("stderr") && !tty);
     if !stdin && !stdout && !stderr {
         return Err(bad("you must specify at least one of stdin, stdout, stderr".to_owned()));
     }
-    Ok(Ends { stdin, stdout, stderr, tty })
+    Ok(Stdio { stdin, stdout, stderr, tty })
 }
 
 #[cfg(test)]
@@ -228,7 +228,7 @@ mod tests {
         let one = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a"}]}});
         let two = json!({"metadata": {"name": "p"},
             "spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
-        for (pod, asked, expected) in [
+        for (pod, requested, expected) in [
             (&one, "", Ok("a")),
             (&two, "b", Ok("b")),
             (&two, "i", Ok("i")),
@@ -241,8 +241,8 @@ mod tests {
                 ),
             ),
         ] {
-            let answer = container(pod, asked);
-            assert_eq!(answer.as_deref().map_err(|e| e.message.as_str()), expected, "{asked}");
+            let result = container(pod, requested);
+            assert_eq!(result.as_deref().map_err(|e| e.message.as_str()), expected, "{requested}");
         }
     }
 }

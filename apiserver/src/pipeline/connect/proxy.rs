@@ -1,4 +1,4 @@
-//! Whom a proxy speaks to: a pod's port, a port of one of a service's pods that are ready, or a node's agent.
+//! Resolves the target of a proxy request: a pod's port, a ready endpoint of a Service, or a node agent.
 
 use super::{Request, bad, port};
 use crate::pipeline::call::decode;
@@ -11,11 +11,11 @@ use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
-/// Store key of the slices that list a service's endpoints.
+/// The resource key of EndpointSlices.
 const SLICES: &str = "discovery.k8s.io/endpointslices";
-/// Port where nothing names one.
+/// The default port for HTTP.
 const HTTP_PORT: u16 = 80;
-/// Port where nothing names one, through TLS.
+/// The default port for HTTPS.
 const HTTPS_PORT: u16 = 443;
 
 fn target<'a>(path: &'a ResourcePath) -> Result<ProxyTarget<'a>, ApiError> {
@@ -23,7 +23,7 @@ fn target<'a>(path: &'a ResourcePath) -> Result<ProxyTarget<'a>, ApiError> {
     ProxyTarget::parse(&path.name).ok_or_else(|| bad(format!("invalid {what} request {:?}", path.name)))
 }
 
-/// A port of a pod: the one that is named, else the first that its containers have.
+/// The requested port of a pod, or else its first container port.
 pub(super) fn pod(state: &State, path: &ResourcePath) -> Result<Request, ApiError> {
     let target = target(path)?;
     let key = Key::new(path.row.resource_key(), path.namespace.as_str(), target.name);
@@ -75,22 +75,22 @@ pub(super) fn service(state: &State, path: &ResourcePath, seed: u64) -> Result<R
     Ok(Request::of(object, path.namespace.clone(), name, operation))
 }
 
-/// The name of the service's port that is meant: by its number, by its name, or the only one.
-fn port_name<'a>(service: &'a Value, asked: &'a str) -> Result<&'a str, String> {
+/// The name of the requested Service port, which is given by number or name, or is the only one.
+fn port_name<'a>(service: &'a Value, requested: &'a str) -> Result<&'a str, String> {
     let ports = || service["spec"]["ports"].as_array().into_iter().flatten();
     let name = |port: &'a Value| port["name"].as_str().unwrap_or_default();
-    if let Ok(number) = asked.parse::<u64>() {
+    if let Ok(number) = requested.parse::<u64>() {
         let found = ports().find(|port| port["port"] == number).map(name);
         let service = service["metadata"]["name"].as_str().unwrap_or_default();
         return found.ok_or_else(|| format!("no service port {number} found for service {service:?}"));
     }
-    match (asked, ports().collect::<Vec<_>>().as_slice()) {
+    match (requested, ports().collect::<Vec<_>>().as_slice()) {
         ("", [only]) => Ok(name(only)),
-        _ => Ok(asked),
+        _ => Ok(requested),
     }
 }
 
-/// Names of the ready pods of a slice, each with the number its port of that name has.
+/// The ready pods of a slice, each with the number of the port `port_name`.
 fn ready_pods(slice: &Value, port_name: &str) -> Vec<(String, u16)> {
     let mut ports = slice["ports"].as_array().into_iter().flatten();
     let named = ports.find(|port| port["name"].as_str().unwrap_or_default() == port_name);
@@ -98,7 +98,7 @@ fn ready_pods(slice: &Value, port_name: &str) -> Vec<(String, u16)> {
         return Vec::new();
     };
     let endpoints = slice["endpoints"].as_array().into_iter().flatten();
-    // An endpoint that does not say whether it is ready is.
+    // An endpoint without a `ready` condition is ready.
     let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
     let pods = ready.filter(|endpoint| endpoint["targetRef"]["kind"] == "Pod");
     pods.filter_map(|endpoint| Some((endpoint["targetRef"]["name"].as_str()?.to_owned(), number))).collect()
@@ -113,7 +113,7 @@ mod tests {
     fn ports_of_services_are_found_by_number_and_name() {
         let one = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 80}]}});
         let two = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"name": "a", "port": 80}, {"name": "b", "port": 443}]}});
-        for (service, asked, expected) in [
+        for (service, requested, expected) in [
             (&one, "", Ok("")),
             (&one, "80", Ok("")),
             (&one, "81", Err("no service port 81 found for service \"s\"")),
@@ -121,7 +121,7 @@ mod tests {
             (&two, "a", Ok("a")),
             (&two, "", Ok("")),
         ] {
-            assert_eq!(port_name(service, asked), expected.map_err(str::to_owned), "{asked}");
+            assert_eq!(port_name(service, requested), expected.map_err(str::to_owned), "{requested}");
         }
     }
 

@@ -1,6 +1,6 @@
-//! SubjectAccessReview and its sisters: whether somebody may do something.
+//! SubjectAccessReview and its self and local variants.
 
-use super::Question;
+use super::Review;
 use crate::authorize::components::Role;
 use crate::authorize::{self, Attributes, Decision};
 use kubus_proto::ApiError;
@@ -12,43 +12,43 @@ use serde_json::{Value, json};
 const GROUP: &str = "authorization.k8s.io";
 
 /// SelfSubjectAccessReview.
-pub fn own(question: &Question<'_>) -> Result<Value, ApiError> {
-    let caller = &question.call.caller;
-    refuse(question, wrong_attributes(&question.body["spec"]))?;
-    decide(question, caller.part, &caller.user)
+pub fn own(review: &Review<'_>) -> Result<Value, ApiError> {
+    let caller = &review.call.caller;
+    refuse_invalid(review, validate_attributes(&review.body["spec"]))?;
+    decide(review, caller.part, &caller.user)
 }
 
 /// SubjectAccessReview.
-pub fn of_somebody(question: &Question<'_>) -> Result<Value, ApiError> {
-    refuse(question, wrong_spec(&question.body["spec"]))?;
-    decide(question, None, &user(&question.body["spec"]))
+pub fn subject(review: &Review<'_>) -> Result<Value, ApiError> {
+    refuse_invalid(review, validate_spec(&review.body["spec"]))?;
+    decide(review, None, &user(&review.body["spec"]))
 }
 
 /// LocalSubjectAccessReview.
-pub fn of_somebody_here(question: &Question<'_>) -> Result<Value, ApiError> {
-    let spec = &question.body["spec"];
-    let mut wrong = wrong_spec(spec);
+pub fn local_subject(review: &Review<'_>) -> Result<Value, ApiError> {
+    let spec = &review.body["spec"];
+    let mut errors = validate_spec(spec);
     if spec["nonResourceAttributes"].is_object() {
-        wrong.push(causes::invalid(
+        errors.push(causes::invalid(
             "spec.nonResourceAttributes",
             spec["nonResourceAttributes"].clone(),
             "disallowed on this kind of request",
         ));
     }
-    let asked = &spec["resourceAttributes"]["namespace"];
-    if spec["resourceAttributes"].is_object() && asked != question.call.path.namespace.as_str() {
+    let requested = &spec["resourceAttributes"]["namespace"];
+    if spec["resourceAttributes"].is_object() && requested != review.call.path.namespace.as_str() {
         let detail = "must match metadata.namespace";
-        wrong.push(causes::invalid("spec.resourceAttributes.namespace", asked.clone(), detail));
+        errors.push(causes::invalid("spec.resourceAttributes.namespace", requested.clone(), detail));
     }
-    refuse(question, wrong)?;
-    decide(question, None, &user(spec))
+    refuse_invalid(review, errors)?;
+    decide(review, None, &user(spec))
 }
 
-fn refuse(question: &Question<'_>, wrong: Vec<Cause>) -> Result<(), ApiError> {
-    if wrong.is_empty() { Ok(()) } else { Err(ApiError::invalid(GROUP, question.call.row().kind, "", wrong)) }
+fn refuse_invalid(review: &Review<'_>, errors: Vec<Cause>) -> Result<(), ApiError> {
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(GROUP, review.call.row().kind, "", errors)) }
 }
 
-fn wrong_attributes(spec: &Value) -> Vec<Cause> {
+fn validate_attributes(spec: &Value) -> Vec<Cause> {
     let (resource, path) = (spec["resourceAttributes"].is_object(), spec["nonResourceAttributes"].is_object());
     match (resource, path) {
         (true, true) => {
@@ -63,13 +63,13 @@ fn wrong_attributes(spec: &Value) -> Vec<Cause> {
     }
 }
 
-fn wrong_spec(spec: &Value) -> Vec<Cause> {
-    let mut wrong = wrong_attributes(spec);
+fn validate_spec(spec: &Value) -> Vec<Cause> {
+    let mut errors = validate_attributes(spec);
     let groups = spec["groups"].as_array().is_some_and(|groups| !groups.is_empty());
     if spec["user"].as_str().unwrap_or_default().is_empty() && !groups {
-        wrong.push(causes::invalid("spec.user", "", "at least one of user or group must be specified"));
+        errors.push(causes::invalid("spec.user", "", "at least one of user or group must be specified"));
     }
-    wrong
+    errors
 }
 
 /// The user a review is about.
@@ -83,14 +83,14 @@ fn user(spec: &Value) -> UserInfo {
     }
 }
 
-fn decide(question: &Question<'_>, part: Option<Role>, user: &UserInfo) -> Result<Value, ApiError> {
-    let spec = &question.body["spec"];
-    let (asked, path) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
-    let text = |key: &str| asked[key].as_str().unwrap_or_default();
-    let decision = question.call.access.see(question.state, |sight| {
+fn decide(review: &Review<'_>, component: Option<Role>, user: &UserInfo) -> Result<Value, ApiError> {
+    let spec = &review.body["spec"];
+    let (requested, path) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
+    let text = |key: &str| requested[key].as_str().unwrap_or_default();
+    let decision = review.call.access.with_context(review.state, |context| {
         if path.is_object() {
             let text = |key: &str| path[key].as_str().unwrap_or_default();
-            return authorize::decide_path(part, user, text("verb"), text("path"), sight);
+            return authorize::decide_path(component, user, text("verb"), text("path"), context);
         }
         let wanted = Attributes {
             verb: text("verb"),
@@ -101,7 +101,7 @@ fn decide(question: &Question<'_>, part: Option<Role>, user: &UserInfo) -> Resul
             name: text("name"),
             ..Attributes::default()
         };
-        authorize::decide(part, user, &wanted, sight)
+        authorize::decide(component, user, &wanted, context)
     });
     let Decision { allowed, reason } = decision;
     let mut status = json!({"allowed": allowed});
@@ -126,7 +126,7 @@ mod tests {
                 vec!["spec.nonResourceAttributes", "spec.user"],
             ),
         ] {
-            let found: Vec<String> = wrong_spec(&spec).into_iter().map(|cause| cause.field).collect();
+            let found: Vec<String> = validate_spec(&spec).into_iter().map(|cause| cause.field).collect();
             assert_eq!(found, fields, "{spec}");
         }
     }

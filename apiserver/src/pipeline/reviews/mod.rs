@@ -1,4 +1,4 @@
-//! Reviews: questions that are answered as they are created. One file a question.
+//! Reviews: create-only resources whose status is computed for the response and never stored.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>
 
 mod access;
@@ -16,8 +16,8 @@ use kubus_storage::state::State;
 use kubus_validation::convert;
 use serde_json::{Map, Value, json};
 
-/// What an answer is made of.
-struct Question<'a> {
+/// The inputs of a review's handler.
+struct Review<'a> {
     api: &'a Api,
     call: &'a Call,
     state: &'a State,
@@ -25,20 +25,20 @@ struct Question<'a> {
     now: Timestamp,
 }
 
-/// The status that answers a question.
-type Answer = fn(&Question<'_>) -> Result<Value, ApiError>;
+/// Computes the status of a review.
+type Handler = fn(&Review<'_>) -> Result<Value, ApiError>;
 
-static ANSWERS: [(&KindRow, Answer); 6] = [
+static HANDLERS: [(&KindRow, Handler); 6] = [
     (&review::TOKEN, identity::token),
     (&review::SELF, identity::own),
-    (&review::ACCESS, access::of_somebody),
-    (&review::LOCAL_ACCESS, access::of_somebody_here),
+    (&review::ACCESS, access::subject),
+    (&review::LOCAL_ACCESS, access::local_subject),
     (&review::SELF_ACCESS, access::own),
     (&review::SELF_RULES, rules::own),
 ];
 
 impl Api {
-    /// Answers a review.
+    /// Serves the creation of a review.
     pub(super) async fn review(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let mut body = call.value()?;
         metadata::address(&call.path, &mut body)?;
@@ -47,10 +47,10 @@ impl Api {
         call.query.dry_run("CreateOptions")?;
         let warnings = convert::receive(&call.path, call.verb, &mut body, call.query.field_validation()?)?;
         let row = call.row();
-        let answer = ANSWERS.iter().find(|(kind, _)| std::ptr::eq(*kind, row)).map(|(_, answer)| answer);
-        let answer = answer.ok_or_else(|| super::internal("a review has no answer", &row.kind))?;
-        let question = Question { api: self, call, state: &state, body: &body, now: chance::now() };
-        let status = answer(&question)?;
+        let handler = HANDLERS.iter().find(|(kind, _)| std::ptr::eq(*kind, row)).map(|(_, handler)| handler);
+        let handler = handler.ok_or_else(|| super::internal("no handler for this review kind", &row.kind))?;
+        let review = Review { api: self, call, state: &state, body: &body, now: chance::now() };
+        let status = handler(&review)?;
         body["apiVersion"] = json!(row.api_version());
         body["kind"] = json!(row.kind);
         body["status"] = status;
@@ -58,11 +58,11 @@ impl Api {
     }
 }
 
-/// A user as reviews show one.
-fn shown(user: &UserInfo) -> Value {
+/// Serializes a user without its empty fields.
+fn user_info(user: &UserInfo) -> Value {
     let mut out = Map::new();
-    let mut put = |key: &str, value: Value, there: bool| {
-        if there {
+    let mut put = |key: &str, value: Value, is_set: bool| {
+        if is_set {
             out.insert(key.to_owned(), value);
         }
     };
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_review_has_its_answer() {
+    fn every_review_has_a_handler() {
         for row in review::ALL {
-            assert!(ANSWERS.iter().any(|(kind, _)| std::ptr::eq(*kind, row)), "{row:?}");
+            assert!(HANDLERS.iter().any(|(kind, _)| std::ptr::eq(*kind, row)), "{row:?}");
         }
     }
 }

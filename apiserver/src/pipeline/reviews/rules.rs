@@ -1,23 +1,23 @@
-//! SelfSubjectRulesReview: all that who asks may do in a namespace.
+//! SelfSubjectRulesReview: the caller's permissions in a namespace.
 
-use super::Question;
+use super::Review;
 use crate::authorize::rbac::PolicyRule;
 use crate::authorize::{MASTERS, components};
 use kubus_proto::{ApiError, Reason};
 use serde_json::{Value, json};
 
 /// SelfSubjectRulesReview.
-pub fn own(question: &Question<'_>) -> Result<Value, ApiError> {
-    let namespace = question.body["spec"]["namespace"].as_str().unwrap_or_default();
+pub fn own(review: &Review<'_>) -> Result<Value, ApiError> {
+    let namespace = review.body["spec"]["namespace"].as_str().unwrap_or_default();
     if namespace.is_empty() {
         return Err(ApiError::new(Reason::BadRequest, "no namespace on request"));
     }
-    let caller = &question.call.caller;
-    let index = question.call.access.index(question.state);
+    let caller = &review.call.caller;
+    let index = review.call.access.index(review.state);
     let mut rules: Vec<PolicyRule> = index.rules_of(&caller.user, namespace).into_iter().cloned().collect();
     let mut incomplete = "";
-    if let Some(part) = caller.part.filter(|_| !caller.in_group(MASTERS)) {
-        rules = components::rules_of(part);
+    if let Some(component) = caller.part.filter(|_| !caller.in_group(MASTERS)) {
+        rules = components::rules_of(component);
     }
     if caller.node().is_some() {
         incomplete = "node authorizer does not support user rule resolution";

@@ -40,7 +40,7 @@ fn fill_token(api: &Api, state: &State, secret: &Value) -> Result<Option<Value>,
         let token = token.map_err(|error| internal("a token cannot be signed", &error))?;
         filled["data"]["token"] = json!(STANDARD.encode(token));
     }
-    for (key, value) in [("namespace", namespace), ("ca.crt", api.tokens.authority())] {
+    for (key, value) in [("namespace", namespace), ("ca.crt", api.tokens.ca_certificate())] {
         if lacks(key) && !value.is_empty() {
             filled["data"][key] = json!(STANDARD.encode(value));
         }
@@ -53,7 +53,8 @@ fn redact_token(api: &Api, call: &Call, written: Bytes) -> Result<Bytes, ApiErro
     let mut secret: Value = decode(&written)?;
     let read = Attributes { verb: Verb::Get.as_str(), name: name_of(&secret), ..call.attributes() };
     let (caller, state) = (&call.caller, api.current());
-    let may_read = || call.access.see(&state, |sight| authorize::decide(caller.part, &caller.user, &read, sight));
+    let may_read =
+        || call.access.with_context(&state, |context| authorize::decide(caller.part, &caller.user, &read, context));
     if secret["type"] != SECRET_TYPE || may_read().allowed {
         return Ok(written);
     }

@@ -1,8 +1,8 @@
-//! What the server gives out to Services: an address in the cluster and ports on every node. What is chosen here is held by
-//! the store, which refuses to give it to two; who comes second chooses again.
+//! Allocates the cluster IPs and node ports of Services. The store rejects a duplicate claim, and the losing write
+//! allocates again.
 //! <https://kubernetes.io/docs/concepts/services-networking/cluster-ip-allocation/>
 
-use super::service_cidr::{CHOSEN_ADDRESSES, Range};
+use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr};
 use super::{DEFAULT, StorageStrategy};
 use crate::pipeline::Api;
 use kubus_proto::status::Cause;
@@ -21,8 +21,8 @@ use std::net::IpAddr;
 pub const API_ADDRESS: &str = "10.96.0.1";
 const FIRST_PORT: i64 = 30_000;
 const LAST_PORT: i64 = 32_767;
-/// Ports at the beginning that are left to those who choose for themselves.
-const CHOSEN_PORTS: i64 = 86;
+/// Size of the lower band of node ports, which dynamic allocation uses last.
+const STATIC_PORTS: i64 = 86;
 
 pub const STRATEGY: StorageStrategy = StorageStrategy { complete: Some(allocate), ..DEFAULT };
 
@@ -33,8 +33,8 @@ fn allocate(_: &Api, state: &State, service: &Value) -> Result<Option<Value>, Ap
     })
 }
 
-/// The service with everything that is given out; 422 where it chose what is taken or is none of ours. `random` says where
-/// the search for something free begins.
+/// Allocates what the Service lacks. Fails with 422 if it requests an address or port that is taken or out of range.
+/// `random` selects where the search starts.
 fn complete<'a>(
     row: &KindRow,
     state: &State,
@@ -43,43 +43,43 @@ fn complete<'a>(
 ) -> Result<Cow<'a, Value>, ApiError> {
     let text = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
     let key = Key::new(row.resource_key(), text("namespace"), text("name"));
-    let free = Free { state, key: &key };
+    let allocator = Allocator { state, key: &key };
     let mut service = Cow::Borrowed(object);
-    let mut wrong = free.give_families(&mut service);
-    free.give_addresses(&mut service, &mut random, &mut wrong)?;
-    free.give_ports(&mut service, &mut random, &mut wrong)?;
+    let mut wrong = allocator.assign_families(&mut service);
+    allocator.allocate_addresses(&mut service, &mut random, &mut wrong)?;
+    allocator.allocate_ports(&mut service, &mut random, &mut wrong)?;
     if wrong.is_empty() {
         return Ok(service);
     }
     Err(ApiError::invalid("", row.kind, &key.name, wrong))
 }
 
-/// What is free for one Service.
-struct Free<'a> {
+/// Allocates addresses and ports for one Service.
+struct Allocator<'a> {
     state: &'a State,
     key: &'a Key,
 }
 
-impl Free<'_> {
+impl Allocator<'_> {
     fn is_free(&self, claim: &str) -> bool {
         self.state.holder(claim).is_none_or(|holder| holder == self.key)
     }
 
-    fn give_families(&self, service: &mut Cow<'_, Value>) -> Vec<Cause> {
+    fn assign_families(&self, service: &mut Cow<'_, Value>) -> Vec<Cause> {
         if !needs_address(kind(service)) {
             return Vec::new();
         }
         let old = self.state.get(self.key).and_then(|old| old.decode().ok()).unwrap_or_default();
         let mut whole = service.as_ref().clone();
-        let wrong = families::settle(&mut whole, &old, Range::of(self.state, true).is_some());
+        let wrong = families::settle(&mut whole, &old, ServiceCidr::of(self.state, true).is_some());
         if whole != **service {
             *service = Cow::Owned(whole);
         }
         wrong
     }
 
-    /// Gives an address of each family that the service has none of.
-    fn give_addresses(
+    /// Allocates an address for each IP family that has none.
+    fn allocate_addresses(
         &self,
         service: &mut Cow<'_, Value>,
         random: &mut impl FnMut() -> u64,
@@ -113,7 +113,7 @@ impl Free<'_> {
 
     fn refuse_address(&self, ip: &str) -> Option<String> {
         let parsed: Option<IpAddr> = ip.parse().ok();
-        let range = Range::of(self.state, parsed.is_some_and(|ip| family(ip) != IPV4));
+        let range = ServiceCidr::of(self.state, parsed.is_some_and(|ip| family(ip) != IPV4));
         match (parsed, range) {
             (Some(parsed), Some(range)) if range.has(parsed) => {
                 (!self.is_free(&address(ip))).then(|| "provided IP is already allocated".to_owned())
@@ -126,15 +126,15 @@ impl Free<'_> {
     }
 
     fn any_address(&self, is_ipv6: bool, random: u64) -> Result<String, ApiError> {
-        let range = Range::of(self.state, is_ipv6).ok_or_else(|| full("serviceIP"))?;
+        let range = ServiceCidr::of(self.state, is_ipv6).ok_or_else(|| full("serviceIP"))?;
         let text = |number: u64| range.address(number).to_string();
         let last = range.last();
         let found =
-            search(1, CHOSEN_ADDRESSES.min(last), last, random, |number| !self.is_free(&address(&text(number))));
+            search(1, STATIC_ADDRESSES.min(last), last, random, |number| !self.is_free(&address(&text(number))));
         found.map(text).ok_or_else(|| full("serviceIP"))
     }
 
-    fn give_ports(
+    fn allocate_ports(
         &self,
         service: &mut Cow<'_, Value>,
         random: &mut impl FnMut() -> u64,
@@ -151,7 +151,7 @@ impl Free<'_> {
                         .map(|why| causes::invalid(format!("spec.ports[{i}].nodePort"), number, why)),
                 );
             }
-            // One port that speaks two protocols is one port on the node.
+            // Entries that differ only in protocol share a node port.
             let mut given: BTreeMap<i64, i64> =
                 ports.iter().filter_map(|port| Some((port["port"].as_i64()?, chosen(port)?))).collect();
             for (i, port) in ports.iter().enumerate().filter(|(_, port)| chosen(port).is_none()) {
@@ -191,12 +191,12 @@ impl Free<'_> {
         let number = |number: u64| i64::try_from(number).unwrap_or_default();
         let taken = |port: u64| own.contains(&number(port)) || !self.is_free(&node_port(number(port)));
         let (first, last) = (FIRST_PORT.unsigned_abs(), LAST_PORT.unsigned_abs());
-        let found = search(first, first + CHOSEN_PORTS.unsigned_abs(), last, random, taken);
+        let found = search(first, first + STATIC_PORTS.unsigned_abs(), last, random, taken);
         found.map(number).ok_or_else(|| full("nodePort"))
     }
 }
 
-/// A number that is not taken: of `preferred..=last` from a random place on, else of those before.
+/// Finds a free number: in `preferred..=last` from a random start, or else in `first..preferred`.
 fn search(first: u64, preferred: u64, last: u64, random: u64, taken: impl Fn(u64) -> bool) -> Option<u64> {
     let count = last - preferred + 1;
     let start = random % count;

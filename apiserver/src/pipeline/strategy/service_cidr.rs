@@ -1,4 +1,4 @@
-//! The ranges that addresses of Services come from: those of the ServiceCIDR `kubernetes`.
+//! The CIDRs that cluster IPs are allocated from: those of the ServiceCIDR `kubernetes`.
 //! <https://kubernetes.io/docs/reference/networking/service-cidr/>
 
 use ipnet::IpNet;
@@ -7,12 +7,12 @@ use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR};
 use kubus_storage::state::{Key, State};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The network that IPv4 addresses of Services come from by default.
+/// The default IPv4 Service CIDR.
 pub const SERVICE_NETWORK: &str = "10.96.0.0/12";
-/// Addresses at the beginning that are left to those who choose for themselves, for as long as there are others.
-pub const CHOSEN_ADDRESSES: u64 = 256;
-/// Bits of an address that are chosen from: more would be more than anybody needs.
-const CHOSEN_BITS: u8 = 32;
+/// Size of the lower band of addresses, which dynamic allocation uses last.
+pub const STATIC_ADDRESSES: u64 = 256;
+/// Maximum number of host bits that allocation uses.
+const HOST_BITS_LIMIT: u8 = 32;
 
 /// The cluster's stored Service CIDR of one family.
 pub(crate) fn stored(state: &State, is_ipv6: bool) -> Option<IpNet> {
@@ -21,24 +21,23 @@ pub(crate) fn stored(state: &State, is_ipv6: bool) -> Option<IpNet> {
     ranges.into_iter().find(|range: &IpNet| range.addr().is_ipv6() == is_ipv6)
 }
 
-/// A range of addresses.
+/// The Service CIDR of one IP family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Range(IpNet);
+pub struct ServiceCidr(IpNet);
 
-impl Range {
-    /// The range that addresses of this family come from; none where the cluster has none.
+impl ServiceCidr {
+    /// The cluster's Service CIDR of this family, if it has one.
     pub fn of(state: &State, is_ipv6: bool) -> Option<Self> {
         stored(state, is_ipv6).or((!is_ipv6).then_some(DEFAULT_SERVICE_CIDR.into())).map(Self)
     }
 
-    /// The last address that a Service may have, counted from the beginning of the range. The first is nobody's, nor is the
-    /// last of IPv4.
+    /// The offset of the last allocatable address. The network address and the IPv4 broadcast address are reserved.
     pub fn last(self) -> u64 {
-        let bits = (self.0.max_prefix_len() - self.0.prefix_len()).min(CHOSEN_BITS);
+        let bits = (self.0.max_prefix_len() - self.0.prefix_len()).min(HOST_BITS_LIMIT);
         (1_u64 << bits).saturating_sub(if self.0.addr().is_ipv4() { 2 } else { 1 })
     }
 
-    /// The address with that number.
+    /// The address at an offset.
     pub fn address(self, number: u64) -> IpAddr {
         match self.0.network() {
             IpAddr::V4(first) => {
@@ -48,13 +47,13 @@ impl Range {
         }
     }
 
-    /// Whether a Service may choose an address.
+    /// Whether a Service may request `ip`.
     pub fn has(self, ip: IpAddr) -> bool {
         self.0.contains(&ip) && ip != self.0.network() && (ip.is_ipv6() || ip != self.0.broadcast())
     }
 }
 
-impl std::fmt::Display for Range {
+impl std::fmt::Display for ServiceCidr {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
     }
@@ -72,11 +71,11 @@ mod tests {
             ("fd00:10:96::/112", 256, "fd00:10:96::100", 65_535),
             ("fd00::/64", 1, "fd00::1", 4_294_967_295),
         ] {
-            let range = Range(range.parse().expect(range));
+            let range = ServiceCidr(range.parse().expect(range));
             assert_eq!((range.address(number).to_string().as_str(), range.last()), (address, last));
             assert!(range.has(range.address(number)) && !range.has(range.address(0)));
         }
-        let range = Range("10.0.0.0/24".parse().expect("a range"));
+        let range = ServiceCidr("10.0.0.0/24".parse().expect("a range"));
         assert!(!range.has(Ipv4Addr::new(10, 0, 0, 255).into()) && !range.has("fd00::1".parse().expect("an address")));
     }
 }

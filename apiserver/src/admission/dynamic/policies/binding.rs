@@ -1,4 +1,4 @@
-//! Bindings: where a policy counts, with which parameters, and what becomes of failures.
+//! Policy bindings: the scope of a policy, its parameters, and the actions on failure.
 
 use crate::admission::dynamic::matching::Matcher;
 use kubus_proto::KindRow;
@@ -12,15 +12,15 @@ pub(super) struct Binding {
     pub(super) name: String,
     /// Name of the policy.
     pub(super) policy: String,
-    /// Which requests it narrows the policy to.
+    /// Further restricts the requests that the policy matches.
     pub(super) matcher: Option<Matcher>,
-    /// What becomes of failures.
+    /// `validationActions`: Deny, Warn or Audit.
     pub(super) actions: Vec<String>,
-    /// Which parameters, null for none.
+    /// `paramRef`; null if there is none.
     pub(super) param_ref: Value,
 }
 
-/// Every binding of `row`'s kind, in the order of their names.
+/// All bindings of the kind `row`, ordered by name.
 pub(super) fn bindings(row: &KindRow, state: &State) -> Vec<Binding> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let read = |name: &str, binding: &Value| {

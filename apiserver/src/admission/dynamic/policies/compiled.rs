@@ -1,4 +1,4 @@
-//! A policy, read once for each revision.
+//! Compiles policies, once for each revision.
 
 use crate::admission::dynamic::conditions::Conditions;
 use crate::admission::dynamic::matching::Matcher;
@@ -9,33 +9,33 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
-/// Most policies kept at a time; beyond that all are read anew.
-const KEPT_LIMIT: usize = 1_024;
-/// Variables that expressions may look at beside the policy's own.
+/// Maximum number of cached policies. The cache is cleared when it is full.
+const CACHE_LIMIT: usize = 1_024;
+/// The variables available to expressions, besides the policy's own.
 const VARIABLES: [&str; 6] = ["object", "oldObject", "request", "params", "namespaceObject", "authorizer"];
 
-/// An expression, or why there is none.
+/// A compiled expression or its compile error.
 pub(super) type Compiled = Result<Expression, String>;
 
-/// One rule.
+/// One entry of `validations`.
 #[derive(Debug)]
 pub(super) struct Validation {
-    /// As it is written.
+    /// The source of the expression.
     pub(super) source: String,
-    /// As it is asked.
+    /// The compiled expression.
     pub(super) expression: Compiled,
-    /// What is said when it does not hold, if anything.
+    /// The failure message; may be empty.
     pub(super) message: String,
-    /// An expression that says it.
+    /// An expression that computes the failure message.
     pub(super) message_expression: Option<Compiled>,
-    /// The reason of the refusal.
+    /// The status reason of the denial.
     pub(super) reason: Reason,
 }
 
-/// One change, by what its expression makes.
+/// One entry of `mutations`, by what its expression returns.
 #[derive(Debug)]
 pub(super) enum Mutation {
-    /// An object that is applied.
+    /// An apply configuration.
     Apply(Compiled),
     /// The operations of a JSON patch.
     Patch(Compiled),
@@ -49,29 +49,29 @@ impl Mutation {
     }
 }
 
-/// One policy.
+/// A compiled policy.
 #[derive(Debug)]
 pub(super) struct Policy {
     /// Its name.
     pub(super) name: String,
-    /// Which requests it is about.
+    /// `matchConstraints`.
     pub(super) matcher: Matcher,
-    /// Which of those.
+    /// `matchConditions`.
     pub(super) conditions: Conditions,
-    /// Whether what cannot be asked is overlooked.
+    /// `failurePolicy: Ignore`.
     pub(super) fails_open: bool,
     /// Kind of its parameters: apiVersion and kind.
     pub(super) param_kind: Option<(String, String)>,
-    /// Named expressions, in their order.
+    /// Named expressions, in order of declaration.
     pub(super) variables: Vec<(String, Compiled)>,
-    /// Rules.
+    /// The validations of a validating policy.
     pub(super) validations: Vec<Validation>,
-    /// Notes for the audit log.
+    /// Audit annotations by key.
     pub(super) annotations: Vec<(String, Compiled)>,
-    /// Changes, of a policy that changes objects.
+    /// The mutations of a mutating policy.
     pub(super) mutations: Vec<Mutation>,
-    /// Whether it is asked again when others have changed the object since.
-    pub(super) wants_to_know: bool,
+    /// `reinvocationPolicy: IfNeeded`.
+    pub(super) reinvoke: bool,
 }
 
 fn text(value: &Value) -> String {
@@ -127,30 +127,30 @@ impl Policy {
             validations: spec["validations"].as_array().into_iter().flatten().map(validation).collect(),
             annotations: spec["auditAnnotations"].as_array().into_iter().flatten().map(annotation).collect(),
             mutations: spec["mutations"].as_array().into_iter().flatten().map(mutation).collect(),
-            wants_to_know: spec["reinvocationPolicy"] == "IfNeeded",
+            reinvoke: spec["reinvocationPolicy"] == "IfNeeded",
             variables,
         }
     }
 }
 
-/// Read policies by uid and revision.
-type Kept = HashMap<(String, u64), Arc<Policy>>;
+/// Compiled policies by uid and revision.
+type Cache = HashMap<(String, u64), Arc<Policy>>;
 
-static KEPT: LazyLock<RwLock<Kept>> = LazyLock::new(RwLock::default);
+static CACHE: LazyLock<RwLock<Cache>> = LazyLock::new(RwLock::default);
 
-/// The policy of that name and of `row`'s kind.
+/// The compiled policy `name` of the kind `row`.
 pub(super) fn policy(row: &KindRow, name: &str, state: &State) -> Option<Arc<Policy>> {
     let object = state.get(&Key::new(row.resource_key(), "", name))?;
     let identity = (object.uid.clone(), object.revision);
-    if let Some(known) = KEPT.read().unwrap_or_else(PoisonError::into_inner).get(&identity) {
+    if let Some(known) = CACHE.read().unwrap_or_else(PoisonError::into_inner).get(&identity) {
         return Some(known.clone());
     }
     let policy = Arc::new(Policy::read(name, &object.decode().ok()?));
-    let mut kept = KEPT.write().unwrap_or_else(PoisonError::into_inner);
-    if kept.len() >= KEPT_LIMIT {
-        kept.clear();
+    let mut cache = CACHE.write().unwrap_or_else(PoisonError::into_inner);
+    if cache.len() >= CACHE_LIMIT {
+        cache.clear();
     }
-    kept.retain(|(uid, revision), _| *uid != identity.0 || *revision > identity.1);
-    kept.insert(identity, policy.clone());
+    cache.retain(|(uid, revision), _| *uid != identity.0 || *revision > identity.1);
+    cache.insert(identity, policy.clone());
     Some(policy)
 }

@@ -9,8 +9,8 @@ mod variables;
 
 use super::authorizer::AuthorizerVariables;
 use super::matching::Version;
-use super::{Objects, Remarks, Write, request};
-use crate::webhook::memo::Stop;
+use super::{Objects, Outcome, Write, request};
+use crate::webhook::cache::Stop;
 use binding::{Binding, bindings};
 use compiled::{Policy, Validation, policy};
 use kubus_proto::kinds::{namespace, validating_admission_policy, validating_admission_policy_binding};
@@ -22,52 +22,54 @@ use params::Params;
 use serde_json::{Value, json};
 use variables::Variables;
 
-pub use mutate::{Seen, Tools, mutate};
+#[doc(hidden)]
+pub use crate::compat::policies::*;
+pub use mutate::{KindRules, PolicyResults, mutate};
 
-/// Where a failure that is only to be audited is noted.
+/// The audit annotation for failures whose action is `Audit`.
 const AUDIT_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
 
-/// A rule that does not hold, or could not be asked.
+/// A validation that is false or could not be evaluated.
 struct Failure {
     message: String,
     reason: Reason,
 }
 
-/// Asks every policy that is bound to a request. What refuses it is told; what only warns is in the remarks.
-pub fn validate(write: &Write<'_>, objects: Objects<'_>, state: &State) -> Result<Remarks, Stop> {
-    let mut remarks = Remarks::default();
-    // Policies about policies could lock everybody out.
+/// Evaluates every policy that is bound to the request. Returns the first denial, or else the warnings and annotations.
+pub fn validate(write: &Write<'_>, objects: Objects<'_>, state: &State) -> Result<Outcome, Stop> {
+    let mut outcome = Outcome::default();
+    // A policy on policies could prevent its own removal.
     if write.path.row.group == "admissionregistration.k8s.io" {
-        return Ok(remarks);
+        return Ok(outcome);
     }
-    let mut refusal = None;
+    let mut denial = None;
     for binding in bindings(&validating_admission_policy_binding::ROW, state) {
         let Some(policy) = policy(&validating_admission_policy::ROW, &binding.policy, state) else { continue };
         let Some(version) = policy.matcher.matches(write, objects, state) else { continue };
         if binding.matcher.as_ref().is_some_and(|matcher| matcher.matches(write, objects, state).is_none()) {
             continue;
         }
-        let (new, old) = version.show(objects, write.memo)?;
-        let shown = Objects { new: &new, old: &old };
-        for failure in ask(&policy, &binding, write, &version, shown, state, &mut remarks) {
-            refusal = refusal.or(act(&policy, &binding, failure, write, &mut remarks));
+        let (new, old) = version.convert(objects, write.memo)?;
+        let converted = Objects { new: &new, old: &old };
+        for failure in evaluate(&policy, &binding, write, &version, converted, state, &mut outcome) {
+            denial = denial.or(apply_actions(&policy, &binding, failure, write, &mut outcome));
         }
     }
-    match refusal {
+    match denial {
         Some(error) => Err(error.into()),
-        None => Ok(remarks),
+        None => Ok(outcome),
     }
 }
 
-/// What one binding of one policy finds wrong with objects in `version`, over all of its parameters.
-fn ask(
+/// Evaluates one binding of a policy with each of its parameters. `objects` are in `version`.
+fn evaluate(
     policy: &Policy,
     binding: &Binding,
     write: &Write<'_>,
     version: &Version<'_>,
     objects: Objects<'_>,
     state: &State,
-    remarks: &mut Remarks,
+    outcome: &mut Outcome,
 ) -> Vec<Failure> {
     let broken = |message: String| {
         if policy.fails_open { Vec::new() } else { vec![Failure { message, reason: Reason::Invalid }] }
@@ -78,22 +80,22 @@ fn ask(
         Ok(Params::Skip) => return Vec::new(),
         Err(why) => return broken(format!("failed to configure binding: {why}")),
     };
-    let described = request::describe(write, version);
-    let (namespace, rights) = (home(write, state), AuthorizerVariables::of(write, version, state));
+    let request = request::describe(write, version);
+    let (namespace, authorizer) = (namespace_object(write, state), AuthorizerVariables::of(write, version, state));
     let mut budget = Budget::default();
     let mut failures = Vec::new();
     for param in &params {
         let others =
-            [("oldObject", objects.old), ("request", &described), ("params", param), ("namespaceObject", &namespace)];
-        let mut scope = scope(objects.new, others, &rights);
-        match policy.conditions.hold(&scope, &mut budget) {
+            [("oldObject", objects.old), ("request", &request), ("params", param), ("namespaceObject", &namespace)];
+        let mut scope = scope(objects.new, others, &authorizer);
+        match policy.conditions.matches(&scope, &mut budget) {
             Ok(true) => {}
             Ok(false) => return Vec::new(),
             Err(why) => return broken(why),
         }
         let mut variables = Variables::new(&policy.variables);
         for validation in &policy.validations {
-            match holds(validation, &mut variables, &mut scope, &mut budget) {
+            match check(validation, &mut variables, &mut scope, &mut budget) {
                 Ok(None) => {}
                 Ok(Some(message)) => failures.push(Failure { message, reason: validation.reason }),
                 Err(why) => failures.extend(broken(why)),
@@ -102,7 +104,7 @@ fn ask(
         for (key, expression) in &policy.annotations {
             let key = format!("{}/{key}", policy.name);
             match variables.text(expression, &mut scope, &mut budget) {
-                Ok(Some(text)) => remarks.annotations.push((key, text)),
+                Ok(Some(text)) => outcome.annotations.push((key, text)),
                 Ok(None) => {}
                 Err(why) => failures.extend(broken(why)),
             }
@@ -111,18 +113,18 @@ fn ask(
     failures
 }
 
-/// What the expressions of a policy look at.
-fn scope<'v>(object: &'v Value, others: [(&str, &'v Value); 4], rights: &AuthorizerVariables) -> Scope<'v> {
+/// The variables for a policy's expressions.
+fn scope<'v>(object: &'v Value, others: [(&str, &'v Value); 4], authorizer: &AuthorizerVariables) -> Scope<'v> {
     let mut scope = Scope::default();
     for (name, value) in [("object", object)].into_iter().chain(others) {
         scope.set(name, dynamic(value));
     }
-    rights.show(&mut scope);
+    authorizer.add_to(&mut scope);
     scope
 }
 
-/// The message of a rule that does not hold; an error for one that cannot be asked.
-fn holds(
+/// Evaluates a validation. Returns its message if it is false.
+fn check(
     validation: &Validation,
     variables: &mut Variables<'_>,
     scope: &mut Scope<'_>,
@@ -133,17 +135,17 @@ fn holds(
     if variables.holds(&validation.expression, scope, budget).map_err(failed)? {
         return Ok(None);
     }
-    let made = match &validation.message_expression {
+    let computed = match &validation.message_expression {
         Some(expression) => variables.text(expression, scope, budget).ok().flatten(),
         None => None,
     };
-    let made = made.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty() && !text.contains('\n'));
-    let said = Some(validation.message.trim().to_owned()).filter(|text| !text.is_empty());
-    Ok(Some(made.or(said).unwrap_or_else(|| format!("failed expression: {}", source.trim()))))
+    let computed = computed.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty() && !text.contains('\n'));
+    let fixed = Some(validation.message.trim().to_owned()).filter(|text| !text.is_empty());
+    Ok(Some(computed.or(fixed).unwrap_or_else(|| format!("failed expression: {}", source.trim()))))
 }
 
-/// The namespace of the object, null for what lives in none.
-fn home(write: &Write<'_>, state: &State) -> Value {
+/// The object's Namespace; null for a cluster-scoped object.
+fn namespace_object(write: &Write<'_>, state: &State) -> Value {
     if !write.path.row.namespaced {
         return Value::Null;
     }
@@ -151,17 +153,17 @@ fn home(write: &Write<'_>, state: &State) -> Value {
     state.get(&key).and_then(|namespace| namespace.decode().ok()).unwrap_or_default()
 }
 
-/// Does with a failure what its binding says; gives the refusal, if it is one.
-fn act(
+/// Applies the binding's `validationActions` to a failure. Returns the error if they include `Deny`.
+fn apply_actions(
     policy: &Policy,
     binding: &Binding,
     failure: Failure,
     write: &Write<'_>,
-    remarks: &mut Remarks,
+    outcome: &mut Outcome,
 ) -> Option<ApiError> {
     let Failure { message, reason } = failure;
     let (policy, bound) = (&policy.name, &binding.name);
-    let mut refusal = None;
+    let mut denial = None;
     for action in &binding.actions {
         match action.as_str() {
             "Deny" => {
@@ -170,21 +172,21 @@ fn act(
                 let row = write.path.row;
                 let cause = Cause { reason: String::new(), message: text.clone(), field: String::new() };
                 let error = ApiError::forbidden(write.path.group(), row.plural, write.name, &text);
-                refusal = Some(ApiError { reason, causes: vec![cause], ..error });
+                denial = Some(ApiError { reason, causes: vec![cause], ..error });
             }
             "Warn" => {
                 let text = format!(
                     "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{bound}': {message}"
                 );
-                remarks.warn(&text);
+                outcome.warn(&text);
             }
             "Audit" => {
                 let note = json!([{"message": message, "policy": policy, "binding": bound,
                     "validationActions": binding.actions}]);
-                remarks.annotations.push((AUDIT_KEY.to_owned(), note.to_string()));
+                outcome.annotations.push((AUDIT_KEY.to_owned(), note.to_string()));
             }
             _ => {}
         }
     }
-    refusal
+    denial
 }

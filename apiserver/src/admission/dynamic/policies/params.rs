@@ -10,16 +10,16 @@ use kubus_proto::selector::Selector;
 use kubus_storage::state::{Key, State};
 use serde_json::Value;
 
-/// Most parameters that a selector may take for one request.
+/// Maximum number of parameter objects that a selector yields for one request.
 const PARAMS_LIMIT: usize = 100;
 
-/// What was found.
+/// The result of looking up a binding's parameters.
 pub(super) enum Params {
-    /// The policy has none.
+    /// The policy takes no parameters.
     None,
-    /// Each is asked about alone.
+    /// The policy is evaluated once for each.
     Found(Vec<Value>),
-    /// There is none, which is no failure.
+    /// None was found, and `parameterNotFoundAction` is `Allow`.
     Skip,
 }
 

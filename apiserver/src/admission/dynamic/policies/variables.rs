@@ -1,4 +1,4 @@
-//! Variables of a policy: named expressions, evaluated when another expression first looks at them.
+//! Policy variables: named expressions that are evaluated lazily.
 
 use super::compiled::Compiled;
 use kubus_validation::cel::variables::HOLDER;
@@ -9,7 +9,7 @@ use std::collections::HashMap;
 /// The variables of one evaluation.
 pub(super) struct Variables<'p> {
     all: &'p [(String, Compiled)],
-    /// Those that were evaluated; the values of good ones are in the scope.
+    /// The variables evaluated so far. The values of the successful ones are in the scope.
     known: HashMap<&'p str, Result<(), String>>,
 }
 
@@ -18,7 +18,7 @@ impl<'p> Variables<'p> {
         Self { all, known: HashMap::new() }
     }
 
-    /// Whether a rule holds.
+    /// Evaluates a boolean expression.
     pub(super) fn holds(
         &mut self,
         expression: &Compiled,
@@ -28,7 +28,7 @@ impl<'p> Variables<'p> {
         self.run(expression, self.all.len(), scope, budget, Expression::holds)
     }
 
-    /// The text of an expression; none where it gives null.
+    /// Evaluates a string expression; `None` if it returns null.
     pub(super) fn text(
         &mut self,
         expression: &Compiled,
@@ -38,7 +38,7 @@ impl<'p> Variables<'p> {
         self.run(expression, self.all.len(), scope, budget, Expression::text)
     }
 
-    /// What an expression makes, as JSON.
+    /// Evaluates an expression to JSON.
     pub(super) fn json(
         &mut self,
         expression: &Compiled,

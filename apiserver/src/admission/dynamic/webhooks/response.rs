@@ -1,9 +1,9 @@
-//! What a webhook's answer comes to.
+//! Interprets the response of an admission webhook.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/#response>
 
 use super::configuration::Hook;
-use crate::admission::dynamic::Remarks;
-use crate::webhook::Question;
+use crate::admission::dynamic::Outcome;
+use crate::webhook::WebhookRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kubus_proto::kinds::config_map;
@@ -12,26 +12,26 @@ use kubus_schema::patch::PatchKind;
 use kubus_validation::strategy::apply_patch;
 use serde_json::{Value, json};
 
-/// An answer that could be read.
+/// A valid AdmissionResponse.
 #[derive(Debug)]
 pub(super) struct Verdict {
-    refusal: Option<Value>,
-    /// The object as the webhook wants it, in the version it was shown; none where it changes nothing.
+    denial: Option<Value>,
+    /// The patched object, in the version that the webhook received; `None` without a patch.
     pub(super) changed: Option<Value>,
     warnings: Vec<String>,
     annotations: Vec<(String, String)>,
 }
 
-/// 500 for a webhook that gave no answer that counts.
+/// The 500 for a failed call or an invalid response.
 pub(super) fn failed(webhook: &str, why: &str) -> ApiError {
     let text = format!("Internal error occurred: failed calling webhook {webhook:?}: {why}");
     ApiError::new(Reason::InternalError, text)
 }
 
-/// Reads an answer to `question`; `object` is what was sent.
-pub(super) fn interpret(hook: &Hook, question: &Question, body: &Value, object: &Value) -> Result<Verdict, String> {
+/// Validates the response to `call`. `object` is the object under admission.
+pub(super) fn interpret(hook: &Hook, call: &WebhookRequest, body: &Value, object: &Value) -> Result<Verdict, String> {
     let wrong = |why: String| format!("received invalid webhook response: {why}");
-    let sent = &question.body;
+    let sent = &call.body;
     let version = body["apiVersion"].as_str().unwrap_or_default();
     let kind = body["kind"].as_str().unwrap_or_default();
     if (kind, version) != ("AdmissionReview", sent["apiVersion"].as_str().unwrap_or_default()) {
@@ -59,14 +59,14 @@ pub(super) fn interpret(hook: &Hook, question: &Question, body: &Value, object: 
     });
     let allowed = response["allowed"] == true;
     Ok(Verdict {
-        refusal: (!allowed).then(|| response["status"].clone()),
+        denial: (!allowed).then(|| response["status"].clone()),
         changed: if allowed { changed(response, sent, object).map_err(wrong)? } else { None },
         warnings: texts(&response["warnings"]),
         annotations: annotations.collect(),
     })
 }
 
-/// The object with the webhook's patch.
+/// Applies the webhook's patch.
 fn changed(response: &Value, sent: &Value, object: &Value) -> Result<Option<Value>, String> {
     let patch = response["patch"].as_str().unwrap_or_default();
     if patch.is_empty() {
@@ -77,31 +77,31 @@ fn changed(response: &Value, sent: &Value, object: &Value) -> Result<Option<Valu
         Some(other) => return Err(format!("invalid response.patchType {other:?}, expected \"JSONPatch\"")),
         None => return Err("response.patchType must be set when response.patch is set".to_owned()),
     }
-    let bytes = STANDARD.decode(patch).map_err(|error| format!("response.patch is no base64: {error}"))?;
+    let bytes = STANDARD.decode(patch).map_err(|error| format!("response.patch is not valid base64: {error}"))?;
     let patch: Value = serde_json::from_slice(&bytes).map_err(|error| format!("invalid JSON Patch: {error}"))?;
     if patch.as_array().is_some_and(Vec::is_empty) {
         return Ok(None);
     }
-    let shown = &sent["request"]["object"];
-    let shown = if shown.is_null() { object } else { shown };
-    // A JSON patch knows no kinds; any row will do.
-    apply_patch(PatchKind::Json, &config_map::ROW, shown, &patch).map(Some).map_err(|error| error.message)
+    let converted = &sent["request"]["object"];
+    let converted = if converted.is_null() { object } else { converted };
+    // A JSON patch does not depend on the kind, so any row will do.
+    apply_patch(PatchKind::Json, &config_map::ROW, converted, &patch).map(Some).map_err(|error| error.message)
 }
 
 impl Verdict {
-    /// Notes what was said beside yes or no.
-    pub(super) fn remarks(&self, remarks: &mut Remarks) {
-        self.warnings.iter().for_each(|warning| remarks.warn(warning));
-        remarks.annotations.extend(self.annotations.iter().cloned());
+    /// Records the warnings and audit annotations.
+    pub(super) fn record(&self, outcome: &mut Outcome) {
+        self.warnings.iter().for_each(|warning| outcome.warn(warning));
+        outcome.annotations.extend(self.annotations.iter().cloned());
     }
 
-    /// The refusal, with the webhook's own status, if it refused.
+    /// Fails with the webhook's own status if it denied the request.
     pub(super) fn allowed(&self, hook: &Hook) -> Result<(), ApiError> {
-        let Some(status) = &self.refusal else { return Ok(()) };
+        let Some(status) = &self.denial else { return Ok(()) };
         let denied = format!("admission webhook {:?} denied the request", hook.name);
-        let told =
+        let text =
             ["message", "reason"].into_iter().find_map(|key| status[key].as_str().filter(|text| !text.is_empty()));
-        let message = told.map_or_else(|| format!("{denied} without explanation"), |told| format!("{denied}: {told}"));
+        let message = text.map_or_else(|| format!("{denied} without explanation"), |text| format!("{denied}: {text}"));
         let mut status = if status.is_object() { status.clone() } else { json!({}) };
         const BAD_REQUEST: u64 = 400;
         if status["code"].as_u64().is_none_or(|code| !(BAD_REQUEST..=599).contains(&code)) {

@@ -6,7 +6,7 @@ pub(crate) mod pods;
 
 use crate::admission::Request;
 use crate::admission::plugin::{CREATE, CREATE_OR_UPDATE, Hook, Output, Plugin, Step, UPDATE};
-use crate::webhook::memo::Stop;
+use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, pod};
 use serde_json::Value;
 

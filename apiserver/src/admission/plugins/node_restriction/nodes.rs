@@ -1,5 +1,5 @@
-//! What a node may say of itself: it keeps its hands off other nodes, off labels that say where pods may run, and off its
-//! taints once it is registered.
+//! What a node may write about Nodes and volumes. It cannot change other Nodes, reserved labels or, once it is
+//! registered, its taints.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>
 
 use crate::admission::guard::Write;
@@ -7,7 +7,7 @@ use kubus_proto::ApiError;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Labels of Kubernetes' own that a node may give itself.
+/// Labels in reserved domains that a node may set on itself.
 const OWN_LABELS: &[&str] = &[
     "kubernetes.io/hostname",
     "kubernetes.io/arch",
@@ -21,16 +21,16 @@ const OWN_LABELS: &[&str] = &[
     "topology.kubernetes.io/zone",
     "topology.kubernetes.io/region",
 ];
-/// Prefixes of labels that a node may give itself, each also with something and a dot before it.
+/// Label prefixes that a node may use, including their subdomains.
 const OWN_PREFIXES: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
-/// Domains whose labels are Kubernetes' own.
+/// Label domains that Kubernetes reserves.
 const RESERVED: [&str; 2] = ["kubernetes.io", "k8s.io"];
 
 fn is_in(domain: &str, prefix: &str) -> bool {
     prefix.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
-/// Whether a node may not give itself this label.
+/// Whether a node is forbidden to set this label.
 fn is_reserved(label: &str) -> bool {
     let prefix = label.split_once('/').map_or("", |(prefix, _)| prefix);
     RESERVED.iter().any(|domain| is_in(domain, prefix))
@@ -42,7 +42,7 @@ fn labels(node: &Value) -> BTreeMap<&str, &Value> {
     node["metadata"]["labels"].as_object().into_iter().flatten().map(|(key, value)| (key.as_str(), value)).collect()
 }
 
-/// A node that is made or changed by a node.
+/// Checks a node's create or update of a Node.
 pub fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let Some(node) = write.caller.node() else { return Ok(()) };
     let refuse = |what: &str| Err(write.forbidden(&format!("node {node:?} is not allowed to {what}")));
@@ -73,8 +73,8 @@ pub fn check(write: &Write<'_>) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// A volume on a node's disk. The node lets go of it and leaves the rest as it is: where the volume of a claim is, there the
-/// claim's pods must run, with their Secrets.
+/// A node may release a local volume, but not change its spec or labels. Otherwise it could attract the claim's pods
+/// and read their Secrets.
 pub fn volume(write: &Write<'_>) -> Result<(), ApiError> {
     let (Some(node), Some(old)) = (write.caller.node(), write.old) else { return Ok(()) };
     if write.new["spec"] == old["spec"] && write.new["metadata"]["labels"] == old["metadata"]["labels"] {
@@ -104,15 +104,15 @@ pub fn claim_status(write: &Write<'_>) -> Result<(), ApiError> {
 mod tests {
     use super::*;
     use crate::authenticate::Caller;
-    use crate::authorize::{Attributes, Sight};
+    use crate::authorize::{Attributes, Context};
     use kubus_storage::state::State;
     use serde_json::json;
     use std::sync::Arc;
 
     #[test]
-    fn a_node_lets_go_of_its_volumes_and_gives_them_to_nobody() {
+    fn a_node_releases_its_volumes_but_cannot_rebind_them() {
         let (state, caller) = (State::default(), Caller::of_identity("node:n1"));
-        let sight = Sight { relations: &state, rules: &|| Arc::default() };
+        let sight = Context { relations: &state, rules: &|| Arc::default() };
         let old = json!({"metadata": {"name": "v", "finalizers": ["a/b"]}, "spec": {"hostPath": {"path": "/x"}}});
         for (patch, fine) in [
             (json!({"metadata": {"finalizers": null}}), true),

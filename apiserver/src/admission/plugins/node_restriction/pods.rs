@@ -1,5 +1,4 @@
-//! Pods that a node makes: mirrors of those that its own files tell it to run, and nothing else. Of those that it runs it
-//! says how they are, and not whose they are.
+//! What a node may write about pods. It can create only mirror pods, and cannot change labels through a pod's status.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>
 
 use crate::admission::guard::Write;
@@ -8,14 +7,14 @@ use kubus_proto::static_pod::{MIRROR, is_mirror};
 use kubus_proto::{ApiError, pod_references};
 use serde_json::{Value, json};
 
-/// A new pod of a node's.
+/// Checks a pod that a node creates.
 pub fn check(write: &Write<'_>) -> Result<(), ApiError> {
     let Some(node) = write.caller.node().filter(|_| write.old.is_none()) else { return Ok(()) };
     objection(write.new, node).map_or(Ok(()), |why| Err(write.forbidden(&why)))
 }
 
-/// The status of a pod as its sender wants it. By its labels services lead to a pod, and controllers count it: a node leaves them
-/// as they are. What webhooks do to them later is not its doing.
+/// Rejects a status update in which a node changes the pod's labels, since Services and controllers select by them.
+/// `new` is the object as sent, before webhooks mutate it.
 pub fn check_status(caller: &Caller, new: &Value, old: &Value) -> Result<(), ApiError> {
     match caller.node() {
         Some(node) if new["metadata"]["labels"] != old["metadata"]["labels"] => {
@@ -50,7 +49,7 @@ fn objection(pod: &Value, node: &str) -> Option<String> {
         [] => return Some(format!("node {node:?} can only create pods with an owner reference set to itself")),
         _ => return Some(format!("node {node:?} can only create pods with a single owner reference set to itself")),
     }
-    // Whatever a pod of the node's names, the node may read.
+    // A node may read every object that its pods reference.
     let named = pod_references::any(&pod["spec"]);
     named.map(|what| format!("node {node:?} can not create pods that reference {what}"))
 }

@@ -1,5 +1,5 @@
-//! Roles and bindings of a state, arranged so that a user's rights are found by its name and groups. Made anew only when
-//! a role or a binding has changed, and then only what changed is decoded.
+//! An index of roles and bindings by user and group. It is rebuilt only when a role or binding changes, and then only
+//! the changed objects are decoded.
 
 use super::{GROUP, PolicyRule};
 use kubus_proto::codec;
@@ -15,7 +15,7 @@ pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const RESOURCES: [&str; 4] = ["clusterroles", "roles", "clusterrolebindings", "rolebindings"];
 
 /// Namespace (empty for cluster-wide objects) and name.
-type Place = (String, String);
+type ObjectKey = (String, String);
 
 #[derive(Debug, Default, Deserialize)]
 struct Role {
@@ -31,7 +31,7 @@ struct Binding {
     role_ref: RoleRef,
 }
 
-/// Who a binding is for.
+/// A subject of a binding.
 #[derive(Debug, Default, Deserialize)]
 struct Subject {
     kind: String,
@@ -40,7 +40,7 @@ struct Subject {
     namespace: Option<String>,
 }
 
-/// What a binding hands out.
+/// The role that a binding grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct RoleRef {
     /// `Role` or `ClusterRole`.
@@ -49,10 +49,10 @@ pub struct RoleRef {
     pub name: String,
 }
 
-/// What a binding gives to one of its subjects.
+/// What a binding grants to one of its subjects.
 #[derive(Clone, Debug)]
 pub struct Grant {
-    /// Rules of the role; none where there is no such role.
+    /// The role's rules; `None` if the role does not exist.
     pub rules: Option<Arc<[PolicyRule]>>,
     /// The role.
     role: RoleRef,
@@ -61,7 +61,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// What is wrong where the role is not there.
+    /// The error message for a role that does not exist.
     pub fn missing(&self) -> String {
         format!("{}.{GROUP} {:?} not found", self.role.kind.to_lowercase(), self.role.name)
     }
@@ -75,14 +75,14 @@ struct Grants {
 }
 
 /// A decoded object and the revision it had.
-struct Kept<T>(u64, Arc<T>);
+struct Cached<T>(u64, Arc<T>);
 
-/// See the module.
+/// The grants of every user and group.
 #[derive(Default)]
 pub struct Index {
     revisions: [u64; 4],
-    roles: HashMap<Place, Kept<Rules>>,
-    bindings: HashMap<Place, Kept<Binding>>,
+    roles: HashMap<ObjectKey, Cached<Rules>>,
+    bindings: HashMap<ObjectKey, Cached<Binding>>,
     users: HashMap<String, Grants>,
     groups: HashMap<String, Grants>,
 }
@@ -90,18 +90,18 @@ pub struct Index {
 struct Rules(Arc<[PolicyRule]>);
 
 impl Index {
-    /// Last revisions of what the index is made of, in a state.
+    /// The last revision of each indexed resource in `state`.
     fn revisions_of(state: &State) -> [u64; 4] {
         RESOURCES.map(|plural| state.resource_revision(&key(plural)))
     }
 
-    /// Whether it shows what `state` does, or newer.
+    /// Whether the index is at least as new as `state`.
     pub fn is_current(&self, state: &State) -> bool {
         let wanted = Self::revisions_of(state);
         self.revisions.iter().zip(wanted).all(|(own, wanted)| *own >= wanted)
     }
 
-    /// The index of a state; takes what did not change from an older one.
+    /// Builds the index of `state`, reusing unchanged objects from `old`.
     pub fn of(state: &State, old: &Index) -> Self {
         let mut index = Self { revisions: Self::revisions_of(state), ..Self::default() };
         for plural in &RESOURCES[..2] {
@@ -118,7 +118,7 @@ impl Index {
 
     fn arrange(&mut self) {
         let (mut users, mut groups): (HashMap<String, Grants>, HashMap<String, Grants>) = Default::default();
-        for ((namespace, name), Kept(_, binding)) in &self.bindings {
+        for ((namespace, name), Cached(_, binding)) in &self.bindings {
             let rules = self.rules(&binding.role_ref, namespace);
             for subject in binding.subjects.iter().flatten() {
                 let (holders, holder) = match subject.kind.as_str() {
@@ -146,13 +146,13 @@ impl Index {
         (self.users, self.groups) = (users, groups);
     }
 
-    /// Rules of the role a binding in `namespace` refers to; none where there is no such role.
+    /// The rules of the role that a binding in `namespace` refers to; `None` if the role does not exist.
     pub fn rules(&self, role: &RoleRef, namespace: &str) -> Option<Arc<[PolicyRule]>> {
         let home = if role.kind == "Role" { namespace } else { "" };
-        self.roles.get(&(home.to_owned(), role.name.clone())).map(|kept| kept.1.0.clone())
+        self.roles.get(&(home.to_owned(), role.name.clone())).map(|cached| cached.1.0.clone())
     }
 
-    /// What a user holds in a namespace, or, where that is empty, everywhere.
+    /// A user's cluster-wide grants, and those in `namespace` unless it is empty.
     pub fn grants<'a>(&'a self, user: &'a UserInfo, namespace: &'a str) -> impl Iterator<Item = &'a Grant> {
         let groups = user.groups.iter().filter_map(|group| self.groups.get(group));
         self.users.get(&user.name).into_iter().chain(groups).flat_map(move |grants| {
@@ -174,30 +174,30 @@ fn key(plural: &str) -> String {
 fn decoded<D: serde::de::DeserializeOwned, T>(
     state: &State,
     plural: &str,
-    old: &HashMap<Place, Kept<T>>,
+    old: &HashMap<ObjectKey, Cached<T>>,
     make: impl Fn(D) -> T,
-) -> Vec<(Place, Kept<T>)> {
+) -> Vec<(ObjectKey, Cached<T>)> {
     let mut all = Vec::new();
     for (name, object) in state.list(&key(plural), None, None) {
-        let place = (name.namespace.to_string(), name.name.to_string());
-        let kept = match old.get(&place) {
-            Some(Kept(revision, value)) if *revision == object.revision => Kept(*revision, value.clone()),
+        let object_key = (name.namespace.to_string(), name.name.to_string());
+        let cached = match old.get(&object_key) {
+            Some(Cached(revision, value)) if *revision == object.revision => Cached(*revision, value.clone()),
             _ => match decode(object) {
-                Some(value) => Kept(object.revision, Arc::new(make(value))),
+                Some(value) => Cached(object.revision, Arc::new(make(value))),
                 None => continue,
             },
         };
-        all.push((place, kept));
+        all.push((object_key, cached));
     }
     all
 }
 
 fn decode<D: serde::de::DeserializeOwned>(object: &Object) -> Option<D> {
-    // Deny by default: what cannot be read grants nothing.
-    codec::decode(&object.bytes).inspect_err(|error| tracing::error!(%error, "a role or binding cannot be read")).ok()
+    // Deny by default: an object that cannot be decoded grants nothing.
+    codec::decode(&object.bytes).inspect_err(|error| tracing::error!(%error, "failed to decode a role or binding")).ok()
 }
 
-/// A binding in the words of an access review's reason.
+/// Describes a binding for the reason of an access review.
 fn describe(namespace: &str, name: &str, role: &RoleRef, subject: &Subject) -> String {
     let binding = match namespace {
         "" => format!("ClusterRoleBinding {name:?}"),

@@ -1,8 +1,8 @@
-//! The index of rules: what is found for whom, and when it is made anew.
+//! Tests of the RBAC index: lookups by subject, and rebuilds.
 
 use super::*;
 use crate::authorize::Attributes;
-use crate::authorize::rbac::{Answer, path, resource};
+use crate::authorize::rbac::{Outcome, path, resource};
 use kubus_proto::kinds::by_plural;
 use kubus_storage::state::{Action, Command, Draft, Key, Op, RequestId, Require, Transaction};
 use serde_json::{Value, json};
@@ -92,28 +92,28 @@ fn bindings_say_who_may_do_what_where() {
         ("dev", &[], "get", "a", false),
     ] {
         let wanted = Attributes { verb, resource: "pods", namespace, ..Attributes::default() };
-        let answer = resource(&index, &user(name, groups), &wanted);
+        let evaluate = resource(&index, &user(name, groups), &wanted);
         assert_eq!(
-            matches!(answer, Answer::Allowed(_)),
+            matches!(evaluate, Outcome::Allowed(_)),
             allowed,
-            "{name} {groups:?} {verb} in {namespace:?}: {answer:?}"
+            "{name} {groups:?} {verb} in {namespace:?}: {evaluate:?}"
         );
     }
-    assert!(matches!(path(&index, &user("x", &["dev"]), "get", "/healthz"), Answer::Allowed(_)));
-    assert!(matches!(path(&index, &user("x", &["dev"]), "post", "/healthz"), Answer::NoOpinion(_)));
+    assert!(matches!(path(&index, &user("x", &["dev"]), "get", "/healthz"), Outcome::Allowed(_)));
+    assert!(matches!(path(&index, &user("x", &["dev"]), "post", "/healthz"), Outcome::NoOpinion(_)));
 }
 
 #[test]
-fn answers_say_why() {
+fn outcomes_have_a_reason() {
     let index = Index::of(&cluster(), &Index::default());
     let wanted = Attributes { verb: "create", resource: "pods", namespace: "a", ..Attributes::default() };
     assert_eq!(
         resource(&index, &user("jane", &[]), &wanted),
-        Answer::Allowed("RBAC: allowed by RoleBinding \"write/a\" of Role \"writer\" to User \"jane\"".to_owned())
+        Outcome::Allowed("RBAC: allowed by RoleBinding \"write/a\" of Role \"writer\" to User \"jane\"".to_owned())
     );
     assert_eq!(
         resource(&index, &user("joe", &[]), &wanted),
-        Answer::NoOpinion("RBAC: role.rbac.authorization.k8s.io \"nowhere\" not found".to_owned())
+        Outcome::NoOpinion("RBAC: role.rbac.authorization.k8s.io \"nowhere\" not found".to_owned())
     );
 }
 
@@ -122,13 +122,13 @@ fn an_index_follows_its_state_and_decodes_only_what_changed() {
     let mut state = cluster();
     let first = Index::of(&state, &Index::default());
     assert!(first.is_current(&state));
-    let kept = first.rules(&RoleRef { kind: "ClusterRole".into(), name: "reader".into() }, "").expect("reader");
+    let cached = first.rules(&RoleRef { kind: "ClusterRole".into(), name: "reader".into() }, "").expect("reader");
     remove(&mut state, "rolebindings", "a", "write");
     assert!(!first.is_current(&state));
     let second = Index::of(&state, &first);
     let again = second.rules(&RoleRef { kind: "ClusterRole".into(), name: "reader".into() }, "").expect("reader");
-    assert!(Arc::ptr_eq(&kept, &again), "what did not change is not decoded again");
+    assert!(Arc::ptr_eq(&cached, &again), "what did not change is not decoded again");
     let wanted = Attributes { verb: "create", resource: "pods", namespace: "a", ..Attributes::default() };
-    assert_eq!(resource(&second, &user("jane", &[]), &wanted), Answer::NoOpinion(String::new()));
+    assert_eq!(resource(&second, &user("jane", &[]), &wanted), Outcome::NoOpinion(String::new()));
     assert!(second.is_current(&cluster()), "an older state is seen with the newer rules");
 }

@@ -1,12 +1,12 @@
-//! What a request for a resource that is not known here wants, read from its path alone as Kubernetes reads it.
+//! Derives the verb and resource of an aggregated API request from its URL alone, like Kubernetes' `RequestInfo`.
 
 use crate::authorize::Attributes;
 use kubus_proto::path::{asks_to_watch, decode};
 use kubus_proto::request::Method;
 
-/// The parts of a path below a group's version.
+/// The verb and target of a resource request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RequestInfo {
     verb: &'static str,
     group: String,
     namespace: String,
@@ -15,15 +15,15 @@ pub struct Wanted {
     subresource: String,
 }
 
-impl Wanted {
-    /// Reads a path; none where it ends at the version, which is no resource.
+impl RequestInfo {
+    /// Parses a request; `None` if the path ends at the group version.
     pub fn of(method: Method, path: &str, query: &str) -> Option<Self> {
         let mut parts = path.strip_prefix("/apis/")?.trim_end_matches('/').split('/').map(decode);
         let (group, _version) = (parts.next()?, parts.next()?);
         let rest: Vec<String> = parts.collect();
         let (namespace, rest) = match rest.as_slice() {
             [first, namespace, tail @ ..] if first == "namespaces" && !tail.is_empty() => (namespace.clone(), tail),
-            // A namespace lies in itself.
+            // A Namespace counts as being in itself.
             [first, namespace] if first == "namespaces" => (namespace.clone(), rest.as_slice()),
             _ => (String::new(), rest.as_slice()),
         };
@@ -42,7 +42,7 @@ impl Wanted {
         Some(Self { verb, group, namespace, resource, name, subresource })
     }
 
-    /// The same in the words of authorization.
+    /// The attributes to authorize.
     pub fn attributes(&self) -> Attributes<'_> {
         Attributes {
             verb: self.verb,
@@ -75,7 +75,7 @@ mod tests {
             (Method::Delete, "/things", "", Some(("deletecollection", "", "things", "", ""))),
             (Method::Delete, "/things/x%20y", "", Some(("delete", "", "things", "x y", ""))),
         ] {
-            let found = Wanted::of(method, &format!("{metrics}{path}"), query);
+            let found = RequestInfo::of(method, &format!("{metrics}{path}"), query);
             let parts = found.as_ref().map(|wanted| {
                 let Attributes { verb, namespace, resource, name, subresource, .. } = wanted.attributes();
                 (verb, namespace, resource, name, subresource)

@@ -1,4 +1,4 @@
-//! Whom a server's certificate must be signed by: the authorities in its configuration, or the system's.
+//! TLS client configurations for webhooks and aggregated API servers.
 
 use super::WebhookError;
 use super::verifier::Verifier;
@@ -12,64 +12,67 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Most configurations kept; beyond that all are made anew.
-const KEPT_LIMIT: usize = 256;
-/// Where systems keep their authorities; the first one that is there counts.
+/// Maximum number of cached configurations. The cache is cleared when it is full.
+const CACHE_LIMIT: usize = 256;
+/// The usual paths of the system's CA bundle. The first readable one is used.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// TLS configurations by the authorities they trust, none for those that believe anyone.
+/// A cache of TLS configurations by CA bundle. The key `None` is the one that skips verification.
 #[derive(Default)]
-pub struct Trust {
-    kept: Mutex<HashMap<Option<Vec<u8>>, Arc<ClientConfig>>>,
-    own: Option<OwnCertificate>,
+pub struct TlsConfigs {
+    cache: Mutex<HashMap<Option<Vec<u8>>, Arc<ClientConfig>>>,
+    client_certificate: Option<ClientCertificate>,
 }
 
-/// What this side shows of itself.
-pub struct OwnCertificate {
-    /// The certificate and those that vouch for it.
+/// A TLS client certificate.
+pub struct ClientCertificate {
+    /// The certificate followed by its intermediates.
     pub chain: Vec<CertificateDer<'static>>,
-    /// Its key.
+    /// Its private key.
     pub key: PrivateKeyDer<'static>,
 }
 
-impl Trust {
-    /// Connections that show a certificate.
-    pub fn showing(own: OwnCertificate) -> Self {
-        Self { own: Some(own), ..Self::default() }
+impl TlsConfigs {
+    /// Configurations that present a client certificate.
+    pub fn with_client_certificate(client_certificate: ClientCertificate) -> Self {
+        Self { client_certificate: Some(client_certificate), ..Self::default() }
     }
 
-    /// The configuration that trusts the authorities of a PEM bundle; without one it takes any certificate.
+    /// The configuration that trusts a PEM `bundle`. An empty one selects the system's CAs, and `None` skips
+    /// verification.
     pub fn of(&self, bundle: Option<&[u8]>) -> Result<Arc<ClientConfig>, WebhookError> {
         let key = bundle.map(<[u8]>::to_vec);
-        if let Some(config) = self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&key) {
+        if let Some(config) = self.cache.lock().unwrap_or_else(PoisonError::into_inner).get(&key) {
             return Ok(config.clone());
         }
-        let config = Arc::new(config(bundle, self.own.as_ref())?);
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.len() >= KEPT_LIMIT {
-            kept.clear();
+        let config = Arc::new(config(bundle, self.client_certificate.as_ref())?);
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= CACHE_LIMIT {
+            cache.clear();
         }
-        kept.insert(key, config.clone());
+        cache.insert(key, config.clone());
         Ok(config)
     }
 }
 
-fn wrong(error: impl std::fmt::Display) -> WebhookError {
+fn trust_error(error: impl std::fmt::Display) -> WebhookError {
     WebhookError::Trust(error.to_string())
 }
 
-fn config(bundle: Option<&[u8]>, own: Option<&OwnCertificate>) -> Result<ClientConfig, WebhookError> {
+fn config(bundle: Option<&[u8]>, client_certificate: Option<&ClientCertificate>) -> Result<ClientConfig, WebhookError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-    let builder = builder.map_err(wrong)?;
+    let builder = builder.map_err(trust_error)?;
     let verifier: Arc<dyn ServerCertVerifier> = match bundle {
         Some(bundle) => Arc::new(verifier(bundle, provider)?),
         None => Arc::new(Anyone { provider }),
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-    match own {
-        Some(own) => builder.with_client_auth_cert(own.chain.clone(), own.key.clone_key()).map_err(wrong),
+    match client_certificate {
+        Some(client_certificate) => builder
+            .with_client_auth_cert(client_certificate.chain.clone(), client_certificate.key.clone_key())
+            .map_err(trust_error),
         None => Ok(builder.with_no_client_auth()),
     }
 }
@@ -82,8 +85,9 @@ fn verifier(bundle: &[u8], provider: Arc<CryptoProvider>) -> Result<Verifier, We
     } else {
         bundle
     };
-    let (trusted, roots) = ca_bundle::parse(bundle).map_err(wrong)?;
-    let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(wrong)?;
+    let (trusted, roots) = ca_bundle::parse(bundle).map_err(trust_error)?;
+    let authorities =
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(trust_error)?;
     Ok(Verifier { trusted, authorities })
 }
 
@@ -95,17 +99,18 @@ mod tests {
     use std::time::Duration;
 
     /// A certificate that signs itself, good in 2024.
-    fn own(name: &str) -> Certificate {
-        let mut own = CertificateParams::new(vec![name.to_owned()]).expect("params");
-        own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        (own.not_before, own.not_after) = (date_time_ymd(2024, 1, 1), date_time_ymd(2025, 1, 1));
-        own.self_signed(&KeyPair::generate().expect("key")).expect("certificate")
+    fn client_certificate(name: &str) -> Certificate {
+        let mut client_certificate = CertificateParams::new(vec![name.to_owned()]).expect("params");
+        client_certificate.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        (client_certificate.not_before, client_certificate.not_after) =
+            (date_time_ymd(2024, 1, 1), date_time_ymd(2025, 1, 1));
+        client_certificate.self_signed(&KeyPair::generate().expect("key")).expect("certificate")
     }
 
     #[test]
-    fn a_certificate_that_is_trusted_needs_nobody_to_sign_it() {
+    fn a_certificate_in_the_bundle_needs_no_ca() {
         const YEAR_SECONDS: u64 = 31_557_600;
-        let (hook, stranger) = (own("hook.ns.svc"), own("hook.ns.svc"));
+        let (hook, stranger) = (client_certificate("hook.ns.svc"), client_certificate("hook.ns.svc"));
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = verifier(hook.pem().as_bytes(), provider).expect("bundle");
         for (certificate, name, year, is_good) in [

@@ -1,4 +1,4 @@
-//! The old form of discovery: one document for the groups, one for each version of each.
+//! Legacy discovery: one document that lists the groups, and one for each group version.
 
 use super::served::{Group, Version};
 use base64::Engine;
@@ -8,7 +8,7 @@ use kubus_proto::{KindRow, Verb};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// How many bytes of the digest a storage hash shows.
+/// Number of digest bytes in a `storageVersionHash`.
 const STORAGE_HASH_BYTES: usize = 8;
 
 /// `APIVersions`: the versions of the core group.
@@ -60,12 +60,12 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Vec<Value> {
         "kind": row.kind,
         "verbs": verbs(row.verbs),
     });
-    for (key, names) in nicknames(row, group, version) {
+    for (key, names) in aliases(row, group, version) {
         if !names.is_empty() {
             main[key] = json!(names);
         }
     }
-    // What is only ever created, such as a review, is not stored.
+    // A create-only resource, such as a review, is not stored.
     if row.verbs.contains(&Verb::Get) {
         main["storageVersionHash"] = json!(storage_hash(row));
     }
@@ -90,23 +90,23 @@ fn resource(row: &KindRow, group: &str, version: &str) -> Vec<Value> {
     all
 }
 
-/// Short names and categories; none for what is only there for old manifests in a group of its own, so that nobody who
-/// asks for `all` or `deploy` gets objects twice.
-pub fn nicknames<'a>(row: &'a KindRow, group: &str, version: &str) -> [(&'static str, &'a [&'static str]); 2] {
+/// Short names and categories. A deprecated copy of a resource in another group has none, so that `all` or `deploy`
+/// does not list objects twice.
+pub fn aliases<'a>(row: &'a KindRow, group: &str, version: &str) -> [(&'static str, &'a [&'static str]); 2] {
     let served = versions::by_plural(group, version, row.plural);
     let hidden = group != row.group && served.is_some_and(|served| served.deprecated.is_some());
     let all = [("shortNames", row.short_names), ("categories", row.categories)];
     if hidden { all.map(|(key, _)| (key, [].as_slice())) } else { all }
 }
 
-/// Verbs as they are written, by name.
+/// The names of the verbs, sorted.
 pub fn verbs(verbs: &[Verb]) -> Vec<&'static str> {
     let mut names: Vec<&str> = verbs.iter().map(|verb| verb.as_str()).collect();
     names.sort_unstable();
     names
 }
 
-/// Tells clients that migrate objects when the version that is stored changed.
+/// A hash that changes with the storage version, for storage migration tools.
 fn storage_hash(row: &KindRow) -> String {
     let digest = Sha256::digest(format!("{}/{}/{}", row.group, row.version, row.kind));
     BASE64_STANDARD.encode(&digest[..STORAGE_HASH_BYTES])

@@ -1,9 +1,9 @@
-//! What webhooks and policies see of a request for a stream: its parameters as the object that Kubernetes makes of them.
+//! Builds the options object, such as PodExecOptions, that admission sees for a CONNECT.
 
 use crate::pipeline::options::Query;
 use serde_json::{Value, json};
 
-/// The parameters that count, by subresource. What a proxy passes on is not looked at here.
+/// The query parameters of each subresource's options. The content of a proxied request is not admitted.
 static PARAMETERS: [(&str, &[&str]); 4] = [
     ("attach", &["stdin", "stdout", "stderr", "tty", "container"]),
     ("exec", &["stdin", "stdout", "stderr", "tty", "container", "command"]),
@@ -11,19 +11,19 @@ static PARAMETERS: [(&str, &[&str]); 4] = [
     ("proxy", &["path"]),
 ];
 
-/// The object of `kind` that a request for a subresource stands for; none for a log, which is only read.
-pub(super) fn options(subresource: &str, kind: &str, query: &Query) -> Option<Value> {
+/// The options object of `kind` for a subresource; `None` for `log`, which is a read.
+pub(super) fn for_admission(subresource: &str, kind: &str, query: &Query) -> Option<Value> {
     let (_, parameters) = PARAMETERS.iter().find(|(name, _)| *name == subresource)?;
     let mut options = json!({"apiVersion": "v1", "kind": kind});
     for parameter in *parameters {
         let value = match *parameter {
             "command" => json!(query.all("command").collect::<Vec<_>>()),
-            // What is no port is refused later.
+            // An invalid port is rejected later.
             "ports" => json!(numbers(query)),
             "container" | "path" => json!(query.text(parameter)),
             flag => json!(query.flag(flag)),
         };
-        // As Kubernetes writes objects, what says nothing is left out.
+        // As in Kubernetes, empty values are omitted.
         if ![json!(false), json!(""), json!([])].contains(&value) {
             options[*parameter] = value;
         }
@@ -56,7 +56,7 @@ mod tests {
                 (fields["apiVersion"], fields["kind"]) = (json!("v1"), json!("Kind"));
                 fields
             };
-            let found = options(subresource, "Kind", &Query::parse(query));
+            let found = for_admission(subresource, "Kind", &Query::parse(query));
             assert_eq!(found, expected.map(whole), "{subresource} {query}");
         }
     }

@@ -1,38 +1,38 @@
-//! What the way of a request adds to its audit events: why it was let through, what admission had to say.
+//! The audit annotations that authorization and admission add to a request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Most annotations of one request.
-const NOTES_LIMIT: usize = 64;
+/// Maximum number of annotations for one request.
+const ANNOTATION_LIMIT: usize = 64;
 /// Whether a request was allowed.
 const DECISION: &str = "authorization.k8s.io/decision";
-/// Why.
+/// The reason for the decision.
 const REASON: &str = "authorization.k8s.io/reason";
 
 /// Annotations by key.
 pub(super) type Annotations = BTreeMap<String, String>;
 
-/// The annotations of one request. Clones share them; the default keeps nothing.
+/// The annotations of one request. Clones share them; the default discards them.
 #[derive(Clone, Debug, Default)]
-pub struct Notes(Option<Arc<Mutex<Annotations>>>);
+pub struct SharedAnnotations(Option<Arc<Mutex<Annotations>>>);
 
-impl Notes {
-    /// Notes that are kept.
-    pub(super) fn kept() -> Self {
+impl SharedAnnotations {
+    /// Annotations that are recorded.
+    pub(super) fn enabled() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// Adds an annotation; the last one of a key counts.
+    /// Adds an annotation, or replaces the one with that key.
     pub fn add(&self, key: &str, text: &str) {
         let Some(notes) = &self.0 else { return };
         let mut notes = notes.lock().unwrap_or_else(PoisonError::into_inner);
-        if notes.len() < NOTES_LIMIT || notes.contains_key(key) {
+        if notes.len() < ANNOTATION_LIMIT || notes.contains_key(key) {
             notes.insert(key.to_owned(), text.to_owned());
         }
     }
 
-    /// Adds what authorization decided.
+    /// Adds the authorization decision.
     pub fn decided(&self, allowed: bool, reason: &str) {
         if self.0.is_some() {
             self.add(DECISION, if allowed { "allow" } else { "forbid" });
@@ -40,7 +40,7 @@ impl Notes {
         }
     }
 
-    /// What was added up to now.
+    /// The annotations added so far.
     pub(super) fn read(&self) -> Annotations {
         let notes = self.0.as_ref().map(|notes| notes.lock().unwrap_or_else(PoisonError::into_inner).clone());
         notes.unwrap_or_default()

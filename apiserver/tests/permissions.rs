@@ -1,4 +1,4 @@
-//! Who may do what, asked through the whole pipeline.
+//! Authorization through the whole pipeline.
 
 use crate::common::{CONFIG_MAPS, Cluster, PODS, pod};
 use kubus_proto::request::Method;
@@ -122,7 +122,7 @@ fn rule(verbs: &[&str], resource: &str) -> Value {
 }
 
 #[tokio::test]
-async fn nobody_hands_out_rights_it_does_not_hold() {
+async fn users_cannot_grant_permissions_they_lack() {
     let cluster = Cluster::new().await;
     bind(&cluster, "admin", "jane").await;
     let roles = format!("{RBAC}/namespaces/default/roles");
@@ -160,7 +160,7 @@ async fn nobody_hands_out_rights_it_does_not_hold() {
         post(bindings.clone(), binding("gone", "nowhere")).await.fails(404),
         "clusterroles.rbac.authorization.k8s.io \"nowhere\" not found"
     );
-    // Who may `bind` a role, or `escalate`, may.
+    // The `bind` and `escalate` verbs allow it.
     let rules = json!([
         {"verbs": ["bind"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"], "resourceNames": ["cluster-admin"]},
         {"verbs": ["escalate"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles"]},
@@ -188,7 +188,7 @@ async fn nobody_hands_out_rights_it_does_not_hold() {
 }
 
 #[tokio::test]
-async fn labels_of_roles_hand_out_rights_too() {
+async fn aggregation_labels_count_as_granting() {
     let cluster = Cluster::new().await;
     let change =
         json!({"verbs": ["get", "patch"], "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["clusterroles"]});
