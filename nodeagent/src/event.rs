@@ -1,183 +1,124 @@
-//! Events of pods and of the node, told to the API: one object for the same thing said again, with a count.
-//! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>
+//! Records events about pods and the node through [`kubus_client::events`].
 
 use crate::api::{ApiFailure, NodeApi};
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use serde_json::json;
-use std::collections::{HashMap, VecDeque};
+use kubus_client::events::{self, Limits, OnFailure, Series, Sink, WriteError};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Events that wait to be written; more are dropped, as events may be.
+/// The capacity of the queue. Events are best effort, so further ones are dropped.
 const QUEUE_LIMIT: usize = 1_024;
-/// Events remembered to be counted up.
-const MEMORY_LIMIT: usize = 4_096;
-/// Tries of one event.
-const TRIES: u32 = 5;
-/// Pause between tries.
-const RETRY: Duration = Duration::from_millis(500);
-/// Component that tells of pods on nodes.
+/// The source component of a node agent's events.
 pub const COMPONENT: &str = "kubelet";
 
-/// Something to tell.
+/// An event to record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct News {
-    /// Kind, namespace, name, uid and field path of what it is about.
+    /// The involved object.
     pub about: About,
-    /// Something is wrong.
+    /// Whether its type is `Warning` instead of `Normal`.
     pub warning: bool,
-    /// `Started`, …
+    /// The reason, such as `Started`.
     pub reason: String,
-    /// For a human.
+    /// The human-readable message.
     pub message: String,
 }
 
-/// What an event is about.
+/// The object that an event is about.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct About {
-    /// `Pod`, `Node`.
+    /// `Pod` or `Node`.
     pub kind: String,
-    /// Namespace, empty for a node.
+    /// Its namespace; empty for a node.
     pub namespace: String,
-    /// Name.
+    /// Its name.
     pub name: String,
-    /// uid.
+    /// Its uid.
     pub uid: String,
-    /// `spec.containers{name}` or empty.
+    /// `spec.containers{name}`, or empty.
     pub field_path: String,
 }
 
-/// Takes events; clones share one queue.
+/// Queues events. Clones share the queue.
 #[derive(Clone)]
 pub struct Recorder {
     queue: mpsc::Sender<News>,
 }
 
 impl Recorder {
-    /// Starts to write events of `node`; ends when every clone is dropped.
+    /// Spawns the task that writes the events of `node`. It exits when every clone is dropped.
     pub fn start(api: Arc<dyn NodeApi>, node: &str) -> Self {
-        let (queue, mut inbox) = mpsc::channel::<News>(QUEUE_LIMIT);
-        let node = node.to_owned();
-        tokio::spawn(async move {
-            let mut memory = Memory::default();
-            while let Some(news) = inbox.recv().await {
-                write(api.as_ref(), &mut memory, &news, &node).await;
-            }
-        });
+        let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
+        tokio::spawn(events::write_all(NodeSink { api, node: node.to_owned() }, receiver));
         Self { queue }
     }
 
-    /// Tells something about the node itself.
+    /// Records an event about the node itself.
     pub fn record_node(&self, node: &str, warning: bool, reason: &str, message: String) {
         let (kind, name) = ("Node".to_owned(), node.to_owned());
-        // Events of a node name it as their uid too.
+        // Like the kubelet, use the node's name as its uid.
         let about = About { kind, uid: name.clone(), name, ..About::default() };
         self.record(News { about, warning, reason: reason.to_owned(), message });
     }
 
-    /// Tells; never waits.
+    /// Queues an event without blocking.
     pub fn record(&self, news: News) {
         if self.queue.try_send(news).is_err() {
-            tracing::warn!("too many events wait to be written, one is dropped");
+            tracing::warn!("the event queue is full; dropped an event");
         }
     }
 }
 
-/// What was told before: the event's name and how often.
-#[derive(Default)]
-struct Memory {
-    known: HashMap<News, (String, i32)>,
-    order: VecDeque<News>,
+struct NodeSink {
+    api: Arc<dyn NodeApi>,
+    node: String,
 }
 
-impl Memory {
-    fn remember(&mut self, news: &News, name: String, count: i32) {
-        if self.known.insert(news.clone(), (name, count)).is_none() {
-            self.order.push_back(news.clone());
-            if self.order.len() > MEMORY_LIMIT
-                && let Some(oldest) = self.order.pop_front()
-            {
-                self.known.remove(&oldest);
-            }
-        }
+impl Sink for NodeSink {
+    type Draft = News;
+    type Key = News;
+
+    const LIMITS: Limits = Limits { window_seconds: None, rate_limit: None };
+    const ATTEMPTS: u32 = 5;
+    const ON_FAILURE: OnFailure = OnFailure::Uncount;
+
+    fn identify(news: &News) -> (News, &str) {
+        (news.clone(), &news.about.name)
     }
-}
 
-async fn write(api: &dyn NodeApi, memory: &mut Memory, news: &News, node: &str) {
-    for _ in 0..TRIES {
-        let now = Timestamp::now();
-        let result = match memory.known.get(news).cloned() {
-            Some((name, count)) => {
-                let patch = json!({"count": count + 1, "lastTimestamp": Time(now)});
-                match api.patch_event(namespace(news), &name, patch).await {
-                    Ok(()) => {
-                        memory.remember(news, name, count + 1);
-                        Ok(())
-                    }
-                    Err(ApiFailure::Gone) => {
-                        memory.known.remove(news);
-                        memory.order.retain(|n| n != news);
-                        continue;
-                    }
-                    Err(error) => Err(error),
-                }
-            }
-            None => {
-                let event = event(news, node, now);
-                let name = event.metadata.name.clone().unwrap_or_default();
-                let created = api.create_event(event).await;
-                if created.is_ok() {
-                    memory.remember(news, name, 1);
-                }
-                created
-            }
+    async fn write(&self, news: &News, series: &Series) -> Result<(), WriteError> {
+        let result = if series.is_repeat() {
+            self.api.patch_event(events::namespace(&news.about.namespace), &series.name, series.patch()).await
+        } else {
+            self.api.create_event(event(news, &self.node, series)).await
         };
-        match result {
-            Ok(()) | Err(ApiFailure::Gone | ApiFailure::Exists) => return,
-            Err(ApiFailure::Refused(why)) => {
-                tracing::debug!(reason = %news.reason, %why, "event refused");
-                return;
-            }
-            Err(ApiFailure::Unavailable(_)) => tokio::time::sleep(RETRY).await,
-        }
+        result.map_err(|error| match error {
+            ApiFailure::Gone => WriteError::NotFound,
+            ApiFailure::Unavailable(reason) => WriteError::Unavailable(reason),
+            ApiFailure::Exists | ApiFailure::Refused(_) => WriteError::Failed(error.to_string()),
+        })
     }
 }
 
-fn namespace(news: &News) -> &str {
-    if news.about.namespace.is_empty() { "default" } else { &news.about.namespace }
-}
-
-/// A new event object. Its name ends with the time, so that the events of one second are listed as they came.
-fn event(news: &News, node: &str, now: Timestamp) -> Event {
+fn event(news: &News, node: &str, series: &Series) -> Event {
     let about = &news.about;
     let some = |text: &str| Some(text.to_owned()).filter(|t| !t.is_empty());
+    let object = ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: some(&about.kind),
+        namespace: some(&about.namespace),
+        name: some(&about.name),
+        uid: some(&about.uid),
+        field_path: some(&about.field_path),
+        ..ObjectReference::default()
+    };
     Event {
-        metadata: ObjectMeta {
-            name: Some(format!("{}.{:x}", about.name, now.as_nanosecond())),
-            namespace: Some(namespace(news).to_owned()),
-            ..ObjectMeta::default()
-        },
-        involved_object: ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: some(&about.kind),
-            namespace: some(&about.namespace),
-            name: some(&about.name),
-            uid: some(&about.uid),
-            field_path: some(&about.field_path),
-            ..ObjectReference::default()
-        },
         type_: Some(if news.warning { "Warning" } else { "Normal" }.to_owned()),
         reason: Some(news.reason.clone()),
         message: Some(news.message.clone()),
-        count: Some(1),
-        first_timestamp: Some(Time(now)),
-        last_timestamp: Some(Time(now)),
         source: Some(EventSource { component: Some(COMPONENT.to_owned()), host: some(node) }),
         reporting_component: Some(COMPONENT.to_owned()),
         reporting_instance: some(node),
-        ..Event::default()
+        ..series.event(object)
     }
 }
