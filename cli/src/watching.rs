@@ -107,24 +107,13 @@ pub async fn wait_for_any(context: &Context, row: &KindRow, namespace: &str, que
     fail!("no matching {} found", row.plural)
 }
 
-/// Reads Go's durations as flags take them: `30s`, `5m`, `1h30m`, `500ms`; `0` is no limit.
+/// Parses the duration of a flag: a Go duration such as `30s` or `1h30m`, or a number of seconds. The sign is ignored.
 pub fn parse_duration(text: &str) -> std::result::Result<Duration, String> {
-    const UNITS: [(&str, f64); 5] = [("ms", 0.001), ("us", 0.000_001), ("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
-    let wrong = || format!("invalid duration {text:?}, expected something like 30s, 5m or 1h30m");
-    let mut rest = text.strip_prefix('-').unwrap_or(text);
-    if let Ok(seconds) = rest.parse::<u64>() {
-        return Ok(Duration::from_secs(seconds));
-    }
-    let mut seconds = 0.0;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| c.is_alphabetic()).ok_or_else(wrong)?;
-        let number: f64 = rest[..end].parse().map_err(|_| wrong())?;
-        rest = &rest[end..];
-        let (unit, scale) = UNITS.iter().find(|(unit, _)| rest.starts_with(unit)).ok_or_else(wrong)?;
-        rest = &rest[unit.len()..];
-        seconds += number * scale;
-    }
-    if text.is_empty() { Err(wrong()) } else { Duration::try_from_secs_f64(seconds).map_err(|_| wrong()) }
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let go =
+        || kubus_proto::duration::parse(unsigned).map(|nanoseconds| Duration::from_nanos(nanoseconds.unsigned_abs()));
+    let parsed = unsigned.parse().map(Duration::from_secs).ok().or_else(go);
+    parsed.ok_or_else(|| format!("invalid duration {text:?}, expected something like 30s, 5m or 1h30m"))
 }
 
 #[cfg(test)]
