@@ -18,7 +18,7 @@ use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
 use kubus_storage::encryption::Keyring;
 use kubus_storage::raft::{self, RaftOptions, Safeguards};
-use kubus_storage::store::{Consensus, Place};
+use kubus_storage::store::{Consensus, StoreDirs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,7 +199,7 @@ async fn run() -> anyhow::Result<()> {
     registry.register_collector(Box::new(monitor::Metrics {
         members,
         leadership: store.leadership(),
-        store: Place::within(&arguments.data_dir),
+        store: StoreDirs::within(&arguments.data_dir),
         backups: arguments.backups.backup_dir.clone(),
         certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
     }));

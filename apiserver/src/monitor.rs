@@ -2,7 +2,7 @@
 
 use kubus_client::{backups, certificate};
 use kubus_proto::server_status::{Health, Member};
-use kubus_storage::store::{Consensus, Place};
+use kubus_storage::store::{Consensus, StoreDirs};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -37,7 +37,7 @@ pub async fn run(store: Arc<dyn Consensus>, latest: watch::Sender<Vec<Member>>) 
 pub struct Metrics {
     pub members: watch::Receiver<Vec<Member>>,
     pub leadership: watch::Receiver<bool>,
-    pub store: Place,
+    pub store: StoreDirs,
     pub backups: Option<PathBuf>,
     pub certificates: Option<PathBuf>,
 }

@@ -3,12 +3,11 @@
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::fail;
-use crate::kustomize;
 use crate::resource_args::closest_match;
 use crate::yaml::parse_documents;
+use crate::{fail, kustomize};
 use clap::Args;
-use kubus_client::page;
+use kubus_client::download;
 use kubus_proto::KindRow;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -97,7 +96,7 @@ pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>,
             continue;
         }
         if name.starts_with("http://") || name.starts_with("https://") {
-            read_text(name, &page::read(name).await.map_err(|e| CliError::message(e.to_string()))?, &mut found);
+            read_text(name, &download::read(name).await.map_err(|e| CliError::message(e.to_string()))?, &mut found);
             continue;
         }
         let path = Path::new(name);

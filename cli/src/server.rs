@@ -6,7 +6,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
-use kubus_client::watch::{self, Asker, EventType, WatchError};
+use kubus_client::watch::{self, EventType, Requester, WatchError};
 use kubus_client::{Bus, BusError, Credentials};
 use kubus_proto::event::ChangeType;
 use kubus_proto::stream::StreamTicket;
@@ -120,7 +120,7 @@ impl Server for BusServer {
         Box::pin(async move {
             let (bus, on_behalf) = self.connection().await?;
             let (on_behalf, user_agent) = (on_behalf.clone(), user_agent());
-            let asker = Asker { on_behalf, user_agent, ..Asker::default() };
+            let asker = Requester { on_behalf, user_agent, ..Requester::default() };
             let opened = watch::open(bus, &path, &query, asker).await.map_err(watch_error)?;
             let changes = opened.events.filter_map(|event| async move {
                 event.map_err(watch_error).and_then(|event| changed(&event)).transpose()

@@ -14,13 +14,27 @@ const TIME_MS: u64 = 1_000;
 /// Most inputs that are kept for a target, and the largest, in bytes: a checkout holds them all.
 const KEPT_LIMITS: (usize, usize) = (80, 16 * 1024);
 /// Where parsers of what comes from outside are.
-const FOLDERS: [&str; 4] = ["proto/src", "client/src", "gateway/src", "apiserver/src"];
+const DIRECTORIES: [&str; 8] = [
+    "proto/src",
+    "client/src",
+    "gateway/src",
+    "gateway/http/src",
+    "apiserver/src",
+    "apiserver/schema/src",
+    "apiserver/storage/src",
+    "apiserver/validation/src",
+];
 /// Parsers without a row: file, function, and why.
 const WITHOUT_ROW: &[(&str, &str, &str)] = &[
-    ("apiserver/src/audit/policy.rs", "parse", "the operator's own file"),
-    ("apiserver/src/encryption/configuration.rs", "parse", "the operator's own file"),
-    ("apiserver/src/raft/machine.rs", "decode_applied", "reads a row of the store, which `damage_tests` corrupts"),
+    ("apiserver/src/audit/policy/mod.rs", "parse", "the operator's own file"),
+    ("apiserver/storage/src/encryption/configuration.rs", "parse", "the operator's own file"),
+    (
+        "apiserver/storage/src/raft/state_machine.rs",
+        "decode_applied",
+        "reads a row of the store, which `damage_tests` corrupts",
+    ),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
+    ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
     ("proto/src/typed/mod.rs", "decode", "calls `codec::decode`"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
@@ -49,7 +63,7 @@ fn parsers() -> BTreeSet<(String, String)> {
     let (function, raw) =
         (Regex::new(pattern).expect("a pattern"), Regex::new(r"str\b|\[u8\]|Bytes").expect("a pattern"));
     let mut found = BTreeSet::new();
-    for file in FOLDERS.iter().flat_map(|folder| sources(&root().join(folder))) {
+    for file in DIRECTORIES.iter().flat_map(|folder| sources(&root().join(folder))) {
         let text = std::fs::read_to_string(&file).expect("a source");
         let name = file.strip_prefix(root()).expect("a file of the project").display().to_string();
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();

@@ -3,24 +3,23 @@
 //! Nothing is buffered for a slow client. Its watch advances only when the connection accepts more data, and missed
 //! events are fetched later. The write timeout closes a connection that accepts nothing.
 
-use crate::Gateway;
 use crate::gateway::{AUDIT_ID, api_request, bus_error, header_text};
 use crate::representation::Representation;
-use crate::response;
 use crate::upgrade::events;
 use crate::upgrade::handshake::{self, UpgradeRequest};
+use crate::{Gateway, response};
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kubus_client::BusError;
-use kubus_client::watch::{self, Asker, Opened, Raw, WatchError, aggregated};
+use kubus_client::watch::{self, Opened, Raw, Requester, WatchError, aggregated};
 use kubus_http::{Body, BoxError};
-use kubus_proto::codec::JSON;
+use kubus_proto::codec::{self, JSON};
 use kubus_proto::path::query_pairs;
 use kubus_proto::user::OnBehalf;
-use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, codec};
+use kubus_proto::{ApiError, ApiRequest, KindRow, Reason};
 use serde_json::json;
 
 #[doc(hidden)]
@@ -51,7 +50,7 @@ pub async fn handle<B>(
     }
     let headers = request.headers();
     let (user_agent, audit_id) = (header_text(headers, header::USER_AGENT), header_text(headers, AUDIT_ID));
-    let asker = Asker { on_behalf: Some(on_behalf.clone()), user_agent, audit_id };
+    let asker = Requester { on_behalf: Some(on_behalf.clone()), user_agent, audit_id };
     let outgoing = match watch::open(gateway.bus()?, path, &query, asker).await {
         Ok(Opened { row, events }) => {
             lines.row = Some(row);
@@ -129,7 +128,7 @@ mod tests {
         let damaged = codec::decode::<Changes>(b"x").expect_err("no changes");
         for (error, code, message) in [
             (WatchError::Expired(expired), 410, "too old resource version: 1 (7)"),
-            (WatchError::Bus(BusError::NoLeader { waited_ms: 5 }), 500, "no apiserver leader answered within 5 ms"),
+            (WatchError::Bus(BusError::NoLeader { waited_ms: 5 }), 500, "no API server leader responded within 5 ms"),
             (WatchError::Bus(damaged.into()), 500, "cannot decode message"),
         ] {
             let mut lines = EventEncoder { representation: Representation::Whole, row: None, first: true };

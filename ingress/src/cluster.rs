@@ -12,7 +12,7 @@ use kube::runtime::reflector::{self, Store};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use kubus_client::Bus;
-use kubus_client::waits::Waits;
+use kubus_client::backoff::WatchBackoff;
 use kubus_client::watch::{Progress, objects};
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
@@ -38,7 +38,7 @@ impl Source for Bus {
 impl Source for Client {
     fn events<K: Kind>(&self) -> BoxStream<'static, Result<Event<K>, String>> {
         watcher(Api::all(self.clone()), watcher::Config::default())
-            .backoff(Waits::default())
+            .backoff(WatchBackoff::default())
             .map_err(|error| error.to_string())
             .boxed()
     }

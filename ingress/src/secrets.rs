@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use kubus_client::{Bus, touch};
+use kubus_client::{Bus, invalidation};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
             Ok(Some(secret)) => {
                 let uid = secret.metadata.uid.clone().unwrap_or_default();
                 if notifications.as_ref().is_none_or(|(known, _)| *known != uid)
-                    && let Ok(received) = touch::subscribe(&bus, &uid).await
+                    && let Ok(received) = invalidation::subscribe(&bus, &uid).await
                 {
                     // Read it again, since it may have changed before the subscription began.
                     notifications = Some((uid, received.boxed()));

@@ -12,13 +12,12 @@ use crate::node::{heartbeat, images, local_volumes, register};
 use crate::pod::context::{Context, NodeContext, STARTS_IN_FLIGHT};
 use crate::runtime::{Runtime, RuntimeError};
 use crate::shutdown::{self, Periods};
-use crate::static_pods;
 use crate::static_pods::source::Sources;
 use crate::stats::Stats;
 use crate::sync::{self, Pods};
-use crate::usage;
+use crate::{static_pods, usage};
 use futures::stream::{self, StreamExt};
-use kubus_proto::storage::LOCAL_FOLDER;
+use kubus_proto::storage::LOCAL_DIRECTORY;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -108,7 +107,7 @@ impl Agent {
             name: config.node.clone(),
             ip: config.node_ip,
             labels: config.labels,
-            annotations: [(LOCAL_FOLDER.to_owned(), volumes.display().to_string())].into(),
+            annotations: [(LOCAL_DIRECTORY.to_owned(), volumes.display().to_string())].into(),
             max_pods: config.max_pods,
             host,
             reserved,

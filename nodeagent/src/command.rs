@@ -22,7 +22,7 @@ use crate::streams;
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use kubus_client::credentials::follow_servers;
-use kubus_client::witness::Witness;
+use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::{Bus, Credentials, metrics};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -177,7 +177,7 @@ async fn start(
         })),
     };
     let bus = Bus::connect_renewing(&credentials, &file).await;
-    let witness = Witness::start(bus.clone(), file.clone());
+    let witness = SecondaryConnection::start(bus.clone(), file.clone());
     if !credentials.names_all_servers() {
         tokio::spawn(follow_servers(bus.clone(), file));
     }

@@ -123,7 +123,7 @@ fn what_cannot_be_reached_says_what_to_do() {
     // No leader.
     cluster.signal("apiserver-1", nix::sys::signal::Signal::SIGKILL);
     let error = timed(&|| cluster.fails("kubectl get pods"));
-    assert!(error.contains("apiserver"), "{error}");
+    assert!(error.contains("no API server leader"), "{error}");
 }
 
 #[test]

@@ -94,7 +94,7 @@ async fn control_planes_come_and_go_and_no_write_fails() {
     // Tokens know seconds only.
     testbed.wait("the end of a token", || Ok(made.elapsed() > Duration::from_secs(2))).unwrap();
     let refused = third.kubus(&["join", &format!("@{}", token.display())]).unwrap_err();
-    assert!(format!("{refused:#}").contains("the token may have run out"), "{refused:#}");
+    assert!(format!("{refused:#}").contains("the token may have expired"), "{refused:#}");
     testbed.join(third, second, true).unwrap();
     assert_eq!(members(first), [1, 2, 4]);
 
@@ -109,7 +109,7 @@ async fn control_planes_come_and_go_and_no_write_fails() {
     let (answered, unknown) = record.writes();
     println!(
         "{answered} writes answered, {unknown} not; longest standstill {:?}",
-        record.standstill(Duration::ZERO, record.length)
+        record.write_unavailability(Duration::ZERO, record.length)
     );
     let mut wrong = record.violations();
     wrong.extend(history::check(&record.calls).err());

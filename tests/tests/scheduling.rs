@@ -39,7 +39,7 @@ fn pods_go_where_the_documents_say() {
     let selector = "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
     assert_eq!(refusal_of(&cluster, "kubia-gpu"), format!("{selector} {hopeless}"));
     let told = cluster.run("kubus why pod/kubia-gpu");
-    assert!(told.starts_with("pod/kubia-gpu waits for a node: none of 3 nodes can take it\n"), "{told}");
+    assert!(told.starts_with("pod/kubia-gpu is unschedulable: it fits on none of the 3 nodes\n"), "{told}");
     assert_eq!(
         told.matches("node(s) didn't match Pod's node affinity/selector").count(),
         3,

@@ -27,7 +27,7 @@ async fn an_informer_over_a_bad_bus_ends_with_the_servers_state() {
 
     let mut credentials = Credentials::load(&cluster.home().join("credentials/admin.json")).expect("credentials");
     credentials.servers = vec![relay.url().to_owned()];
-    let bad = Bus::connect_patiently(&credentials).await;
+    let bad = Bus::connect_retrying(&credentials).await;
     let (store, writer) = reflector::store::<ConfigMap>();
     let api: Api<ConfigMap> = Api::namespaced(bad.kube(), "default");
     let informer = tokio::spawn(async move {

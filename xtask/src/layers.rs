@@ -24,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gateway", &["proto", "client", "http"]),
     ("ingress", &["proto", "client", "http"]),
     // `kubus proxy` and `kubus why` run the gateway's and the scheduler's own code.
-    ("cli", &["proto", "client", "gateway", "scheduler"]),
+    ("cli", &["proto", "client", "http", "gateway", "scheduler"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

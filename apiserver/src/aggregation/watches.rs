@@ -5,7 +5,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use kubus_proto::{ApiError, Reason, chance};
+use kubus_proto::{ApiError, Reason, rng};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -53,7 +53,7 @@ impl Watches {
         let lines = FramedRead::new(reader, LinesCodec::new_with_max_length(EVENT_LIMIT_BYTES)).boxed();
         let watch =
             Arc::new(tokio::sync::Mutex::new(Watch { lines, count: 0, last: Bytes::new(), polled: Instant::now() }));
-        let id = chance::uuid().to_string();
+        let id = rng::uuid().to_string();
         open.insert(id.clone(), watch.clone());
         let (watches, key) = (self.clone(), id.clone());
         tokio::spawn(async move {

@@ -4,7 +4,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use kubus_storage::encryption::Keyring;
 use kubus_storage::raft::{Mark, backup, guarded};
-use kubus_storage::store::{Place, SledDisk};
+use kubus_storage::store::{SledDisk, StoreDirs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ impl Offline {
     /// Reads a copy, because sled locks a store and rewrites it on opening.
     fn read_store(&self, data_dir: &Path, watermark: &Path, keyring: Arc<Keyring>) -> anyhow::Result<(Mark, Bytes)> {
         // Before the copy: a running member may move on.
-        let (watermark, place) = (Mark::read(watermark)?, Place::within(data_dir));
+        let (watermark, place) = (Mark::read(watermark)?, StoreDirs::within(data_dir));
         let copy = tempfile::tempdir_in(self.file.with_file_name("."))?;
         copy_directory(&place.current()?, copy.path())?;
         let path = copy.path().to_owned();

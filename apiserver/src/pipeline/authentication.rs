@@ -4,7 +4,7 @@
 use super::{Api, store_error};
 use crate::authenticate::{AuthenticationError, Caller, authenticate, impersonation, unauthorized};
 use kubus_proto::user::OnBehalf;
-use kubus_proto::{ApiError, chance};
+use kubus_proto::{ApiError, clock};
 use kubus_storage::state::State;
 
 impl Api {
@@ -41,7 +41,7 @@ impl Api {
         on_behalf: &OnBehalf,
     ) -> Result<Caller, AuthenticationError> {
         let state = self.store.state();
-        let check = |token: &str| self.tokens.check(token, &[], &state, chance::now()).map(|(user, _)| user);
+        let check = |token: &str| self.tokens.check(token, &[], &state, clock::now()).map(|(user, _)| user);
         let caller = authenticate(identity, Some(on_behalf), check)?;
         let Some(wanted) = &on_behalf.impersonate else { return Ok(caller) };
         let user = self

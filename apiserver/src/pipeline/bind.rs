@@ -10,7 +10,7 @@ use crate::objects::{decode_stored, encode_for_response, encode_for_store};
 use jiff::Timestamp;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::kinds::pod;
-use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_schema::causes;
 use kubus_storage::state::{Action, Key, Object, Op, Outcome, RequestId, Require, State, Transaction};
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ impl Api {
         let key = call.key();
         self.commit_update(call, |_, current, old| {
             metadata::preconditions(call.row(), &call.path.name, &uid, &version, old)?;
-            let pod = bound(old.clone(), &node, &body["metadata"]["annotations"], chance::now())?;
+            let pod = bound(old.clone(), &node, &body["metadata"]["annotations"], clock::now())?;
             if dry {
                 return Ok(Decision::DryRun(encode_for_response(&pod)?));
             }
@@ -157,7 +157,7 @@ struct Round {
 }
 
 fn decide_all(state: &State, request: uuid::Uuid, bindings: &[PodBinding], positions: Vec<usize>) -> Round {
-    let now = chance::now();
+    let now = clock::now();
     let mut round = Round::default();
     for i in positions {
         let id = RequestId { request, part: u32::try_from(i).unwrap_or(u32::MAX) };
@@ -175,7 +175,7 @@ fn decide_all(state: &State, request: uuid::Uuid, bindings: &[PodBinding], posit
 
 /// The write for one binding of a batch; `None` if the pod is already bound to that node.
 fn decide(state: &State, id: &RequestId, binding: &PodBinding, now: Timestamp) -> Result<Option<Op>, ApiError> {
-    if state.answered(id).is_some() {
+    if state.committed_changes(id).is_some() {
         return Ok(None);
     }
     let key = Key::new(pod::ROW.resource_key(), binding.namespace.as_str(), binding.name.as_str());

@@ -81,7 +81,7 @@ impl Api {
                 guards.push(self.write_locks.lock(key).await);
             }
             let state = self.store.state();
-            if let Some(changes) = state.answered(&id) {
+            if let Some(changes) = state.committed_changes(&id) {
                 return entry(&state, changes.last().map(|(_, revision)| *revision)).map(Written::Changed);
             }
             let decision = match decide(&state) {

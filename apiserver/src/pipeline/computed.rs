@@ -6,7 +6,7 @@ use super::response::{self, Accept};
 use super::{Api, component_status, metrics, table};
 use bytes::Bytes;
 use kubus_proto::kinds::{component_status as components, node_metrics, pod_metrics};
-use kubus_proto::{ApiError, ApiResponse, KindRow, Verb, chance};
+use kubus_proto::{ApiError, ApiResponse, KindRow, Verb, clock};
 use serde_json::json;
 use std::time::Instant;
 
@@ -20,7 +20,7 @@ impl Api {
     pub(super) async fn computed(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::Newest).await?;
         call.authorize(&state)?;
-        let (row, now) = (call.row(), chance::now());
+        let (row, now) = (call.row(), clock::now());
         let mut all = if std::ptr::eq(row, &node_metrics::ROW) {
             metrics::nodes(&state, &self.usage.all(Instant::now()))
         } else if std::ptr::eq(row, &pod_metrics::ROW) {

@@ -64,13 +64,13 @@ mod tests {
 
     #[test]
     fn a_token_expires_while_the_change_log_still_has_its_revision() {
-        use kubus_storage::state::{Image, Key, RequestId, Undo};
+        use kubus_storage::state::{Key, RequestId, Snapshot, Undo};
         let (request, key) = (RequestId { request: uuid::Uuid::nil(), part: 0 }, Key::new("/nodes", "", "a"));
         let undo = Undo { revision: 8, previous: 0, previous_in_scope: 0, request, at_ms: 0, key, before: None };
         for (revision, now_ms, expected) in
             [(7, LIFETIME_MS, false), (7, LIFETIME_MS + 1, true), (8, LIFETIME_MS + 1, false)]
         {
-            let image = Image { revision: 8, now_ms, undo: vec![undo.clone()], ..Image::default() };
+            let image = Snapshot { revision: 8, now_ms, undo: vec![undo.clone()], ..Snapshot::default() };
             let state = State::restore(image, Default::default()).expect("a state");
             assert_eq!(Continuation::new(Some(revision), "", "a").is_expired(&state), expected);
         }

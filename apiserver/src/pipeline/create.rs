@@ -9,7 +9,7 @@ use crate::admission::dynamic::Operation;
 use crate::admission::{self, Request};
 use crate::objects::{encode_for_response, encode_for_store, key_of, name_of};
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, ApiResponse, KindRow, chance, names};
+use kubus_proto::{ApiError, ApiResponse, KindRow, clock, names, rng};
 use kubus_schema::managed_fields;
 use kubus_storage::state::{Action, Key, Op, Require, State};
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ impl Api {
         let mut warnings = call.decode_object(&call.path, call.verb, &mut sent, call.query.field_validation()?)?;
 
         // Steps 3 to 5 start over after each webhook call, with the same uid, time and generated name.
-        let inputs = metadata::CreateInputs { now: chance::now(), uid: chance::uuid(), seed: chance::random() };
+        let inputs = metadata::CreateInputs { now: clock::now(), uid: rng::uuid(), seed: rng::random() };
         let admitted = self.with_webhooks(|state| {
             let mut object = if admission::has_dynamic_plugin(state) { sent.clone() } else { sent.take() };
             let request =
@@ -114,7 +114,7 @@ fn regenerate_taken_name(row: &KindRow, object: &mut Value, state: &State) -> Re
     if state.get(&key).is_some() {
         let prefix = object["metadata"]["generateName"].as_str().unwrap_or_default();
         let is_taken = |name: &str| state.get(&Key::new(&*key.resource, &*key.namespace, name)).is_some();
-        let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, chance::random, is_taken);
+        let free = names::generate_free(prefix, NAME_ATTEMPTS - 1, rng::random, is_taken);
         object["metadata"]["name"] =
             json!(free.map_err(|taken| ApiError::no_free_name(row.group, row.plural, &taken))?);
     }

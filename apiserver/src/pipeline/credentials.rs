@@ -84,7 +84,7 @@ impl Api {
         let sign = |name: String, role, life| {
             issuer
                 .authority
-                .vouch(&name, &role, &key, life)
+                .issue_token(&name, &role, &key, life)
                 .map_err(|error| internal("a token cannot be signed", &error))
         };
         let token = sign(subject::node_identity(node), Role::Node(node.to_owned()), Some(issuer.lifetime))?;

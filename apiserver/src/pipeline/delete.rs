@@ -10,7 +10,7 @@ use crate::admission;
 use crate::admission::dynamic::Operation;
 use crate::objects::{decode_stored, encode_for_response, encode_for_store};
 use jiff::Timestamp;
-use kubus_proto::{ApiError, ApiResponse, KindRow, chance};
+use kubus_proto::{ApiError, ApiResponse, KindRow, clock};
 use kubus_storage::state::{Action, Key, Object, Op, RequestId, Require, State};
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ impl Api {
                 let old = call.to_request_version(decode_stored(current)?)?;
                 warnings = admission::review_delete(&call.admission(Operation::Delete, &old, options.dry_run, state))?;
             }
-            Ok(decide(call.row(), &key, current, options, chance::now())?)
+            Ok(decide(call.row(), &key, current, options, clock::now())?)
         };
         let lock = StorageStrategy::of(call.row()).shared_lock(call.row()).unwrap_or_else(|| key.clone());
         let written = self.commit(id, &[lock], decide).await?;

@@ -9,7 +9,7 @@ use crate::admission;
 use crate::admission::dynamic::Operation;
 use crate::objects::decode_stored;
 use bytes::Bytes;
-use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
 use kubus_storage::state::{Key, Outcome, RequestId, State, Transaction};
 use serde_json::json;
 
@@ -78,7 +78,7 @@ impl Api {
                         items.push(change.published());
                     } else {
                         // An earlier attempt used this id for another object.
-                        let id = others.find(|id| state.answered(id).is_none()).unwrap_or(target.id);
+                        let id = others.find(|id| state.committed_changes(id).is_none()).unwrap_or(target.id);
                         again.push(Selected { id, ..target });
                     }
                 }
@@ -126,7 +126,7 @@ struct Selected {
 
 /// The revision of an earlier attempt's first deletion. That attempt's selection is the state just before it.
 fn first_deletion(state: &State, request: uuid::Uuid) -> Option<u64> {
-    let results = (0..PARTS).filter_map(|part| state.answered(&RequestId { request, part }));
+    let results = (0..PARTS).filter_map(|part| state.committed_changes(&RequestId { request, part }));
     results.filter_map(|changes| changes.first().map(|(_, revision)| *revision)).min()
 }
 
@@ -148,7 +148,7 @@ struct Batch {
 }
 
 fn decide_all(row: &KindRow, state: &State, all: Vec<Selected>, options: &DeleteOptions) -> Result<Batch, ApiError> {
-    let now = chance::now();
+    let now = clock::now();
     let mut batch = Batch::default();
     for target in all {
         let Some(current) = state.get(&target.key).filter(|object| object.uid == target.uid) else { continue };

@@ -16,7 +16,7 @@ use kubus_proto::kinds::pod_disruption_budget;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::selector::Selector;
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl Api {
             let pod = decode_stored(current)?;
             let request = call.admission(Operation::Create, &Value::Null, options.dry_run, state);
             warnings = admission::review_subresource(&request, &eviction)?;
-            let now = chance::now();
+            let now = clock::now();
             let charged = charge(&budgets(state, &pod), &pod, now)?;
             let Decision::Write(mut ops) = delete::decide(call.row(), &key, current, &options, now)? else {
                 return Ok(Decision::Keep(current.clone()));

@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::metadata::timestamp;
 use super::strategy::Part;
-use kubus_proto::{ApiError, Reason, Verb, chance};
+use kubus_proto::{ApiError, Reason, Verb, clock};
 use kubus_schema::causes;
 use kubus_schema::managed_fields::{
     self, Applied, ApplyError, Managed, Scope, Types, Writer, manager_of, wrong_manager,
@@ -99,7 +99,7 @@ impl Call {
             // The fields are those of the stored version, whichever was sent.
             api_version: self.path.served.map_or_else(|| self.path.api_version(), |_| self.row().api_version()),
             subresource: self.path.subresource.clone(),
-            time: timestamp(chance::now()),
+            time: timestamp(clock::now()),
             types: self.strategy().merge_types(),
             scope,
         })

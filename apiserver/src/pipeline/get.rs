@@ -5,7 +5,7 @@ use super::options::Freshness;
 use super::response::{self, Accept};
 use super::{Api, RETRY_AFTER_SECONDS, store_error, table};
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_storage::state::State;
 use serde_json::json;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ impl Api {
             Accept::Metadata => table::partial_one(bytes),
             Accept::Table(include) => {
                 let metadata = json!({"resourceVersion": object.revision.to_string()});
-                table::table(call.row(), &items, &metadata, include, chance::now())
+                table::table(call.row(), &items, &metadata, include, clock::now())
             }
         }
     }

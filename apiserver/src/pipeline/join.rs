@@ -3,10 +3,10 @@
 use super::call::{self, PathCall};
 use super::{Api, internal, response};
 use crate::webhook::tls::ClientCertificate;
-use kubus_client::bus_token::Authority;
+use kubus_client::bus_token::OperatorKeys;
 use kubus_client::identity::Role;
 use kubus_proto::credentials::{LIFETIME_S, Owner, Registration};
-use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE, JoinAnswer, JoinRequest, JoiningNode, SHARED_FILES};
+use kubus_proto::join::{JOIN_CONTROL_PLANE, JOIN_NODE, JoinRequest, JoinResponse, JoiningNode, SHARED_FILES};
 use kubus_proto::kinds::node;
 use kubus_proto::selector::is_dns_subdomain;
 use kubus_proto::{ApiError, ApiResponse, Reason, subject};
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Issues credentials to joining hosts. Has the NATS operator keys and the directory of the files that control planes
 /// share.
 pub struct JoinHandler {
-    pub(super) authority: Authority,
+    pub(super) authority: OperatorKeys,
     /// How long renewed tokens are valid.
     pub(crate) lifetime: Duration,
     directory: PathBuf,
@@ -79,7 +79,7 @@ impl Api {
         };
         self.refuse_deleted_token(identity)?;
         let request: JoinRequest = call::decode(&call.body)?;
-        let mut joined = JoinAnswer::default();
+        let mut joined = JoinResponse::default();
         if request.control_plane.is_some() && !may_control {
             let text = "forbidden: this token is for nodes; create another with: kubus token create --control-plane";
             return Err(ApiError::new(Reason::Forbidden, text));
@@ -96,7 +96,7 @@ impl Api {
             .await?;
             let (name, role) = (subject::node_identity(&node.name), Role::Node(node.name.clone()));
             // It does not expire, because older releases cannot renew. Newer ones exchange it at once.
-            let token = join_handler.authority.vouch(&name, &role, &node.public_key, None);
+            let token = join_handler.authority.issue_token(&name, &role, &node.public_key, None);
             joined.node_token = token.map_err(|error| internal("a token cannot be signed", &error))?;
         }
         if let Some(address) = request.control_plane {

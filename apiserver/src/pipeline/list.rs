@@ -8,7 +8,7 @@ use super::options::{Freshness, ListOptions};
 use super::response::{self, Accept};
 use super::{Api, table};
 use bytes::Bytes;
-use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
 use kubus_storage::state::{Name, Object, State, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -103,7 +103,7 @@ fn respond(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, Ap
     match accept {
         Accept::Objects | Accept::Stream => response::list(row, &page.metadata, &page.items),
         Accept::Metadata => table::partial_list(&page.items, &page.metadata),
-        Accept::Table(include) => table::table(row, &page.items, &page.metadata, include, chance::now()),
+        Accept::Table(include) => table::table(row, &page.items, &page.metadata, include, clock::now()),
     }
 }
 

@@ -59,7 +59,7 @@ use crate::webhook::Webhooks;
 use call::{Call, Parsed};
 use kubus_client::election::LEASE_LOST;
 use kubus_proto::kinds::review;
-use kubus_proto::request::Holding;
+use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb};
 use kubus_storage::state::State;
@@ -77,7 +77,7 @@ const RETRY_AFTER_SECONDS: u32 = 1;
 pub struct Api {
     store: Arc<dyn Consensus>,
     /// The Lease that must still be held when a write commits.
-    fencing_token: Option<Arc<Holding>>,
+    fencing_token: Option<Arc<FencingToken>>,
     write_locks: Arc<WriteLocks>,
     streams: Arc<dyn OpenStreams>,
     webhooks: Webhooks,
@@ -211,7 +211,7 @@ impl Api {
     }
 
     /// A pipeline whose writes commit only while the sender holds the Lease that `token` names.
-    fn with_fencing_token(&self, token: Holding) -> Self {
+    fn with_fencing_token(&self, token: FencingToken) -> Self {
         Self { fencing_token: Some(Arc::new(token)), ..self.clone() }
     }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kubus_proto::kinds::custom::ScalePaths;
 use kubus_proto::selector::Selector;
 use kubus_proto::table::{AGE, Column, NAME, integer, table};
-use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_schema::causes;
 use kubus_validation::strategy::apply_patch;
 use serde_json::{Value, json};
@@ -128,7 +128,7 @@ fn respond(call: &Call, scale: Value) -> Result<ApiResponse, ApiError> {
     if !matches!(call.accept, Accept::Table(_)) {
         return response::value(200, &scale);
     }
-    let age = kubus_proto::duration::age(scale["metadata"]["creationTimestamp"].as_str(), chance::now());
+    let age = kubus_proto::duration::age(scale["metadata"]["creationTimestamp"].as_str(), clock::now());
     let (name, version) = (scale["metadata"]["name"].clone(), scale["metadata"]["resourceVersion"].clone());
     let cells = vec![name, scale["spec"]["replicas"].clone(), scale["status"]["replicas"].clone(), json!(age)];
     let version = version.as_str().unwrap_or_default();

@@ -8,7 +8,7 @@ use crate::objects::decode_stored;
 use crate::pipeline::metadata::timestamp;
 use jiff::{Timestamp, ToSpan};
 use kubus_proto::kinds::{node, pod};
-use kubus_proto::{ApiError, ApiResponse, Reason, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, clock, rng};
 use kubus_schema::causes;
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ impl Api {
         let state = self.state(super::options::Freshness::Newest).await?;
         call.authorize(&state)?;
         let request = read(&body)?;
-        let now = chance::now();
+        let now = clock::now();
         let issue = decide(call, &state, &request, now)?;
         let token = self.tokens.issue(&issue).map_err(|e| internal("a token cannot be signed", &e))?;
         let end = now.checked_add(request.seconds.seconds()).unwrap_or(Timestamp::MAX);
@@ -140,7 +140,7 @@ fn decide(call: &Call, state: &State, request: &Request, now: Timestamp) -> Resu
         account: Reference { name: name.clone(), uid: account.uid.clone() },
         bound,
         audiences: request.audiences.clone(),
-        id: chance::uuid(),
+        id: rng::uuid(),
         now,
         seconds: if extended { EXTENDED_SECONDS } else { request.seconds },
         warn_after_seconds: extended.then_some(request.seconds),

@@ -10,7 +10,7 @@ use kubus_proto::kinds::{api_service, endpoint_slice, service};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::user::UserInfo;
-use kubus_proto::{ApiRequest, chance, codec};
+use kubus_proto::{ApiRequest, clock, codec};
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -159,7 +159,7 @@ async fn update_condition(api: &Api, state: &State, remote: &Remote, availabilit
         return;
     }
     let since = old.filter(is_same).map(|old| old["lastTransitionTime"].clone());
-    let now = Timestamp::from_second(chance::now().as_second()).unwrap_or_default();
+    let now = Timestamp::from_second(clock::now().as_second()).unwrap_or_default();
     let condition = json!({"type": "Available", "status": status, "reason": availability.reason,
         "message": availability.message, "lastTransitionTime": since.unwrap_or_else(|| json!(now.to_string()))});
     let mut request = ApiRequest::new(Method::Patch, ResourcePath::of(&api_service::ROW, "", &name, "status"));

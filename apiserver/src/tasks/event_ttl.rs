@@ -4,8 +4,9 @@
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::{SignedDuration, Timestamp};
-use kubus_proto::chance::{self, HashMap};
+use kubus_proto::clock;
 use kubus_proto::kinds::event;
+use kubus_proto::rng::{self, HashMap};
 use kubus_storage::state::{Action, Key, Name, Object, Op, RequestId, Require, State, Transaction};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +30,14 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration)
     }
     let mut written = Written::default();
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        let (state, now, mut before) = (api.current(), chance::now(), std::mem::take(&mut written));
+        let (state, now, mut before) = (api.current(), clock::now(), std::mem::take(&mut written));
         // The first scan decodes every Event.
         let scan = move || (expired(&state, &mut before, now, ttl), before);
         let expired: Vec<Op>;
         (expired, written) = run_blocking("the scan for expired events failed", scan).await.unwrap_or_default();
         for batch in expired.chunks(BATCH_COUNT) {
             // One transaction each, so that a concurrent update of one Event does not fail the others.
-            let request = chance::uuid();
+            let request = rng::uuid();
             let id = |part| RequestId { request, part };
             let deletions = (0..).zip(batch).map(|(part, op)| Transaction { id: id(part), ops: vec![op.clone()] });
             if let Err(error) = api.propose(deletions.collect()).await {

@@ -2,7 +2,7 @@
 
 use super::WebhookError;
 use super::verifier::Verifier;
-use kubus_client::anyone::Anyone;
+use kubus_client::insecure_tls::InsecureVerifier;
 use kubus_validation::ca_bundle;
 use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
@@ -66,7 +66,7 @@ fn config(bundle: Option<&[u8]>, client_certificate: Option<&ClientCertificate>)
     let builder = builder.map_err(trust_error)?;
     let verifier: Arc<dyn ServerCertVerifier> = match bundle {
         Some(bundle) => Arc::new(verifier(bundle, provider)?),
-        None => Arc::new(Anyone { provider }),
+        None => Arc::new(InsecureVerifier { provider }),
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     match client_certificate {

@@ -29,7 +29,7 @@ const RECENT_MS: i64 = 64_000;
 /// Size of a message without its payload, in bytes.
 const MESSAGE_BYTES: usize = 1_024;
 
-/// Resources that node agents mount into pods without watching them; see [`kubus_client::touch`].
+/// Resources that node agents mount into pods without watching them; see [`kubus_client::invalidation`].
 const TOUCHED: [&str; 2] = ["/configmaps", "/secrets"];
 
 /// The sending end of the publisher's queue. It accepts changes only while this replica is the leader.

@@ -3,9 +3,9 @@
 use super::workload::{FILLERS, Workload, plain, seen_node, seen_pod};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_scheduler::node::NodeSpec;
+use kubus_scheduler::object_cache::ObjectCache;
 use kubus_scheduler::pod::{ObservedPod, PodInfo};
 use kubus_scheduler::scheduler::{Change, Decision, Outcome, PodChange, Scheduler};
-use kubus_scheduler::surroundings::Surroundings;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,8 +57,8 @@ fn observed(pod: &Pod) -> ObservedPod {
 /// Schedules `pods` pods of a workload onto `nodes` nodes.
 pub fn run(workload: Workload, nodes: usize, pods: usize) -> Run {
     let mut scheduler = Scheduler::default();
-    for nothing in Surroundings::nothing() {
-        scheduler.observe_surroundings(nothing, 0);
+    for nothing in ObjectCache::nothing() {
+        scheduler.observe_object(nothing, 0);
     }
     scheduler.observe_node(Change::Relist, 0);
     scheduler.observe_pod(Change::Relist, 0);

@@ -3,11 +3,12 @@
 use super::progress::step;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use super::tokens::{JoinToken, content};
-use super::{Home, JoinArgs, LeaveArgs, UpArgs};
-use super::{down, home, members, nats, pki, preflight, up};
+use super::{Home, JoinArgs, LeaveArgs, UpArgs, down, home, members, nats, pki, preflight, up};
 use anyhow::{Context, bail};
 use kubus_client::{Bus, BusError, Credentials};
-use kubus_proto::join::{CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinAnswer, JoinRequest, JoiningNode, NEXT_ID};
+use kubus_proto::join::{
+    CONTROL_PLANES, JOIN_CONTROL_PLANE, JOIN_PATH, JoinRequest, JoinResponse, JoiningNode, NEXT_ID,
+};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, Reason, codec, subject};
 use serde_json::{Value, json};
@@ -82,7 +83,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
     let bus = Bus::connect(&token.credentials).await.context("the token may have expired or been revoked")?;
     let body = codec::encode(&request)?.into();
     let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
-    let response: JoinAnswer = codec::decode(&response)?;
+    let response: JoinResponse = codec::decode(&response)?;
 
     home.create()?;
     for (name, text) in &response.files {

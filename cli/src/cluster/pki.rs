@@ -7,7 +7,7 @@ use super::identity::identities;
 use super::spec::ClusterSpec;
 use anyhow::Context;
 use jiff::Timestamp;
-use kubus_client::bus_token::{self, Authority};
+use kubus_client::bus_token::{self, OperatorKeys};
 use kubus_client::{Credentials, certificate};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -66,7 +66,7 @@ pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
             Ok(_) => continue,
             Err(_) => (nkeys::KeyPair::new_user().seed()?, servers),
         };
-        let token = bus.vouch(&identity, &role, &nkeys::KeyPair::from_seed(&seed)?.public_key(), Some(life))?;
+        let token = bus.issue_token(&identity, &role, &nkeys::KeyPair::from_seed(&seed)?.public_key(), Some(life))?;
         save_credentials(
             home,
             &Credentials { identity, servers, certificate_authority: authority.clone(), seed, token },
@@ -120,12 +120,12 @@ pub fn operator_file(home: &Home) -> std::path::PathBuf {
 }
 
 /// Loads the NATS operator, creating it if it is missing.
-pub fn operator(home: &Home) -> anyhow::Result<Authority> {
+pub fn operator(home: &Home) -> anyhow::Result<OperatorKeys> {
     let path = operator_file(home);
     match std::fs::read(&path) {
         Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            let authority = Authority::new()?;
+            let authority = OperatorKeys::new()?;
             write_private(&path, &serde_json::to_vec(&authority)?)?;
             Ok(authority)
         }

@@ -118,7 +118,7 @@ async fn create(
         .await
         .context("cannot register the token; if an upgrade is under way, finish it first")?;
     let credentials = Credentials {
-        token: pki::operator(home)?.vouch(&identity, &Role::Joining, &pair.public_key(), Some(life))?,
+        token: pki::operator(home)?.issue_token(&identity, &Role::Joining, &pair.public_key(), Some(life))?,
         identity,
         servers: spec.servers(0),
         certificate_authority: std::fs::read_to_string(home.pki("ca.crt"))?,

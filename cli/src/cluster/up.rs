@@ -343,7 +343,7 @@ pub async fn connect(home: &Home) -> anyhow::Result<Bus> {
 /// Connects as the admin user, retrying for up to `limit` while NATS is down.
 pub async fn connect_within(home: &Home, limit: Duration) -> anyhow::Result<Bus> {
     let credentials = Credentials::load(&home.credentials("admin"))?;
-    tokio::time::timeout(limit, Bus::connect_patiently(&credentials)).await.context("timed out connecting to NATS")
+    tokio::time::timeout(limit, Bus::connect_retrying(&credentials)).await.context("timed out connecting to NATS")
 }
 
 #[cfg(test)]

@@ -18,10 +18,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use kubus_client::Bus;
 use kubus_gateway::Gateway;
-use kubus_gateway::answer::{self, Body};
-use kubus_gateway::caller::Peer;
-use kubus_gateway::patience::Paced;
-use kubus_gateway::tls::clients::Shown;
+use kubus_gateway::credentials::Peer;
+use kubus_gateway::tls::clients::ClientCertificate;
+use kubus_http::{Body, TimeoutSwitch};
 use kubus_proto::user::{Credential, OnBehalf};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -142,7 +141,7 @@ fn headers_of(on_behalf: &OnBehalf) -> Result<HeaderMap> {
 
 impl Proxy {
     async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, address: SocketAddr) {
-        let peer = Arc::new(Peer { address, shown: Shown::Nothing, paced: Paced::default() });
+        let peer = Arc::new(Peer { address, shown: ClientCertificate::Nothing, paced: TimeoutSwitch::default() });
         let service = service_fn(|request| {
             let (proxy, peer) = (self.clone(), peer.clone());
             async move { Ok::<_, std::convert::Infallible>(proxy.respond(&peer, request).await) }
@@ -189,7 +188,7 @@ impl Proxy {
 }
 
 fn text(code: StatusCode, body: &'static str) -> Response<Body> {
-    let mut response = Response::new(answer::full(body));
+    let mut response = Response::new(kubus_http::full(body));
     *response.status_mut() = code;
     response
 }

@@ -7,7 +7,7 @@ use crate::error::{CliError, Result};
 use crate::selection::{CHUNK_SIZE, list_all};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{namespace, node, persistent_volume, persistent_volume_claim, pod, storage_class};
-use kubus_scheduler::why::{Cluster, Said};
+use kubus_scheduler::why::{Cluster, NodeVerdict};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ pub(super) fn unscheduled(pod: &Value) -> Option<&Value> {
 }
 
 /// Runs the scheduler's filters for each node. Returns nothing if the user may not list all the objects that they need.
-pub(super) async fn filter_nodes(pod: &Value, context: &Context) -> Vec<Said> {
+pub(super) async fn filter_nodes(pod: &Value, context: &Context) -> Vec<NodeVerdict> {
     let read = async {
         let (nodes, pods, claims, volumes, classes, namespaces) = futures::try_join!(
             all(&node::ROW, context),
@@ -46,7 +46,7 @@ async fn all<K: DeserializeOwned>(row: &KindRow, context: &Context) -> Result<Ve
 }
 
 /// Explains a pod by the scheduler's condition and the per-node filter results.
-pub(super) fn explain(pod: &Value, unscheduled: &Value, results: &[Said]) -> Diagnosis {
+pub(super) fn explain(pod: &Value, unscheduled: &Value, results: &[NodeVerdict]) -> Diagnosis {
     let message = text(&unscheduled["message"]);
     if unscheduled["reason"] == "SchedulingGated" {
         let gates: Vec<String> = list(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
@@ -68,7 +68,7 @@ pub(super) fn explain(pod: &Value, unscheduled: &Value, results: &[Said]) -> Dia
         let first = free[..free.len().min(3)].join(", ");
         return Diagnosis::new(format!("should be scheduled soon: it now fits on {first}{more}"));
     }
-    let mut nearest: Vec<&Said> = results.iter().collect();
+    let mut nearest: Vec<&NodeVerdict> = results.iter().collect();
     nearest.sort_by_key(|result| (result.against.len(), &result.node));
     let width = nearest.iter().take(NODES_LIMIT).map(|result| result.node.len()).max().unwrap_or_default();
     let lines =

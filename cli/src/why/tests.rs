@@ -112,8 +112,8 @@ async fn every_node_says_why_it_does_not_take_a_pod() {
     let mut objects = vec![pod("web", &asks, &refused), pod("other", &there, &json!({"phase": "Running"}))];
     objects.extend([node("large", "4"), small]);
     let expected = "pod/web is unschedulable: it fits on none of the 2 nodes\n  \
-                    large  Insufficient cpu (3 wanted, 1500m of 4 left)\n  \
-                    small  node(s) were unschedulable; Insufficient cpu (3 wanted, 1 of 1 left)\n\
+                    large  Insufficient cpu (3 requested, 1500m of 4 free)\n  \
+                    small  node(s) were unschedulable; Insufficient cpu (3 requested, 1 of 1 free)\n\
                     Next: kubus describe node large\n";
     assert_eq!(why(&objects, "pod/web").await, expected);
     assert_eq!(

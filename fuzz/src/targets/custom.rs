@@ -1,9 +1,9 @@
 //! CRDs: their schemas, the custom resources that they validate, and CEL expressions.
 
 use crate::{Form, PLAIN, Target};
-use kubus_apiserver::cel::{Budget, Expression, Kind, Scope, dynamic};
-use kubus_apiserver::custom::definition;
-use kubus_apiserver::custom::schema::{
+use kubus_validation::cel::{Budget, Expression, Kind, Scope, dynamic};
+use kubus_validation::custom::definition;
+use kubus_validation::custom::schema::{
     Structural, check_embedded, check_lists, check_schema, check_values, fill_in, prune,
 };
 use serde_json::{Value, json};
@@ -60,7 +60,10 @@ const WORDS: &[&str] = &[
 pub static SCHEMAS: Target = Target {
     name: "schemas",
     form: Form::Json,
-    parsers: &[("apiserver/src/custom/schema/mod.rs", "parse"), ("apiserver/src/go_regex.rs", "compile")],
+    parsers: &[
+        ("apiserver/validation/src/custom/schema/mod.rs", "parse"),
+        ("apiserver/validation/src/go_regex.rs", "compile"),
+    ],
     words: WORDS,
     memory_multiple: 2_000,
     run: |input| {
@@ -81,7 +84,7 @@ pub static SCHEMAS: Target = Target {
 pub static DEFINITIONS: Target = Target {
     name: "definitions",
     form: Form::Json,
-    parsers: &[("apiserver/src/custom/definition/mod.rs", "check")],
+    parsers: &[("apiserver/validation/src/custom/definition/mod.rs", "check")],
     words: WORDS,
     memory_multiple: 4_000,
     run: |input| {
@@ -105,7 +108,7 @@ static OBJECT: LazyLock<Value> = LazyLock::new(
 pub static EXPRESSIONS: Target = Target {
     name: "expressions",
     form: Form::Bytes,
-    parsers: &[("apiserver/src/cel/mod.rs", "compile"), ("apiserver/src/cel/duration.rs", "parse")],
+    parsers: &[("apiserver/validation/src/cel/mod.rs", "compile"), ("proto/src/duration.rs", "parse")],
     words: &[
         "self",
         ".a",

@@ -2,10 +2,10 @@
 
 use super::{part, text};
 use crate::{Form, PLAIN, Target};
-use kubus_apiserver::behaviour::{self, FieldValidation};
-use kubus_apiserver::managed_fields::{self, ApplyError, Scope, Writer, types_of};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::by_kind;
+use kubus_schema::managed_fields::{self, ApplyError, Scope, Writer};
+use kubus_validation::strategy::{self, FieldValidation, types_of};
 use serde_json::{Value, json};
 
 const WORDS: &[&str] = &[
@@ -63,23 +63,23 @@ const WORDS: &[&str] = &[
 /// The object's kind, if it is known and the object decodes as that kind.
 fn known(object: &Value) -> Option<&'static KindRow> {
     let row = by_kind(text(object, "apiVersion"), text(object, "kind"))?;
-    behaviour::decode(row, object, FieldValidation::Ignore).ok().map(|_| row)
+    strategy::decode(row, object, FieldValidation::Ignore).ok().map(|_| row)
 }
 
 pub static OBJECTS: Target = Target {
     name: "objects",
     form: Form::Json,
     parsers: &[
-        ("apiserver/src/behaviour/decode.rs", "decode"),
-        ("apiserver/src/behaviour/decode.rs", "decode_as"),
-        ("apiserver/src/schema/base64.rs", "decode"),
+        ("apiserver/validation/src/strategy/decode.rs", "decode"),
+        ("apiserver/validation/src/strategy/decode.rs", "decode_as"),
+        ("apiserver/schema/src/base64.rs", "decode"),
     ],
     words: WORDS,
     memory_multiple: 2_000,
     run: |input| {
         let Ok(mut object) = serde_json::from_slice::<Value>(input) else { return };
         let Some(row) = known(&object) else { return };
-        let behaviour = behaviour::of(row);
+        let behaviour = strategy::of(row);
         let sent = object.clone();
         behaviour.default(&mut object);
         let mut again = object.clone();
@@ -97,7 +97,10 @@ pub static OBJECTS: Target = Target {
 pub static APPLY: Target = Target {
     name: "apply-patches",
     form: Form::Json,
-    parsers: &[("apiserver/src/managed_fields/mod.rs", "applied"), ("apiserver/src/managed_fields/step.rs", "parse")],
+    parsers: &[
+        ("apiserver/schema/src/managed_fields/mod.rs", "applied"),
+        ("apiserver/schema/src/managed_fields/step.rs", "parse"),
+    ],
     words: WORDS,
     memory_multiple: 2_000,
     run: |input| {

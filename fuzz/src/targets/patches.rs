@@ -2,8 +2,9 @@
 
 use super::{assert_msgpack_round_trip, part};
 use crate::{Form, PLAIN, Target};
-use kubus_apiserver::patch::{PatchKind, apply_patch};
 use kubus_proto::kinds::pod;
+use kubus_schema::patch::PatchKind;
+use kubus_validation::strategy::apply_patch;
 use serde_json::Value;
 
 /// Returns the patched object and the patch, if the input parses and the patch applies.
@@ -21,7 +22,7 @@ fn patched(kind: PatchKind, input: &[u8]) -> Option<(Value, Value)> {
 pub static JSON: Target = Target {
     name: "json-patches",
     form: Form::Json,
-    parsers: &[("apiserver/src/patch/mod.rs", "apply_patch")],
+    parsers: &[("apiserver/validation/src/strategy/merge.rs", "apply_patch")],
     words: &[
         "op", "path", "from", "value", "add", "remove", "replace", "move", "copy", "test", "", "/", "/a", "/a/-",
         "/a/0", "/a~1b", "-",
@@ -35,7 +36,7 @@ pub static JSON: Target = Target {
 pub static MERGE: Target = Target {
     name: "merge-patches",
     form: Form::Json,
-    parsers: &[("apiserver/src/patch/mod.rs", "apply_patch")],
+    parsers: &[("apiserver/validation/src/strategy/merge.rs", "apply_patch")],
     words: &["a", "b", "metadata", "spec"],
     memory_multiple: 300,
     run: |input| {
@@ -50,7 +51,7 @@ pub static MERGE: Target = Target {
 pub static STRATEGIC: Target = Target {
     name: "strategic-patches",
     form: Form::Json,
-    parsers: &[("apiserver/src/patch/mod.rs", "apply_patch")],
+    parsers: &[("apiserver/validation/src/strategy/merge.rs", "apply_patch")],
     words: &[
         "$patch",
         "$retainKeys",

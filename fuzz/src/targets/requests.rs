@@ -5,11 +5,11 @@ use crate::{Form, PLAIN, Target};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::{Api, OpenStreams};
-use kubus_apiserver::state::State;
-use kubus_apiserver::store::{Consensus, Local};
 use kubus_proto::request::Method;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::{ApiError, ApiRequest, codec};
+use kubus_storage::state::State;
+use kubus_storage::store::{Consensus, Local};
 use serde_json::Value;
 use std::sync::{Arc, LazyLock};
 use tokio::runtime::{Builder, Runtime};
@@ -43,9 +43,9 @@ pub static REQUESTS: Target = Target {
     parsers: &[
         ("apiserver/src/pipeline/call.rs", "decode"),
         ("apiserver/src/pipeline/options.rs", "parse"),
-        ("apiserver/src/pipeline/answer.rs", "parse"),
+        ("apiserver/src/pipeline/response.rs", "parse"),
         ("apiserver/src/pipeline/continuation.rs", "parse"),
-        ("apiserver/src/behaviour/addresses.rs", "parse"),
+        ("apiserver/validation/src/strategy/addresses.rs", "parse"),
     ],
     words: &[
         "method",

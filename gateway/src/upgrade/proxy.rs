@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use kubus_client::anyone;
+use kubus_client::insecure_tls;
 use kubus_client::stream::{Connection, StreamError};
 use kubus_http::{Body, BoxError};
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
@@ -60,7 +60,7 @@ pub async fn handle(
     let target = ProxyTarget::parse(&cut.name).ok_or_else(not_found)?;
     let connection = Connection::new(sender, receiver);
     if target.https {
-        let connection = anyone::connect(connection).await.map_err(|error| failed(&error))?;
+        let connection = insecure_tls::connect(connection).await.map_err(|error| failed(&error))?;
         exchange(gateway, connection, request, &cut, &target).await
     } else {
         exchange(gateway, connection, request, &cut, &target).await
@@ -212,7 +212,7 @@ mod tests {
     fn connection_failures_return_503() {
         for (error, code, message) in [
             (StreamError::Remote("refused".into()), 503, "error trying to reach service: refused"),
-            (StreamError::Silent, 503, "error trying to reach service: the other side of the stream is silent"),
+            (StreamError::Silent, 503, "error trying to reach service: the stream timed out waiting for its peer"),
             (StreamError::Bus(BusError::Api(ApiError::not_found("", "pods", "x"))), 404, "pods \"x\" not found"),
         ] {
             let error = connect_error(error);

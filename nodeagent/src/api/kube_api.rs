@@ -6,8 +6,8 @@ use super::{ApiFailure, Change, NodeApi};
 use crate::pod::tokens::TokenNeed;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use futures::{FutureExt, StreamExt, TryFutureExt, stream};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use k8s_openapi::api::core::v1::{
     ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
 };
@@ -16,9 +16,9 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Resource;
 use kube::runtime::watcher;
+use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::watch::{Progress, objects};
-use kubus_client::witness::Witness;
-use kubus_client::{Bus, BusError, stored, touch};
+use kubus_client::{Bus, BusError, invalidation, stored};
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
@@ -42,14 +42,14 @@ const SUBSCRIBE_RETRY: Duration = Duration::from_secs(1);
 pub struct KubeApi {
     bus: Bus,
     node: String,
-    witness: Witness,
+    witness: SecondaryConnection,
     pin: Option<Arc<ClusterPin>>,
     large: Arc<LargeObjects>,
 }
 
 impl KubeApi {
     /// A client for `node`. Heartbeats are also published to `witness`.
-    pub fn new(bus: Bus, node: &str, witness: Witness) -> Self {
+    pub fn new(bus: Bus, node: &str, witness: SecondaryConnection) -> Self {
         Self { bus, node: node.to_owned(), witness, pin: None, large: Arc::default() }
     }
 
@@ -188,7 +188,7 @@ impl NodeApi for KubeApi {
         let (bus, uid) = (self.bus.clone(), uid.to_owned());
         let listening = async move {
             loop {
-                match touch::subscribe(&bus, &uid).await {
+                match invalidation::subscribe(&bus, &uid).await {
                     Ok(notifications) => return stream::once(std::future::ready(())).chain(notifications),
                     Err(error) => tracing::warn!(%error, "cannot subscribe to ConfigMap and Secret changes; retrying"),
                 }

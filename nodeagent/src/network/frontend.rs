@@ -180,7 +180,7 @@ fn backends(
         is_here && (!is_ready(endpoint) || reach.includes(endpoint, place))
     };
     let found = Endpoints::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_wanted);
-    found.answering().into_iter().map(|(address, port)| SocketAddrV4::new(address, port)).collect()
+    found.serving().into_iter().map(|(address, port)| SocketAddrV4::new(address, port)).collect()
 }
 
 #[cfg(test)]

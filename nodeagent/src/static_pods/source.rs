@@ -3,7 +3,7 @@
 use super::manifest::{self, ManifestError, Origin};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_client::page;
+use kubus_client::download;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -68,7 +68,7 @@ pub async fn follow(sources: Sources, node: String, data_dir: PathBuf, wanted: w
         }
         publish(&wanted, &files, &page);
         if let Some(address) = sources.page.as_ref().filter(|_| next_page <= Instant::now()) {
-            match page::read(address).await {
+            match download::read(address).await {
                 Ok(text) => {
                     if take(&mut page, address, text, Origin::Http, &node)
                         && let Some(Err(error)) = memory.as_ref().map(|path| std::fs::write(path, &page.text))

@@ -1,11 +1,10 @@
 //! The simulated Raft cluster. Its replicas start, lose power, restart, join and leave.
 
-use super::control_plane;
 use super::disk::FaultyDisk;
 use super::history::History;
 use super::network::{Link, Network};
-use super::runtime;
-use kubus_apiserver::server::Desk;
+use super::{control_plane, runtime};
+use kubus_apiserver::server::Dispatcher;
 use kubus_storage::raft::Replica;
 use kubus_storage::raft::simulation::{Environment, SimulatedReplica};
 use kubus_storage::state::State;
@@ -41,7 +40,7 @@ pub struct Member {
     pub simulated: SimulatedReplica,
     pub power: CancellationToken,
     /// The request dispatcher, if this is a full API server.
-    pub dispatcher: Option<Desk>,
+    pub dispatcher: Option<Dispatcher>,
     disk: Arc<FaultyDisk>,
 }
 

@@ -1,11 +1,11 @@
 //! The simulation's clocks and random numbers.
 
-use kubus_proto::chance;
+use kubus_proto::rng;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub use chance::random;
+pub use rng::random;
 
 /// The wall clock at the start of a simulation: a day in 2026.
 const BEGIN_MS: i64 = 1_780_000_000_000;
@@ -17,7 +17,7 @@ thread_local! {
 
 /// Seeds this thread's random numbers and starts its simulated wall clock.
 pub fn seed(seed: u64) {
-    chance::simulate(seed, clock);
+    rng::simulate(seed, clock);
     STARTED.set(Some(Instant::now()));
     AHEAD_MS.set(0);
 }

@@ -13,7 +13,7 @@ use crate::admission::{self, dynamic};
 use crate::authorize::{self, Attributes};
 use futures::future::BoxFuture;
 use kubus_proto::stream::{OpenStream, Operation, STREAM_ACCEPT, StreamTicket};
-use kubus_proto::{ApiError, ApiResponse, Reason, Verb, chance};
+use kubus_proto::{ApiError, ApiResponse, Reason, Verb, rng};
 use kubus_storage::state::{Object, State};
 use serde_json::Value;
 
@@ -64,7 +64,7 @@ impl Api {
                 uid: String::new(),
                 ..proxy::node(&state, &call.path)?
             },
-            ("services", _) => proxy::service(&state, &call.path, chance::random())?,
+            ("services", _) => proxy::service(&state, &call.path, rng::random())?,
             (_, "proxy") => proxy::pod(&state, &call.path)?,
             _ => pod_request(&state, call)?,
         };

@@ -11,7 +11,7 @@ use super::{Api, metadata, response};
 use jiff::Timestamp;
 use kubus_proto::kinds::review;
 use kubus_proto::user::UserInfo;
-use kubus_proto::{ApiError, ApiResponse, KindRow, chance};
+use kubus_proto::{ApiError, ApiResponse, KindRow, clock};
 use kubus_storage::state::State;
 use kubus_validation::convert;
 use serde_json::{Map, Value, json};
@@ -49,7 +49,7 @@ impl Api {
         let row = call.row();
         let handler = HANDLERS.iter().find(|(kind, _)| std::ptr::eq(*kind, row)).map(|(_, handler)| handler);
         let handler = handler.ok_or_else(|| super::internal("no handler for this review kind", &row.kind))?;
-        let review = Review { api: self, call, state: &state, body: &body, now: chance::now() };
+        let review = Review { api: self, call, state: &state, body: &body, now: clock::now() };
         let status = handler(&review)?;
         body["apiVersion"] = json!(row.api_version());
         body["kind"] = json!(row.kind);

@@ -3,7 +3,7 @@
 use super::{DEFAULT, StorageStrategy};
 use crate::crd::registry;
 use crate::pipeline::Api;
-use kubus_proto::{ApiError, chance};
+use kubus_proto::{ApiError, clock};
 use kubus_storage::state::State;
 use kubus_validation::custom::definition::hold_for_objects;
 use serde_json::Value;
@@ -20,6 +20,6 @@ pub const STRATEGY: StorageStrategy = StorageStrategy {
 
 fn update_status(_: &Api, state: &State, crd: &Value) -> Result<Option<Value>, ApiError> {
     let mut updated = crd.clone();
-    registry::update_status(&mut updated, state, chance::now());
+    registry::update_status(&mut updated, state, clock::now());
     Ok((updated != *crd).then_some(updated))
 }

@@ -1,6 +1,6 @@
 //! The strategies of the subresources that update a part of their object.
 
-use kubus_proto::chance;
+use kubus_proto::clock;
 use kubus_proto::status::Cause;
 use kubus_validation::ResourceStrategy;
 use kubus_validation::strategy::{certificate_signing_request, pod_parts};
@@ -29,7 +29,7 @@ impl Part {
         match self {
             Part::Whole => strategy.prepare_update(new, old),
             Part::Status => strategy.prepare_status(new, old),
-            Part::Approval => certificate_signing_request::prepare_approval(new, old, chance::now()),
+            Part::Approval => certificate_signing_request::prepare_approval(new, old, clock::now()),
             Part::EphemeralContainers => pod_parts::prepare_ephemeral(new, old),
             Part::Resize => pod_parts::prepare_resize(new, old),
             Part::Finalizers => {

@@ -6,7 +6,7 @@ use super::service_cidr::{STATIC_ADDRESSES, ServiceCidr};
 use super::{DEFAULT, StorageStrategy};
 use crate::pipeline::Api;
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, KindRow, Reason, chance};
+use kubus_proto::{ApiError, KindRow, Reason, rng};
 use kubus_schema::causes;
 use kubus_storage::state::claims::{address, node_port};
 use kubus_storage::state::{Key, State};
@@ -27,7 +27,7 @@ const STATIC_PORTS: i64 = 86;
 pub const STRATEGY: StorageStrategy = StorageStrategy { complete: Some(allocate), ..DEFAULT };
 
 fn allocate(_: &Api, state: &State, service: &Value) -> Result<Option<Value>, ApiError> {
-    Ok(match complete(&kubus_proto::kinds::service::ROW, state, service, chance::random)? {
+    Ok(match complete(&kubus_proto::kinds::service::ROW, state, service, rng::random)? {
         Cow::Owned(allocated) => Some(allocated),
         Cow::Borrowed(_) => None,
     })

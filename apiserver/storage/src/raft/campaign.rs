@@ -12,7 +12,7 @@ use super::network::Peers;
 use super::types::{Raft, TypeConfig, Vote};
 use super::wire::rpc;
 use futures::stream::{FuturesUnordered, StreamExt};
-use kubus_proto::chance::random;
+use kubus_proto::rng::random;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{RaftMetrics, ServerState};

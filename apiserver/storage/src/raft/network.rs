@@ -8,7 +8,7 @@ use crate::encryption::{Keyring, UnsealError};
 use crate::state::{Snapshot, State};
 use bytes::Bytes;
 use futures::FutureExt;
-use kubus_proto::chance;
+use kubus_proto::rng;
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -70,7 +70,7 @@ impl Peers {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        self.send(target, rpc, wire::frames(chance::random(), request), timeout).await
+        self.send(target, rpc, wire::frames(rng::random(), request), timeout).await
     }
 
     async fn send<Response: DeserializeOwned>(
@@ -213,7 +213,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let (peers, target) = (self.peers.clone(), self.target);
         let frames = block_in_place(|| {
             let message = SnapshotMessage::of(vote, snapshot.meta, snapshot.snapshot.snapshot(), &peers.keyring)?;
-            wire::frames(chance::random(), &message)
+            wire::frames(rng::random(), &message)
         });
         let send = async move { peers.send(target, rpc::SNAPSHOT, frames, INSTALL_TIMEOUT).await };
         let cancel = std::pin::pin!(cancel.fuse());

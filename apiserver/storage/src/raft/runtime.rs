@@ -1,9 +1,9 @@
-//! openraft's async runtime: tokio, with random numbers from [`kubus_proto::chance`].
+//! openraft's async runtime: tokio, with random numbers from [`kubus_proto::rng`].
 //!
 //! In production those come from the system's generator. In a simulation they follow from the seed, so that election
 //! timeouts and ticks are reproducible and both run the same code.
 
-use kubus_proto::chance::random;
+use kubus_proto::rng::random;
 use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::impls::TokioRuntime;

@@ -6,7 +6,7 @@
 use super::{Consensus, StoreError};
 use crate::state::{Action, Key, Op, Outcome, Require, State, Transaction};
 use kubus_proto::kinds::lease;
-use kubus_proto::request::Holding;
+use kubus_proto::request::FencingToken;
 
 /// Namespace of the leader election Leases.
 const NAMESPACE: &str = "kube-system";
@@ -16,7 +16,7 @@ const ATTEMPTS: usize = 16;
 /// Proposes `transactions` on the condition that the fencing token `holding` is still valid.
 pub async fn propose(
     store: &dyn Consensus,
-    holding: &Holding,
+    holding: &FencingToken,
     transactions: Vec<Transaction>,
 ) -> Result<Vec<Outcome>, StoreError> {
     let mut outcomes: Vec<Option<Outcome>> = vec![None; transactions.len()];
@@ -39,7 +39,7 @@ pub async fn propose(
 }
 
 /// Verifies the Lease's holder, and returns a check that fails once the Lease is renewed or taken over.
-async fn check(store: &dyn Consensus, holding: &Holding) -> Result<Op, StoreError> {
+async fn check(store: &dyn Consensus, holding: &FencingToken) -> Result<Op, StoreError> {
     let key = Key::new(lease::ROW.resource_key(), NAMESPACE, holding.lease.as_str());
     let read_lease = |state: &State| {
         let lease = state.get(&key)?;
@@ -58,7 +58,7 @@ async fn check(store: &dyn Consensus, holding: &Holding) -> Result<Op, StoreErro
         }
         other => {
             let now = other.map(|(_, holder)| holder).unwrap_or_default();
-            let Holding { lease, holder } = holding;
+            let FencingToken { lease, holder } = holding;
             tracing::info!(lease, holder, now, "rejected a write from a former Lease holder");
             Err(StoreError::Superseded { holding: holding.clone(), now })
         }
@@ -146,7 +146,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_has_lost_its_lease_writes_nothing() {
-        let holding = Holding { lease: "kube-scheduler".to_owned(), holder: "a".to_owned() };
+        let holding = FencingToken { lease: "kube-scheduler".to_owned(), holder: "a".to_owned() };
         // The initial holder, and the holders that take or renew the Lease during the write, in reverse order.
         for (before, meanwhile, is_written) in [
             ("a", vec![], true),

@@ -26,7 +26,7 @@ pub use space::Space;
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use kubus_proto::request::Holding;
+use kubus_proto::request::FencingToken;
 use kubus_proto::server_status::{Health, Member, ServerStatus};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -53,7 +53,7 @@ pub enum StoreError {
     #[error("{} no longer holds the lease {} ({})", holding.holder, holding.lease, held_by(now))]
     Superseded {
         /// The writer's fencing token.
-        holding: Holding,
+        holding: FencingToken,
         /// The current holder, or empty.
         now: String,
     },

@@ -8,7 +8,7 @@ use clap::Args;
 use futures::StreamExt;
 use http::{HeaderValue, Response, StatusCode, header};
 use hyper::body::Frame;
-use kubus_gateway::answer::{self, Body, BoxError};
+use kubus_http::{Body, BoxError};
 use kubus_proto::path::{decode, encode};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -121,7 +121,7 @@ async fn listing(directory: &Path) -> io::Result<Response<Body>> {
     }
     links.sort();
     let page = format!("<!doctype html>\n<pre>\n{}</pre>\n", links.concat());
-    let mut response = Response::new(answer::full(page));
+    let mut response = Response::new(kubus_http::full(page));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(HTML));
     Ok(response)
 }

@@ -10,7 +10,7 @@ use http::{Request, StatusCode, header};
 use hyper::body::Body;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use kubus_client::anyone;
+use kubus_client::insecure_tls;
 use kubus_client::stream::Received;
 use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
 use kubus_proto::request::Method;
@@ -58,7 +58,7 @@ pub(super) async fn proxy(
     let (near, far) = tokio::io::duplex(FRAME_BYTES);
     let exchange = async {
         if target.https {
-            let connection = anyone::connect(near).await.map_err(|error| unreachable_error(&error))?;
+            let connection = insecure_tls::connect(near).await.map_err(|error| unreachable_error(&error))?;
             send(connection, request, context).await
         } else {
             send(near, request, context).await

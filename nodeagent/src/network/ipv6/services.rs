@@ -47,7 +47,7 @@ pub fn ports(service: &Service, behind: &[&EndpointSlice], node: &str) -> Vec<Po
 fn backends(slices: &[&EndpointSlice], port: &ServicePort, near: Option<&str>) -> Vec<SocketAddrV6> {
     let is_near = |endpoint: &Endpoint| near.is_none() || endpoint.node_name.as_deref() == near;
     let found = Endpoints::find(slices, port.name.as_deref(), port.protocol.as_deref(), is_near);
-    found.answering().into_iter().map(|(address, port)| SocketAddrV6::new(address, port, 0, 0)).collect()
+    found.serving().into_iter().map(|(address, port)| SocketAddrV6::new(address, port, 0, 0)).collect()
 }
 
 /// The backends of the UDP ports among these.

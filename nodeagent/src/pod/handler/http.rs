@@ -11,7 +11,7 @@ use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_client::anyone;
+use kubus_client::insecure_tls;
 use std::time::Duration;
 
 /// Redirects that are followed.
@@ -121,8 +121,11 @@ async fn follow(target: &Target<'_>, mut url: Url, headers: HeaderMap) -> Result
 async fn send(target: &Target<'_>, url: &Url, headers: &HeaderMap) -> Result<(HttpResponse, Option<String>), String> {
     let address = authority(&url.host, url.port);
     let connection = target.connect(&url.host, url.port).await.map_err(|e| dial_text(&address, &e))?;
-    let connection: Box<dyn Connection> =
-        if url.tls { Box::new(anyone::connect(connection).await.map_err(|e| e.to_string())?) } else { connection };
+    let connection: Box<dyn Connection> = if url.tls {
+        Box::new(insecure_tls::connect(connection).await.map_err(|e| e.to_string())?)
+    } else {
+        connection
+    };
     let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await.map_err(|e| text(&e))?;
     let driver = tokio::spawn(driver);
     let exchange = async {

@@ -1,9 +1,10 @@
 //! The rest of an API server: the request pipeline and the leader's background tasks.
 
 use futures::future::{BoxFuture, FutureExt};
+use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::{Api, OpenStreams};
-use kubus_apiserver::server::Desk;
-use kubus_apiserver::{bootstrap, custom, event_ttl, quota_status};
+use kubus_apiserver::server::Dispatcher;
+use kubus_apiserver::tasks::{crd_finalizer, event_ttl, quota_status};
 use kubus_client::metrics::Registry;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::{ApiError, Reason};
@@ -26,11 +27,11 @@ impl OpenStreams for NoStreams {
 }
 
 /// Starts an API server on `replica`. It runs until `power` is cancelled.
-pub fn open(replica: &Arc<Replica>, power: &CancellationToken) -> Desk {
+pub fn open(replica: &Arc<Replica>, power: &CancellationToken) -> Dispatcher {
     let api = Api::new(replica.clone(), Arc::new(NoStreams));
     let tasks = [
         bootstrap::run(api.clone(), replica.leadership(), None).boxed(),
-        custom::keeper::run(api.clone(), replica.leadership()).boxed(),
+        crd_finalizer::run(api.clone(), replica.leadership()).boxed(),
         quota_status::run(api.clone(), replica.leadership()).boxed(),
         event_ttl::run(api.clone(), replica.leadership(), EVENT_TTL).boxed(),
     ];
@@ -38,5 +39,5 @@ pub fn open(replica: &Arc<Replica>, power: &CancellationToken) -> Desk {
         let power = power.clone();
         tokio::spawn(async move { power.run_until_cancelled(task).await });
     }
-    Desk::new(api, &mut Registry::default())
+    Dispatcher::new(api, &mut Registry::default())
 }

@@ -6,10 +6,10 @@ use async_nats::{Message, StatusCode, Subject};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::bus::medium::{Medium, Subscription};
+use kubus_client::bus::transport::{Subscription, Transport};
 use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, chunk};
-use kubus_storage::raft::Transport;
+use kubus_storage::raft::Transport as _;
 use kubus_storage::store::Consensus;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{mpsc, watch};
@@ -101,7 +101,7 @@ impl Connection {
             self.cluster.history.violation(format!("{identity} writes without a fencing token"));
         }
         // The request continues even if the client times out.
-        let response = member.power.run_until_cancelled(dispatcher.take(identity, payload, route)).await;
+        let response = member.power.run_until_cancelled(dispatcher.submit(identity, payload, route)).await;
         for part in response.and_then(|response| chunk::split_response(&response).ok()).into_iter().flatten() {
             if network.transmit(member.id, host).await {
                 self.receive(&message(reply.clone(), part, None));
@@ -130,7 +130,7 @@ fn deliver(subscriptions: &Subscriptions, message: &Message) {
     all.retain(|(pattern, subscriber)| !matches(pattern, &message.subject) || subscriber.send(message.clone()).is_ok());
 }
 
-impl Medium for Connection {
+impl Transport for Connection {
     fn publish(&self, subject: Subject, reply: Option<Subject>, payload: Bytes) -> BoxFuture<'_, Result<(), String>> {
         if self.power.is_cancelled() {
             return async { Ok(()) }.boxed();

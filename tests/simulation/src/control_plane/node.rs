@@ -9,10 +9,10 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, ResourceExt};
-use kubus_client::waits::Waits;
+use kubus_client::backoff::WatchBackoff;
 use kubus_client::{Bus, heartbeat};
-use kubus_proto::chance;
 use kubus_proto::heartbeat::{HEARTBEAT_INTERVAL_MS, Heartbeat};
+use kubus_proto::{clock, rng};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -70,7 +70,7 @@ pub async fn run(bus: Bus, node: String, containers: Arc<Containers>, history: A
 }
 
 async fn send_heartbeats(bus: &Bus, node: &str) {
-    let boot_id = chance::uuid();
+    let boot_id = rng::uuid();
     for sequence in 0.. {
         let message =
             Heartbeat { node: node.to_owned(), boot_id, sequence, ready: true, message: String::new(), leaving: false };
@@ -85,7 +85,7 @@ async fn register(bus: &Bus, node: &str) {
     let nodes: Api<Node> = Api::all(bus.kube());
     loop {
         let known = nodes.get_opt(node).await;
-        let now = chance::now().to_string();
+        let now = clock::now().to_string();
         let amounts = json!({"cpu": format!("{CPU_MILLI}m"), "memory": "8Gi", "pods": "110"});
         let ready = json!({"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "",
             "lastHeartbeatTime": now, "lastTransitionTime": now});
@@ -121,7 +121,7 @@ fn is_ready_pod(pod: &Pod) -> bool {
 async fn sync_pods(bus: &Bus, node: &str, containers: &Containers, history: &History) {
     let client = bus.kube();
     let own = watcher::Config::default().fields(&format!("spec.nodeName={node}"));
-    let events = watcher(Api::<Pod>::all(client.clone()), own).backoff(Waits::default());
+    let events = watcher(Api::<Pod>::all(client.clone()), own).backoff(WatchBackoff::default());
     let mut events = std::pin::pin!(events);
     let (mut pods, mut listed) = (BTreeMap::<String, Pod>::new(), BTreeSet::new());
     let mut due = BTreeMap::<String, Instant>::new();
@@ -193,23 +193,23 @@ async fn step(
     let ends = pod.labels().contains_key("job-name");
     if !containers.runs(node, &uid) {
         containers.start(node, pod, history);
-        report_status(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
+        report_status(api, pod, "Running", json!({"running": {"startedAt": clock::now().to_string()}})).await?;
         return Ok(ends);
     }
     if ends {
-        let now = chance::now().to_string();
+        let now = clock::now().to_string();
         let ended = json!({"terminated": {"exitCode": 0, "reason": "Completed", "startedAt": now, "finishedAt": now}});
         report_status(api, pod, "Succeeded", ended).await?;
         containers.end(node, &uid);
     } else if phase != "Running" || !is_ready_pod(pod) {
         // The status update was lost, or the pod was marked not ready while the node was unreachable.
-        report_status(api, pod, "Running", json!({"running": {"startedAt": chance::now().to_string()}})).await?;
+        report_status(api, pod, "Running", json!({"running": {"startedAt": clock::now().to_string()}})).await?;
     }
     Ok(false)
 }
 
 async fn report_status(api: &Api<Pod>, pod: &Pod, phase: &str, state: Value) -> Result<(), kube::Error> {
-    let (now, is_ready) = (chance::now().to_string(), phase == "Running");
+    let (now, is_ready) = (clock::now().to_string(), phase == "Running");
     let condition = |kind: &str, holds: bool| json!({"type": kind, "status": if holds { "True" } else { "False" }, "lastTransitionTime": now});
     let status = json!({
         "phase": phase, "startTime": now, "podIP": "10.0.0.9",
