@@ -32,6 +32,7 @@ mod own_events;
 mod pod_network;
 mod probes;
 mod recovery;
+mod released_paths;
 mod run_application;
 mod scheduling;
 mod service_changes;
