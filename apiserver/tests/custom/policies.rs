@@ -227,6 +227,27 @@ async fn parameters_come_from_objects_of_any_kind() {
 }
 
 #[tokio::test]
+async fn a_parameter_that_is_skipped_does_not_hide_the_others() {
+    // The condition is false for "no" and an error, which the policy ignores, without the key.
+    for skipped in [json!({"enforce": "no"}), json!({})] {
+        for name in ["a-before", "z-after"] {
+            let spec = json!({"failurePolicy": "Ignore", "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
+                "matchConditions": [{"name": "enforced", "expression": "params.data.enforce == 'yes'"}],
+                "validations": [{"expression": "object.spec.replicas <= 3"}]});
+            let selector = json!({"matchLabels": {"limit": "replicas"}});
+            let reference = json!({"selector": selector, "namespace": "default", "parameterNotFoundAction": "Deny"});
+            let cluster = with(spec, json!({"paramRef": reference})).await;
+            for (name, data) in [(name, &skipped), ("enforced", &json!({"enforce": "yes"}))] {
+                let metadata = json!({"name": name, "labels": selector["matchLabels"]});
+                cluster.post(CONFIG_MAPS, json!({"metadata": metadata, "data": data})).await.ok(201);
+            }
+            cluster.post(DEPLOYMENTS, replicas(4)).await.fails(422);
+            cluster.post(DEPLOYMENTS, replicas(3)).await.ok(201);
+        }
+    }
+}
+
+#[tokio::test]
 async fn policies_change_objects() {
     let cluster = cluster().await;
     let (policies, bindings) = (POLICIES.replace("validating", "mutating"), BINDINGS.replace("validating", "mutating"));

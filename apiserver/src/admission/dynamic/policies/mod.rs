@@ -90,8 +90,12 @@ fn evaluate(
         let mut scope = scope(objects.new, others, &authorizer);
         match policy.conditions.matches(&scope, &mut budget) {
             Ok(true) => {}
-            Ok(false) => return Vec::new(),
-            Err(why) => return broken(why),
+            // The conditions can read `params`, so they exempt the request from this parameter only.
+            Ok(false) => continue,
+            Err(why) => {
+                failures.extend(broken(why));
+                continue;
+            }
         }
         let mut variables = Variables::new(&policy.variables);
         for validation in &policy.validations {
