@@ -10,16 +10,16 @@ async fn apply(cluster: &Cluster, path: &str, config: Value) -> Reply {
     cluster.ask(Method::Patch, path).content_type(APPLY).body(&config).send().await
 }
 
-/// `manager operation subresource` of every entry.
+/// `manager operation subresource` of every entry, sorted by operation and manager. The server sorts by time before
+/// the manager, so its order depends on whether two writes fall into the same second.
 fn managers(object: &Value) -> Vec<String> {
-    let text = |v: &Value| v.as_str().unwrap_or_default().to_owned();
     let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-    entries
-        .map(|e| {
-            let name = format!("{} {} {}", text(&e["manager"]), text(&e["operation"]), text(&e["subresource"]));
-            name.trim().to_owned()
-        })
-        .collect()
+    let fields = |entry: &Value| {
+        ["operation", "manager", "subresource"].map(|key| entry[key].as_str().unwrap_or_default().to_owned())
+    };
+    let mut entries: Vec<_> = entries.map(fields).collect();
+    entries.sort();
+    entries.iter().map(|[operation, manager, part]| format!("{manager} {operation} {part}").trim().to_owned()).collect()
 }
 
 fn owned(object: &Value, manager: &str) -> Value {
