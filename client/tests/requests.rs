@@ -127,7 +127,7 @@ async fn a_bus_that_is_not_there_is_named() {
     let error = Bus::connect(&credentials).await.err().unwrap();
     assert!(begun.elapsed() < Duration::from_secs(5));
     let text = error.to_string();
-    assert!(text.starts_with("cannot reach the bus at nats://127.0.0.1:1,nats://127.0.0.1:2: "), "{text}");
+    assert!(text.starts_with("cannot reach NATS at nats://127.0.0.1:1,nats://127.0.0.1:2: "), "{text}");
     assert!(text.contains("refused"), "{text}");
 }
 

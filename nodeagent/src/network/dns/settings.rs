@@ -76,7 +76,7 @@ mod tests {
             "stubDomains": r#"{"Acme.local": ["192.0.2.1"], "eu.acme.local": ["192.0.2.2:5353", "x"]}"#,
             "upstreamNameservers": r#"["2001:db8::1"]"#,
         }));
-        assert_eq!(problems, ["x is no address"]);
+        assert_eq!(problems, ["x is not an IP address"]);
         for (name, expected) in [
             ("www.acme.local.", "192.0.2.1:53"),
             ("acme.local", "192.0.2.1:53"),
