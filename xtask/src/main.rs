@@ -23,35 +23,35 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Install what is missing, build, and start a cluster; arguments go to `kubus up`
+    /// Install missing tools, build, and start a cluster; arguments are passed to `kubus up`
     Up {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install what is missing and run every check and test; --quick skips those that need Docker or root,
-    /// --test NAME selects one file, other arguments go to `cargo nextest run`
+    /// Install missing tools and run every check and test; --quick skips those that need Docker or root, --test NAME
+    /// selects one file, other arguments are passed to `cargo nextest run`
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Measure against a peer in the same run; arguments go to the benchmark (`--help`)
+    /// Run a benchmark against a baseline; arguments are passed to it (`--help`)
     #[command(disable_help_flag = true)]
     Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Several hosts on this machine, each with its own network and Docker engine, and a cluster over them
+    /// Run a cluster on several test hosts on this machine, each with its own network and Docker daemon
     Testbed {
         #[command(subcommand)]
         command: testbed::TestbedCommand,
     },
-    /// Let hosts of a testbed fail under load and write a report; arguments say how long and from which seed (`--help`)
+    /// Inject faults into a testbed under load and write a report; see `--help` for duration and seed
     #[command(disable_help_flag = true)]
     Chaos {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Try parsers of outside input with bad inputs; arguments say which, how long and from which seed (`--help`)
+    /// Fuzz the parsers of untrusted input; see `--help` for targets, duration and seed
     #[command(disable_help_flag = true)]
     Fuzz {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -66,7 +66,7 @@ enum Command {
         /// The k8s.io directory with api, apimachinery and apiextensions-apiserver, as in Debian's golang-k8s-*-dev
         sources: std::path::PathBuf,
     },
-    /// What CI runs
+    /// Run what CI runs
     Ci,
 }
 
@@ -74,25 +74,25 @@ fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Up { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES])?;
-            let folder = build::programs(build::Profile::Use)?;
-            eprintln!("Programs are in {}; put that folder into PATH to type `kubus`", folder.display());
-            build::run(std::process::Command::new(folder.join("kubus")).arg("up").args(arguments))
+            let directory = build::programs(build::Profile::Use)?;
+            eprintln!("The binaries are in {}; add that directory to PATH to run `kubus`", directory.display());
+            build::run(std::process::Command::new(directory.join("kubus")).arg("up").args(arguments))
         }
         Command::Test { arguments } => test::run(&arguments),
         Command::Bench { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX, &tools::ETCD])?;
-            let folder = build::programs(build::Profile::Dist)?;
+            let directory = build::programs(build::Profile::Dist)?;
             // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.
             let wrapper = if tools::is_root() { build::root().join("tests/sandbox.sh") } else { "env".into() };
-            build::run(std::process::Command::new(wrapper).arg(folder.join("kubus-bench")).args(arguments))
+            build::run(std::process::Command::new(wrapper).arg(directory.join("kubus-bench")).args(arguments))
         }
         Command::Testbed { command } => testbed::run(&command),
         Command::Chaos { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX])?;
             tools::ensure(&[&tools::WIREFILTER, &tools::FAKETIME])?;
-            // These check themselves as they go, which those for use do not.
-            let folder = build::programs(build::Profile::Dev)?;
-            build::run(std::process::Command::new(folder.join("kubus-chaos")).args(arguments))
+            // Development builds have debug assertions.
+            let directory = build::programs(build::Profile::Dev)?;
+            build::run(std::process::Command::new(directory.join("kubus-chaos")).args(arguments))
         }
         Command::Fuzz { arguments } => fuzz::run(&arguments),
         Command::Dist => dist::run().map(drop),

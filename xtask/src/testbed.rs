@@ -1,29 +1,29 @@
-//! `cargo xtask testbed`: hosts to look at and to break, until they are taken down.
+//! `cargo xtask testbed`: test hosts that stay up for manual experiments.
 
 use crate::{build, tools};
 use clap::Subcommand;
 use kubus_testbed::{Host, Size, Testbed};
 use std::time::Instant;
 
-/// What can be done with testbeds.
+/// The subcommands of `testbed`.
 #[derive(Subcommand)]
 pub enum TestbedCommand {
-    /// Make hosts and a cluster over them
+    /// Create the hosts and start a cluster on them
     Up {
-        /// Hosts with an apiserver and a bus server
+        /// Number of hosts with an API server and a NATS server
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
-        /// Hosts that only run pods
+        /// Number of hosts that only run pods
         #[arg(long, default_value_t = 3)]
         workers: u8,
     },
     /// Show the hosts and how to reach them
     Status,
-    /// Take every testbed down
+    /// Remove every testbed
     Down,
 }
 
-/// Carries it out.
+/// Runs a subcommand.
 pub fn run(command: &TestbedCommand) -> anyhow::Result<()> {
     match command {
         TestbedCommand::Up { control_planes, workers } => {
@@ -40,13 +40,13 @@ pub fn run(command: &TestbedCommand) -> anyhow::Result<()> {
         TestbedCommand::Status => {
             let all = Testbed::kept()?;
             if all.is_empty() {
-                eprintln!("No testbed is up; make one with: cargo xtask testbed up");
+                eprintln!("No testbed is up; create one with: cargo xtask testbed up");
             }
             all.iter().for_each(|hosts| show(hosts));
             Ok(())
         }
         TestbedCommand::Down => {
-            eprintln!("{} testbed(s) taken down", Testbed::remove_kept()? + Testbed::remove_dead()?);
+            eprintln!("{} testbed(s) removed", Testbed::remove_kept()? + Testbed::remove_dead()?);
             Ok(())
         }
     }

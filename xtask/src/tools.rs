@@ -17,13 +17,13 @@ pub struct Tool {
 /// The bus. Debian 12's 2.9 must not run a cluster: it never notices a dead route.
 pub const NATS_SERVER: Tool = Tool {
     name: "nats-server 2.10 or newer",
-    why: "the bus that all parts talk over",
+    why: "the message bus between all components",
     present: || nats_version().is_some_and(new_enough),
     install: install_nats_server,
 };
 /// The engine that runs containers.
 pub const DOCKER: Tool = Tool {
-    name: "a Docker engine (docker.io)",
+    name: "a Docker daemon (docker.io)",
     why: "runs the containers of pods",
     present: || Path::new("/var/run/docker.sock").exists() || std::env::var_os("DOCKER_HOST").is_some(),
     install: || apt("docker.io"),
@@ -41,7 +41,7 @@ pub const COMPOSE: Tool = Tool {
 /// Packet filter rules.
 pub const NFTABLES: Tool = Tool {
     name: "nftables",
-    why: "carries the rules of services",
+    why: "routes Service traffic",
     present: || in_path("nft").is_some() || Path::new("/usr/sbin/nft").exists(),
     install: || apt("nftables"),
 };

@@ -77,7 +77,7 @@ impl ClientsWheel {
 /// Takes a wheel from PyPI and gives the folder with what is in it.
 fn take(requirement: &str) -> anyhow::Result<PathBuf> {
     let package = requirement.split_whitespace().next().unwrap_or_default();
-    eprintln!("Taking {package} from PyPI");
+    eprintln!("Downloading {package} from PyPI");
     ensure_pip()?;
     let work = folder().join(format!("wheel-{package}-{}", std::process::id()));
     std::fs::create_dir_all(&work)?;
