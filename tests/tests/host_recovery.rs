@@ -115,7 +115,7 @@ fn removed_and_rotated_credentials_stop_working_everywhere() {
     let (token, before) = (line.split_whitespace().last().unwrap(), kubus(second, "token list").lines().count());
     kubus(second, &format!("token delete {token}"));
     assert_eq!(kubus(third, "token list").lines().count(), before - 1);
-    assert!(worker.kubus(&["join", token]).unwrap_err().to_string().contains("been revoked"));
+    assert!(worker.kubus(&["join", token]).unwrap_err().to_string().contains("was deleted"));
 
     for (host, operator, line) in [(second, second, "rotate admin"), (third, first, "member remove 3")] {
         let (key, config) = (admin_key(host), copy_kubeconfig(host));

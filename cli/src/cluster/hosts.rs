@@ -80,7 +80,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         control_plane: is_control_plane.then_some(address),
         node: node.clone().map(|name| JoiningNode { name, public_key: pair.public_key() }),
     };
-    let bus = Bus::connect(&token.credentials).await.context("the token may have expired or been revoked")?;
+    let bus = Bus::connect(&token.credentials).await.context("the token may have expired, or was deleted")?;
     let body = codec::encode(&request)?.into();
     let response = bus.request_ok(ApiRequest { body, ..ApiRequest::new(Method::Post, JOIN_PATH) }).await?;
     let response: JoinResponse = codec::decode(&response)?;
