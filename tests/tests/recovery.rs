@@ -85,11 +85,10 @@ fn a_cluster_looks_after_itself_and_purges_only_its_own_files() {
     let killed = cluster.pid("nodeagent-sim");
     cluster.signal("nodeagent-sim", Signal::SIGKILL);
     cluster.wait("a restart", TIMEOUT, || (cluster.pid("nodeagent-sim") != killed).then_some(()));
-    assert!(
-        fs::read_to_string(format!("/proc/{}/cmdline", cluster.pid("nodeagent-sim")))
-            .unwrap()
-            .contains("--max-pods=50")
-    );
+    // The command line is empty during an exec, and the launcher executes `kubus`.
+    let command_line = || fs::read_to_string(format!("/proc/{}/cmdline", cluster.pid("nodeagent-sim"))).ok();
+    let arguments = cluster.wait("a command line", TIMEOUT, || command_line().filter(|line| !line.is_empty()));
+    assert!(arguments.contains("--max-pods=50"), "{arguments:?}");
     cluster.wait_for("kubus status", TIMEOUT, |out| out.contains("backups/scheduled-") && out.contains("ca.crt"));
     let runtime = tokio::runtime::Runtime::new().unwrap();
     cluster.wait("metrics", TIMEOUT, || {
