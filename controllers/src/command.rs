@@ -17,10 +17,12 @@ const EXAMPLES: &str = "Examples:
   kubus-controllers --credentials controllers-1.json
 
   # Allocate a /24 pod CIDR to each node
-  kubus-controllers --credentials controllers-1.json --allocate-node-cidrs --cluster-cidr 10.244.0.0/16
+  kubus-controllers --credentials controllers-1.json --allocate-node-cidrs \\
+    --cluster-cidr 10.244.0.0/16
 
   # Sign approved CertificateSigningRequests with the cluster's CA
-  kubus-controllers --credentials controllers-1.json --cluster-signing-cert-file ca.crt --cluster-signing-key-file ca.key";
+  kubus-controllers --credentials controllers-1.json --cluster-signing-cert-file ca.crt \\
+    --cluster-signing-key-file ca.key";
 
 /// Runs the built-in controllers. Several replicas may run; only the elected leader acts.
 #[derive(Debug, Parser)]

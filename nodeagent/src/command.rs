@@ -38,13 +38,16 @@ const SIM_SIZE: (i64, i64) = (8, 32 << 30);
 const DOCKER_RETRY: Duration = Duration::from_secs(1);
 const EXAMPLES: &str = "Examples:
   # Run a node; `kubus up` and `kubus join` do this for you
-  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 --gateway 10.0.0.1:6443
+  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 \\
+    --gateway 10.0.0.1:6443
 
   # Reserve memory for the host, and evict pods when little is left
-  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 --system-reserved memory=1Gi --eviction-hard 'memory.available<500Mi'
+  kubus-nodeagent --credentials node-1.json --data-dir /var/lib/kubus/node-1 \\
+    --system-reserved memory=1Gi --eviction-hard 'memory.available<500Mi'
 
   # Simulate 100 nodes in one process
-  kubus-nodeagent --runtime sim --sim-credentials-dir credentials --sim-nodes 100 --data-dir /tmp/sim
+  kubus-nodeagent --runtime sim --sim-credentials-dir credentials --sim-nodes 100 \\
+    --data-dir /tmp/sim
 
   # Remove the containers of a stopped node
   kubus-nodeagent purge --cluster kubus --node node-1";

@@ -15,7 +15,8 @@ const EXAMPLES: &str = "Examples:
   kubus-scheduler --credentials scheduler-1.json
 
   # Run with custom profiles and log each binding
-  KUBUS_LOG=info,kubus_scheduler=debug kubus-scheduler --credentials scheduler-1.json --config profiles.yaml";
+  KUBUS_LOG=info,kubus_scheduler=debug kubus-scheduler --credentials scheduler-1.json \\
+    --config profiles.yaml";
 
 /// Assigns pending pods to nodes. Several replicas may run; only the elected leader schedules.
 #[derive(Parser)]
