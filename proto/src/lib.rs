@@ -1,6 +1,7 @@
 //! Types and rules shared by all Kubus components: kinds, wire messages, NATS subjects, selectors, quantities and
 //! errors. No I/O.
 
+pub mod atomic;
 pub mod binding;
 pub mod chunk;
 pub mod clock;
@@ -16,6 +17,7 @@ pub mod format;
 pub mod go_format;
 pub mod go_types;
 pub mod heartbeat;
+pub mod history;
 pub mod host_port;
 pub mod ingress;
 pub mod ingress_annotations;
