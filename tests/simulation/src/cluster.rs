@@ -5,6 +5,7 @@ use super::history::History;
 use super::network::{Link, Network};
 use super::{control_plane, runtime};
 use kubus_apiserver::server::Dispatcher;
+use kubus_storage::history::Filter;
 use kubus_storage::raft::Replica;
 use kubus_storage::raft::simulation::{Environment, SimulatedReplica};
 use kubus_storage::state::State;
@@ -201,12 +202,15 @@ impl Cluster {
                 }
                 let state = member.replica.state();
                 self.history.applied(member.id, &state, 0);
-                states.push((member.id, state));
+                let (reader, everything) = (member.replica.history(), Filter::default());
+                let changes: Result<Vec<_>, _> = reader.scan(&everything, u64::MAX, i64::MIN).collect();
+                states.push((member.id, state, changes.map_err(|error| format!("replica {}: {error}", member.id))?));
             }
-            let (_, first) = states.first().ok_or("no voter is running")?;
-            if states.iter().all(|(_, state)| state.revision() == first.revision()) {
-                let other = states.iter().find(|(_, state)| state.snapshot() != first.snapshot());
-                return other.map_or_else(|| Ok(first.clone()), |(id, _)| Err(format!("replica {id} has diverged")));
+            let (_, first, changes) = states.first().ok_or("no voter is running")?;
+            if states.iter().all(|(_, state, _)| state.revision() == first.revision()) {
+                let other =
+                    states.iter().find(|(_, state, own)| state.snapshot() != first.snapshot() || own != changes);
+                return other.map_or_else(|| Ok(first.clone()), |(id, ..)| Err(format!("replica {id} has diverged")));
             }
             if tokio::time::Instant::now() > deadline {
                 return Err("the replicas never reached the same revision".to_owned());

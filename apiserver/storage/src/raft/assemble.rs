@@ -48,7 +48,7 @@ impl Components {
     pub async fn assemble(self) -> Result<(Replica, Arc<Server>), String> {
         let Self { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock } = self;
         let shared = state_machine.shared();
-        let peers = Peers::new(transport.clone(), keyring.clone());
+        let peers = Peers::new(transport.clone(), disk.clone(), keyring.clone());
         let raft = types::Raft::build(id, Arc::new(config), peers.clone(), log.clone(), state_machine);
         let raft = raft.await.map_err(|error| error.to_string())?;
         raft.run();

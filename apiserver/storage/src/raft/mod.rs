@@ -9,6 +9,7 @@ mod compact;
 mod config;
 mod epoch;
 mod health;
+mod history_start;
 mod leadership;
 mod leadership_transfer;
 mod log;
@@ -34,7 +35,7 @@ mod damage_tests;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 #[doc(hidden)]
 pub use crate::compat::raft::*;
@@ -49,6 +50,7 @@ pub use types::{Proposal, TypeConfig};
 pub use watermark::Mark;
 
 use crate::encryption::Keyring;
+use crate::history::{Author, Reader, Retention};
 use crate::state::{Outcome, State, Transaction};
 use crate::store::disk::Disk;
 use crate::store::{Consensus, MemberChange, StoreError};
@@ -87,6 +89,11 @@ impl Replica {
     /// lowest id, and serves Raft RPCs.
     pub async fn start(options: RaftOptions) -> Result<Arc<Replica>, StartError> {
         start(options, Safeguards::default()).await
+    }
+
+    /// Sets the limits of history. They apply to the whole cluster while this replica is the leader.
+    pub fn retain_history(&self, retention: Retention) {
+        self.proposer.retain(retention);
     }
 
     /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.
@@ -153,7 +160,19 @@ impl Consensus for Replica {
     }
 
     fn propose(&self, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
-        self.proposer.propose(transactions).boxed()
+        self.propose_as(Author::default(), transactions)
+    }
+
+    fn propose_as(
+        &self,
+        author: Author,
+        transactions: Vec<Transaction>,
+    ) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
+        self.proposer.propose(author, transactions).boxed()
+    }
+
+    fn history(&self) -> Reader {
+        Reader::new(self.state(), self.disk.clone(), self.keyring.clone())
     }
 
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -170,8 +189,8 @@ impl Consensus for Replica {
     fn backup(&self) -> BoxFuture<'_, Result<Bytes, StoreError>> {
         async move {
             self.barrier.wait().await?;
-            let (state, keyring) = (self.shared.state.load_full(), self.keyring.clone());
-            let made = tokio::task::spawn_blocking(move || backup::create(&state, &keyring)).await;
+            let (state, disk, keyring) = (self.state(), self.disk.clone(), self.keyring.clone());
+            let made = tokio::task::spawn_blocking(move || backup::create(&state, &*disk, &keyring)).await;
             let unavailable = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
             made.map_err(|error| unavailable(&error))?.map_err(|error| unavailable(&error))
         }

@@ -5,7 +5,9 @@ use super::transport::Transport;
 use super::types::{SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, rpc};
 use crate::encryption::{Keyring, UnsealError};
+use crate::history::Archive;
 use crate::state::{Snapshot, State};
+use crate::store::disk::Disk;
 use bytes::Bytes;
 use futures::FutureExt;
 use kubus_proto::rng;
@@ -52,13 +54,14 @@ pub enum CallError {
 #[derive(Clone)]
 pub struct Peers {
     transport: Arc<dyn Transport>,
+    disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
 }
 
 impl Peers {
-    /// Creates a client. Snapshots are encrypted with `keyring`.
-    pub fn new(transport: Arc<dyn Transport>, keyring: Arc<Keyring>) -> Self {
-        Self { transport, keyring }
+    /// Creates a client. Snapshots include the history on `disk`, and are encrypted with `keyring`.
+    pub fn new(transport: Arc<dyn Transport>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
+        Self { transport, disk, keyring }
     }
 
     /// Sends a request to `target` and waits for the response. `timeout` applies to each frame, and is extended for the
@@ -123,7 +126,7 @@ fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
 /// Associated data for the encrypted part of a snapshot.
 const AAD: &[u8] = b"raft snapshot";
 
-/// A snapshot on the wire.
+/// A snapshot on the wire. The [`Archive`] of its history follows it, except from release 0.1.0.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotMessage {
     pub vote: Vote,
@@ -213,7 +216,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let (peers, target) = (self.peers.clone(), self.target);
         let frames = block_in_place(|| {
             let message = SnapshotMessage::of(vote, snapshot.meta, snapshot.snapshot.snapshot(), &peers.keyring)?;
-            wire::frames(rng::random(), &message)
+            let history = Archive::of(snapshot.snapshot.history(), &*peers.disk, &peers.keyring);
+            wire::frames_with_trailer(rng::random(), &message, Some(&history))
         });
         let send = async move { peers.send(target, rpc::SNAPSHOT, frames, INSTALL_TIMEOUT).await };
         let cancel = std::pin::pin!(cancel.fuse());

@@ -2,9 +2,11 @@
 
 use super::types::{Proposal, Raft};
 use crate::encryption::Keyring;
+use crate::history::{Author, Origin, Retention};
 use crate::state::{Command, Outcome, Transaction};
 use crate::store::StoreError;
 use crate::store::disk::Disk;
+use arc_swap::ArcSwap;
 use openraft::errors::{ClientWriteError, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ const QUEUE_COUNT: usize = 16_384;
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(5_000);
 
 struct Waiting {
+    author: Author,
     transactions: Vec<Transaction>,
     response: oneshot::Sender<Result<Vec<Outcome>, StoreError>>,
 }
@@ -31,25 +34,38 @@ struct Waiting {
 pub struct Proposer {
     queue: mpsc::Sender<Waiting>,
     disk: Arc<dyn Disk>,
+    /// The origin of the next entry, without authors.
+    origin: Arc<ArcSwap<Origin>>,
 }
 
 impl Proposer {
     /// Starts the batching task.
     pub fn start(raft: Raft, disk: Arc<dyn Disk>, keyring: Arc<Keyring>, clock: fn() -> i64) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
-        tokio::spawn(run(raft, waiting, keyring, clock));
-        Self { queue, disk }
+        let origin = Arc::<ArcSwap<Origin>>::default();
+        tokio::spawn(run(raft, waiting, keyring, origin.clone(), clock));
+        Self { queue, disk, origin }
+    }
+
+    /// Sets the limits of history that later entries carry.
+    pub fn retain(&self, retention: Retention) {
+        self.origin.rcu(|origin| Origin { retention, ..Origin::clone(origin) });
+    }
+
+    /// Sets whether later entries keep history from starting.
+    pub fn delay_history(&self, must_wait: bool) {
+        self.origin.rcu(|origin| Origin { must_wait, ..Origin::clone(origin) });
     }
 
     /// Commits transactions; see [`crate::store::Consensus::propose`].
-    pub async fn propose(&self, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, StoreError> {
+    pub async fn propose(&self, author: Author, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, StoreError> {
         if let Some(reason) = self.disk.full() {
             return Err(StoreError::Full(reason));
         }
         let closed = || StoreError::Unavailable("this apiserver is shutting down".to_owned());
         let (response, receiver) = oneshot::channel();
         let propose = async {
-            self.queue.send(Waiting { transactions, response }).await.map_err(|_| closed())?;
+            self.queue.send(Waiting { author, transactions, response }).await.map_err(|_| closed())?;
             receiver.await.map_err(|_| closed())?
         };
         tokio::time::timeout(PROPOSE_TIMEOUT, propose).await.unwrap_or(Err(StoreError::Timeout))
@@ -64,18 +80,27 @@ fn bytes(transactions: &[Transaction]) -> usize {
     transactions.iter().flat_map(|t| &t.ops).map(|op| draft(&op.action)).sum()
 }
 
-async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyring>, clock: fn() -> i64) {
+async fn run(
+    raft: Raft,
+    mut queue: mpsc::Receiver<Waiting>,
+    keyring: Arc<Keyring>,
+    origin: Arc<ArcSwap<Origin>>,
+    clock: fn() -> i64,
+) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     while let Some(first) = queue.recv().await {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let mut sum = bytes(&first.transactions);
         let mut transactions = first.transactions;
+        let mut origin = Origin::clone(&origin.load());
+        origin.push(transactions.len(), first.author);
         let mut responses = vec![(transactions.len(), first.response)];
         while transactions.len() < BATCH_COUNT
             && sum < BATCH_BYTES
             && let Ok(next) = queue.try_recv()
         {
             sum += bytes(&next.transactions);
+            origin.push(next.transactions.len(), next.author);
             responses.push((next.transactions.len(), next.response));
             transactions.extend(next.transactions);
         }
@@ -83,7 +108,7 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyrin
         let now_ms = clock();
         tokio::spawn(async move {
             let command = Command { transactions, now_ms };
-            let mut outcomes = commit(&raft, &command, &keyring).await.map(Vec::into_iter);
+            let mut outcomes = commit(&raft, &command, &origin, &keyring).await.map(Vec::into_iter);
             for (count, response) in responses {
                 let part = match &mut outcomes {
                     Ok(outcomes) => Ok(outcomes.by_ref().take(count).collect()),
@@ -97,8 +122,14 @@ async fn run(raft: Raft, mut queue: mpsc::Receiver<Waiting>, keyring: Arc<Keyrin
     }
 }
 
-async fn commit(raft: &Raft, command: &Command, keyring: &Keyring) -> Result<Vec<Outcome>, StoreError> {
-    let proposal = Proposal::of(command, keyring).map_err(|error| StoreError::Unavailable(error.to_string()))?;
+async fn commit(
+    raft: &Raft,
+    command: &Command,
+    origin: &Origin,
+    keyring: &Keyring,
+) -> Result<Vec<Outcome>, StoreError> {
+    let proposal = Proposal::with_origin(command, Some(origin), keyring)
+        .map_err(|error| StoreError::Unavailable(error.to_string()))?;
     match raft.client_write(proposal).await {
         Ok(response) => Ok(response.data),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {

@@ -8,6 +8,7 @@ use super::open::Damage;
 use super::start::StartError;
 use super::types::{Entry, ProposalError};
 use crate::encryption::Keyring;
+use crate::history::Archive;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied, LoadError, Sealing};
@@ -100,7 +101,8 @@ fn copy(
     }
     layout::mark_sealing(&mut batch, &Sealing::of(keyring));
     fresh.write(batch)?;
-    layout::replace(fresh, &state.snapshot(), applied, keyring)?;
+    let history = Archive::of(state.history(), old, keyring).open(keyring)?;
+    layout::replace_with_history(fresh, &state.snapshot(), &history, applied, keyring)?;
     Ok(fresh.sync()?)
 }
 

@@ -7,6 +7,7 @@ use super::network::SnapshotMessage;
 use super::types::Raft;
 use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
+use crate::history::Archive;
 use crate::state::{Limits, State};
 use crate::store::disk::Disk;
 use bytes::Bytes;
@@ -116,6 +117,7 @@ impl Server {
             rpc::SNAPSHOT => encode(self.install(message).await),
             rpc::READ => encode(barrier::read_index(&self.raft).await.map_err(text)),
             rpc::FREE_SPACE => encode(self.disk.full().map_or(Ok(()), Err)),
+            rpc::HISTORY => encode(Ok(())),
             rpc::HEALTH => match message.decode() {
                 Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
                 Err(error) => encode::<()>(Err(text(error))),
@@ -145,9 +147,10 @@ impl Server {
             return Err(reason);
         }
         let (vote, meta, state) = block_in_place(|| {
-            let message: SnapshotMessage = message.decode().map_err(text)?;
+            let (message, history) = message.with_trailer::<SnapshotMessage, Archive>().map_err(text)?;
+            let history = history.unwrap_or_default().open(&self.keyring).map_err(text)?;
             let (vote, meta, image) = message.open(&self.keyring).map_err(text)?;
-            Ok::<_, String>((vote, meta, State::restore(image, Limits::default()).map_err(text)?))
+            Ok::<_, String>((vote, meta, State::restore(image, Limits::default()).map_err(text)?.with_history(history)))
         })?;
         tracing::info!(objects = state.len(), revision = state.revision(), "installing a snapshot");
         self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: Arc::new(state) }).await.map_err(text)

@@ -6,7 +6,7 @@ use super::log::Log;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::state_machine::{StateMachine, decode_applied};
-use super::{BackupError, Replica, config, health, server};
+use super::{BackupError, Replica, config, health, history_start, server};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -146,7 +146,7 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
     let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
     let known = membership.membership().voter_ids().chain(options.members.iter().copied());
     let others: Vec<u64> = known.filter(|other| *other != id).collect();
-    if health::acknowledged_by(id, &Peers::new(transport.clone(), keyring.clone()), &others).await
+    if health::acknowledged_by(id, &Peers::new(transport.clone(), disk.clone(), keyring.clone()), &others).await
         > log.last().max(last_applied)
     {
         return Err(refuse(
@@ -159,6 +159,12 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
     let (mut replica, server) = components.assemble().await.map_err(StartError::Raft)?;
     replica.tasks.push(tokio::spawn(server.run(nats, requests, safeguards.epoch)).abort_handle());
     replica.tasks.push(tokio::spawn(watermark.keep_synced()).abort_handle());
+    // A cluster with objects may be in the middle of an upgrade. A new one records from its first entry.
+    replica.proposer.delay_history(!others.is_empty() && replica.state().revision() > 0);
+    let (raft, peers, shared) = (replica.raft.clone(), replica.peers.clone(), replica.shared.clone());
+    replica
+        .tasks
+        .push(tokio::spawn(history_start::run(id, raft, peers, shared, replica.proposer.clone())).abort_handle());
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
     warn_if_members_differ(&replica, &options);
     replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;

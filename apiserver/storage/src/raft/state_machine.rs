@@ -111,7 +111,7 @@ impl StateMachine {
         let entries = std::mem::take(entries);
         self.outbox.push(&entries);
         let write = Write::Apply { entries, applied: self.mark()?, log_first: self.state.log_first() };
-        self.writer.send(write).await.map_err(io::Error::other)
+        self.writer.send_state(write, self.state.history().clone()).await.map_err(io::Error::other)
     }
 
     fn meta(&self) -> SnapshotMeta {
@@ -165,8 +165,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     Vec::new()
                 }
                 EntryPayload::Normal(proposal) => {
-                    let command = proposal.open(&self.keyring).map_err(io::Error::other)?;
-                    let applied = self.state.apply(command);
+                    let (command, origin) = proposal.open_with_origin(&self.keyring).map_err(io::Error::other)?;
+                    let applied = self.state.apply_from(command, origin.as_ref());
                     changes.extend(applied.entries);
                     applied.outcomes
                 }
@@ -198,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             applied: self.mark()?,
             done: Box::new(move |result| _ = done.send(result)),
         };
-        self.writer.send(write).await.map_err(io::Error::other)?;
+        self.writer.send_state(write, self.state.history().clone()).await.map_err(io::Error::other)?;
         finished.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         self.shared.publish(&self.state, self.applied);
         self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.raise(self.applied))

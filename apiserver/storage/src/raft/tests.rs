@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::encryption::Keyring;
-use crate::state::{Action, Conflict, Draft, Key, Op, RequestId, Require};
+use crate::history::{Class, Filter, Origin, Record};
+use crate::state::{Action, Command, Conflict, Draft, Key, Op, RequestId, Require};
 use crate::store::StoreDirs;
 use futures::StreamExt;
 use kubus_proto::event::{Bookmark, Change};
@@ -22,7 +23,7 @@ pub(super) async fn connect(nats: &NatsServer) -> async_nats::Client {
 }
 
 /// Encrypts Secrets with the first of the keys made from these letters. Only every fourth letter yields valid base64.
-fn keyring(letters: &[&str]) -> Arc<Keyring> {
+pub(crate) fn keyring(letters: &[&str]) -> Arc<Keyring> {
     let key = |letter: &&str| json!({"name": letter, "secret": format!("{}=", letter.repeat(43))});
     let keys: Vec<_> = letters.iter().map(key).collect();
     let resources = json!([{"resources": ["secrets"], "providers": [{"aesgcm": {"keys": keys}}]}]);
@@ -87,7 +88,7 @@ impl Cluster {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader().await;
-            match leader.propose(vec![transaction.clone()]).await {
+            match leader.propose_as(jane(), vec![transaction.clone()]).await {
                 Ok(mut outcomes) => return outcomes.remove(0),
                 Err(error) => assert!(error.retryable() && Instant::now() < deadline, "{error}"),
             }
@@ -103,7 +104,18 @@ impl Cluster {
         }
         let snapshots: Vec<_> = self.replicas.values().map(|replica| replica.state().snapshot()).collect();
         assert!(snapshots.windows(2).all(|pair| pair[0] == pair[1]), "replicas differ");
+        let histories: Vec<_> = self.replicas.values().map(|replica| history(replica)).collect();
+        assert!(histories.windows(2).all(|pair| pair[0] == pair[1]), "histories differ");
+        assert_eq!(histories[0].len() as u64, snapshots[0].revision, "every change is in the history");
     }
+}
+
+fn jane() -> Author {
+    Author { user: "jane".into(), class: Class::User, ..Author::default() }
+}
+
+fn history(replica: &Replica) -> Vec<(Class, Arc<Record>)> {
+    replica.history().scan(&Filter::default(), u64::MAX, i64::MIN).collect::<Result<_, _>>().expect("reads")
 }
 
 pub(super) fn put(i: u64, name: &str) -> Transaction {
@@ -341,9 +353,35 @@ async fn a_group_remembers_that_it_began_with_a_backup() {
         drop(leads.expect("in time").expect("it leads"));
         let state = replica.state();
         assert_eq!(state.began(), Some(1_000_000_001), "round {round}");
+        assert_eq!(history(&replica), history(&cluster.replicas[&1]), "round {round}");
+        assert!(&*history(&replica)[0].1.user == "jane" && state.history().is_lost(5) && !state.history().is_lost(1));
         // Clients of the old cluster may have seen this revision, which the backup does not have.
         assert!(state.changes("/configmaps", None, 5, usize::MAX).is_err(), "round {round}");
         replica.stop().await;
     }
     cluster.stop().await;
+}
+
+#[test]
+fn the_previous_release_reads_entries_and_snapshots_that_have_a_trailer() {
+    let (old, new) = (keyring(&["A"]), keyring(&["E", "A"]));
+    let command = Command { transactions: vec![put_text(&secret::ROW, 1, "s", SECRET)], now_ms: 1 };
+    let mut origin = Origin::new(Retention::default());
+    origin.push(1, jane());
+    // `open` and `decode` are what that release runs.
+    for origin in [None, Some(origin)] {
+        let proposal = Proposal::with_origin(&command, origin.as_ref(), &old).expect("encodes");
+        assert_eq!(proposal.open(&old).expect("decodes"), command);
+        let renewed = proposal.renew(&new).expect("renews");
+        assert_eq!(renewed.open_with_origin(&new).expect("decodes"), (command.clone(), origin));
+    }
+    for trailer in [None, Some("history".to_owned()), Some("x".repeat(3 << 20))] {
+        let receive = || {
+            let mut reassembler = wire::Reassembler::default();
+            let frames = wire::frames_with_trailer(1, &7, trailer.as_ref()).expect("frames");
+            frames.iter().find_map(|frame| reassembler.push(frame).expect("a frame")).expect("a message")
+        };
+        assert_eq!(receive().decode::<u8>().expect("decodes"), 7);
+        assert!(receive().with_trailer::<u8, String>().expect("decodes") == (7, trailer.clone()));
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::runtime::Runtime;
 use crate::encryption::{Keyring, UnsealError};
+use crate::history::Origin;
 use crate::state::{Command, Outcome};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,8 @@ const AAD: &[u8] = b"raft log";
 
 /// The payload of a log entry: an encoded [`Command`], encrypted as a whole if it touches an encrypted resource. The
 /// leader encodes it once; log, disk and network pass the bytes on.
+///
+/// The command's origin follows it as a second MessagePack value, which release 0.1.0 neither writes nor reads.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal(pub Bytes);
 
@@ -32,7 +35,18 @@ pub enum ProposalError {
 impl Proposal {
     /// Encodes a command and encrypts it if necessary.
     pub fn of(command: &Command, keyring: &Keyring) -> Result<Self, rmp_serde::encode::Error> {
-        let encoded = rmp_serde::to_vec(command)?;
+        Self::with_origin(command, None, keyring)
+    }
+
+    pub(super) fn with_origin(
+        command: &Command,
+        origin: Option<&Origin>,
+        keyring: &Keyring,
+    ) -> Result<Self, rmp_serde::encode::Error> {
+        let mut encoded = rmp_serde::to_vec(command)?;
+        if let Some(origin) = origin {
+            rmp_serde::encode::write(&mut encoded, origin)?;
+        }
         let mut ops = command.transactions.iter().flat_map(|transaction| &transaction.ops);
         let covered = ops.any(|op| keyring.covers(&op.key.resource));
         Ok(Self(if covered { keyring.seal_mixed(AAD, encoded) } else { encoded }.into()))
@@ -43,9 +57,16 @@ impl Proposal {
         Ok(rmp_serde::from_slice(&keyring.open(AAD, &self.0)?)?)
     }
 
+    pub(super) fn open_with_origin(&self, keyring: &Keyring) -> Result<(Command, Option<Origin>), ProposalError> {
+        let plain = keyring.open(AAD, &self.0)?;
+        let mut reader = rmp_serde::Deserializer::from_read_ref(&*plain);
+        Ok((Command::deserialize(&mut reader)?, super::wire::trailer(&mut reader)?))
+    }
+
     /// Re-encrypts the command with `keyring`.
     pub fn renew(&self, keyring: &Keyring) -> Result<Self, ProposalError> {
-        Ok(Self::of(&self.open(keyring)?, keyring)?)
+        let (command, origin) = self.open_with_origin(keyring)?;
+        Ok(Self::with_origin(&command, origin.as_ref(), keyring)?)
     }
 }
 

@@ -6,8 +6,9 @@ pub use crate::compat::wire::*;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kubus_proto::codec;
 use kubus_proto::request::CHUNK_BYTES;
-use serde::Serialize;
+use rmp_serde::decode::Error as DecodeError;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub mod rpc {
     pub const FREE_SPACE: &str = "room";
     /// Asks for a member's progress and state digest.
     pub const HEALTH: &str = "health";
+    /// Asks whether a member records history.
+    pub const HISTORY: &str = "history";
 }
 
 /// Length of a frame header in bytes: transfer id, frame index and frame count.
@@ -63,8 +66,20 @@ pub enum WireError {
 
 /// Encodes a message as frames. The id `transfer` must be unique across all senders.
 pub fn frames<T: Serialize>(transfer: u64, message: &T) -> Result<Vec<Bytes>, WireError> {
+    frames_with_trailer(transfer, message, None::<&()>)
+}
+
+/// Like [`frames`], with a second value that a receiver which does not expect it never reads.
+pub(super) fn frames_with_trailer(
+    transfer: u64,
+    message: &impl Serialize,
+    trailer: Option<&impl Serialize>,
+) -> Result<Vec<Bytes>, WireError> {
     let mut writer = FrameWriter { frames: vec![BytesMut::zeroed(HEADER_BYTES)] };
     rmp_serde::encode::write(&mut writer, message)?;
+    if let Some(trailer) = trailer {
+        rmp_serde::encode::write(&mut writer, trailer)?;
+    }
     let count = writer.frames.len() as u32;
     let header = |(mut frame, index): (BytesMut, u32)| {
         frame[..8].copy_from_slice(&transfer.to_be_bytes());
@@ -104,6 +119,16 @@ pub fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, WireError> {
     Ok(T::deserialize(&mut codec::reader(codec::DEPTH_LIMIT, message))?)
 }
 
+/// Decodes the value that follows a message, if there is one.
+pub(super) fn trailer<'de, T: Deserialize<'de>>(
+    reader: impl Deserializer<'de, Error = DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    match T::deserialize(reader) {
+        Err(DecodeError::InvalidMarkerRead(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        decoded => decoded.map(Some),
+    }
+}
+
 /// A received message: the payloads of its frames, in order.
 #[derive(Debug, Default)]
 pub struct Message(VecDeque<Bytes>);
@@ -117,6 +142,13 @@ impl Message {
         let mut reader = rmp_serde::Deserializer::new(self);
         reader.set_max_depth(codec::DEPTH_LIMIT);
         Ok(T::deserialize(&mut reader)?)
+    }
+
+    /// Decodes a message from [`frames_with_trailer`].
+    pub(super) fn with_trailer<T: DeserializeOwned, U: DeserializeOwned>(self) -> Result<(T, Option<U>), WireError> {
+        let mut reader = rmp_serde::Deserializer::new(self);
+        reader.set_max_depth(codec::DEPTH_LIMIT);
+        Ok((T::deserialize(&mut reader)?, trailer(&mut reader)?))
     }
 
     fn length(&self) -> usize {

@@ -2,6 +2,7 @@
 
 use super::log::Entry;
 use super::{Action, Command, Conflict, Name, Object, Op, Outcome, RequestId, Require, State, Transaction};
+use crate::history::{Horizon, Origin};
 use std::sync::Arc;
 
 /// The result of a command.
@@ -16,14 +17,26 @@ pub struct Applied {
 impl State {
     /// Applies `command`. Its transactions are independent, and one that fails changes nothing.
     pub fn apply(&mut self, command: Command) -> Applied {
+        self.apply_from(command, None)
+    }
+
+    /// Applies `command` and records its changes in the history. A leader of release 0.1.0 sends no `origin`.
+    pub(crate) fn apply_from(&mut self, command: Command, origin: Option<&Origin>) -> Applied {
         // A new leader's clock may be behind the old leader's, but the change log's time must not go backwards.
         self.now_ms = self.now_ms.max(command.now_ms);
+        if let Some(origin) = origin.filter(|origin| !origin.must_wait || self.history.has_started()) {
+            self.history.retain(origin.retention, Horizon { revision: self.revision, at_ms: self.now_ms });
+        }
+        let mut authors = origin.into_iter().flat_map(Origin::authors);
         let mut applied = Applied::default();
         for transaction in command.transactions {
+            let first = applied.entries.len();
             let outcome = self.transact(transaction, &mut applied.entries);
+            self.history.record(&applied.entries[first..], authors.next());
             applied.outcomes.push(outcome);
         }
         self.log.trim(&self.limits, self.now_ms);
+        self.history.trim(self.now_ms);
         applied
     }
 

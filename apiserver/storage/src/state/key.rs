@@ -30,7 +30,7 @@ impl std::fmt::Display for Key {
 }
 
 /// Namespace and name within one resource. The object map and the change log share it, so a change copies no strings.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Name {
     /// Namespace, empty for cluster-scoped objects.
     pub namespace: Box<str>,

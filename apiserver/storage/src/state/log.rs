@@ -4,6 +4,7 @@
 use super::{Key, Name, Object, RequestId};
 use imbl::{HashMap, Vector};
 use kubus_proto::event::{Change, ChangeType};
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Maximum number of changes kept.
@@ -164,6 +165,13 @@ impl ChangeLog {
     /// Revision of the oldest entry.
     pub fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.revision)
+    }
+
+    /// Revision of the newest entry that is not newer than `at_ms`.
+    pub fn last_at(&self, at_ms: i64) -> Option<u64> {
+        let side = |entry: &Arc<Entry>| if entry.at_ms <= at_ms { Ordering::Less } else { Ordering::Greater };
+        let (Ok(count) | Err(count)) = self.entries.binary_search_by(side);
+        Some(self.entries.get(count.checked_sub(1)?)?.revision)
     }
 
     pub fn get(&self, revision: u64) -> Option<&Arc<Entry>> {

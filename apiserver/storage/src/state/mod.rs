@@ -26,6 +26,7 @@ pub use object::{Draft, DraftError, Object, PackedSelectable};
 pub use snapshot::{ResourceRevisions, Snapshot, SnapshotError, SnapshotPart, Undo};
 pub use view::View;
 
+use crate::history::History;
 use imbl::OrdMap;
 use key::NameRef;
 use kubus_proto::event::Changes;
@@ -63,6 +64,7 @@ pub struct State {
     claims: OrdMap<Box<str>, Arc<Key>>,
     log: log::ChangeLog,
     limits: Limits,
+    history: History,
 }
 
 impl State {
@@ -85,6 +87,20 @@ impl State {
     /// backup lacks, so every resource counts as changed at that revision, even one that is not in the backup.
     pub fn began(&self) -> Option<u64> {
         self.began
+    }
+
+    /// The recorded changes. A [`Snapshot`] does not include them.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(crate) fn with_history(self, history: History) -> Self {
+        Self { history, ..self }
+    }
+
+    /// The revision that was current at `at_ms`, if the change log reaches back that far.
+    pub fn revision_at(&self, at_ms: i64) -> Option<u64> {
+        if at_ms >= self.now_ms { Some(self.revision) } else { self.log.last_at(at_ms) }
     }
 
     /// Revision of the oldest change in the log, or the next revision if the log is empty.

@@ -4,6 +4,7 @@
 //! races with a change of holder. <https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html>
 
 use super::{Consensus, StoreError};
+use crate::history::Author;
 use crate::state::{Action, Key, Op, Outcome, Require, State, Transaction};
 use kubus_proto::kinds::lease;
 use kubus_proto::request::FencingToken;
@@ -19,6 +20,16 @@ pub async fn propose(
     holding: &FencingToken,
     transactions: Vec<Transaction>,
 ) -> Result<Vec<Outcome>, StoreError> {
+    propose_as(store, holding, Author::default(), transactions).await
+}
+
+/// Like [`propose`], and names the author for history.
+pub async fn propose_as(
+    store: &dyn Consensus,
+    holding: &FencingToken,
+    author: Author,
+    transactions: Vec<Transaction>,
+) -> Result<Vec<Outcome>, StoreError> {
     let mut outcomes: Vec<Option<Outcome>> = vec![None; transactions.len()];
     for _ in 0..ATTEMPTS {
         let check = check(store, holding).await?;
@@ -27,7 +38,7 @@ pub async fn propose(
             let Transaction { id, ops } = &transactions[*at];
             Transaction { id: *id, ops: std::iter::once(&check).chain(ops).cloned().collect() }
         });
-        let results = store.propose(guarded.collect()).await?;
+        let results = store.propose_as(author.clone(), guarded.collect()).await?;
         for (at, result) in left.into_iter().zip(results) {
             outcomes[at] = without_check(result);
         }

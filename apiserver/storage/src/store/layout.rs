@@ -8,8 +8,11 @@
 //! | `s` generation `u` revision | an [`Undo`] record of the change log |
 //! | `s` generation `c` resource 0 scope | last revision of a scope |
 //! | `s` generation `r` resource | last revision of a resource |
+//! | `s` generation `h` | the head of [`crate::history`] |
+//! | `s` generation `i` class revision | the summary of a history segment |
+//! | `s` generation `j` class revision | its records |
 //!
-//! Objects, undo records and log entries are encrypted if [`crate::encryption`] covers their resource.
+//! Objects, undo records, history and log entries are encrypted if [`crate::encryption`] covers their resource.
 //!
 //! A snapshot is written under a new generation and becomes current when [`Applied`] names that generation, so the
 //! switch is atomic however large the snapshot is.
@@ -19,6 +22,8 @@ pub use crate::compat::layout::*;
 
 use super::disk::{Batch, Disk, DiskError};
 use crate::encryption::{KeyId, Keyring, UnsealError};
+use crate::history::rows::{self, Rows};
+use crate::history::{History, HistoryError};
 use crate::state::{Entry, Key, Limits, Object, ResourceRevisions, Snapshot, SnapshotError, State, Undo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,6 +37,9 @@ const OBJECT: u8 = b'o';
 const UNDO: u8 = b'u';
 const SCOPE: u8 = b'c';
 const RESOURCE: u8 = b'r';
+pub(crate) const HISTORY_HEAD: u8 = b'h';
+pub(crate) const HISTORY_SUMMARY: u8 = b'i';
+pub(crate) const HISTORY_BODY: u8 = b'j';
 /// Rows of an old generation removed in one batch.
 const REMOVE_COUNT: usize = 4_096;
 /// Size of a batch in which a snapshot is written, in bytes.
@@ -115,6 +123,16 @@ pub enum LoadError {
     Unseal(#[from] UnsealError),
 }
 
+impl From<HistoryError> for LoadError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Disk(error) => error.into(),
+            HistoryError::Unseal(error) => error.into(),
+            HistoryError::Damaged(_) => DiskError::Damaged(error.to_string()).into(),
+        }
+    }
+}
+
 /// Key of one log entry.
 pub fn log_key(index: u64) -> Vec<u8> {
     let mut key = Vec::with_capacity(9);
@@ -138,7 +156,7 @@ pub fn meta_key(name: &str) -> Vec<u8> {
     [&[META], name.as_bytes()].concat()
 }
 
-fn kind_key(generation: u32, kind: u8) -> Vec<u8> {
+pub(crate) fn kind_key(generation: u32, kind: u8) -> Vec<u8> {
     let mut key = Vec::with_capacity(64);
     key.push(STATE);
     key.extend_from_slice(&generation.to_be_bytes());
@@ -146,7 +164,7 @@ fn kind_key(generation: u32, kind: u8) -> Vec<u8> {
     key
 }
 
-fn kind_end(generation: u32, kind: u8) -> Vec<u8> {
+pub(crate) fn kind_end(generation: u32, kind: u8) -> Vec<u8> {
     kind_key(generation, kind + 1)
 }
 
@@ -167,7 +185,7 @@ fn undo_key(generation: u32, revision: u64) -> Vec<u8> {
     key
 }
 
-fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Encoding these types into a vector cannot fail.
     rmp_serde::to_vec(value).unwrap_or_default()
 }
@@ -233,6 +251,17 @@ pub(crate) fn digest(disk: &dyn Disk) -> Result<Option<u64>, LoadError> {
 
 /// Writes a snapshot under `applied.generation` and makes it the current state.
 pub fn replace(disk: &dyn Disk, snapshot: &Snapshot, applied: &Applied, keyring: &Keyring) -> Result<(), DiskError> {
+    replace_with_history(disk, snapshot, &History::default(), applied, keyring).map(drop)
+}
+
+/// Like [`replace`], with a history that is in memory. Returns the rows that it now has.
+pub(crate) fn replace_with_history(
+    disk: &dyn Disk,
+    snapshot: &Snapshot,
+    history: &History,
+    applied: &Applied,
+    keyring: &Keyring,
+) -> Result<Rows, DiskError> {
     // Remove any rows that an interrupted attempt left in this generation.
     remove_other_generations(disk, applied.generation.wrapping_sub(1))?;
     let generation = applied.generation;
@@ -241,6 +270,11 @@ pub fn replace(disk: &dyn Disk, snapshot: &Snapshot, applied: &Applied, keyring:
         batch.put(key, value);
         if batch.bytes < SNAPSHOT_BATCH_BYTES { Ok(()) } else { disk.write(std::mem::take(&mut batch)) }
     };
+    let (mut history_rows, mut history_batch) = (Rows::empty(generation), Batch::default());
+    history_rows.update(&mut history_batch, history, applied.revision, keyring);
+    for (key, value) in history_batch.writes {
+        put(key, value.unwrap_or_default())?;
+    }
     for rows in &snapshot.resources {
         put(joined_key(generation, RESOURCE, &[&rows.resource]), encode(&rows.last))?;
         for (scope, last) in &rows.scopes {
@@ -260,7 +294,9 @@ pub fn replace(disk: &dyn Disk, snapshot: &Snapshot, applied: &Applied, keyring:
     mark_applied(&mut batch, applied);
     mark_digest(&mut batch, applied.revision, snapshot.digest());
     disk.write(batch)?;
-    remove_other_generations(disk, generation)
+    history_rows.written();
+    remove_other_generations(disk, generation)?;
+    Ok(history_rows)
 }
 
 /// Whether a store has never held anything.
@@ -330,7 +366,8 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     if digest(disk)?.is_some_and(|digest| digest != snapshot.digest()) {
         return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
     }
-    Ok((State::restore(snapshot, limits)?, applied))
+    let history = rows::load(disk, generation, revision, keyring)?;
+    Ok((State::restore(snapshot, limits)?.with_history(history), applied))
 }
 
 fn split<const N: usize>(bytes: &[u8]) -> Result<[&[u8]; N], LoadError> {

@@ -1,6 +1,7 @@
 //! An in-memory store with one replica, for tests. It has the same semantics without Raft or a disk.
 
 use super::{Consensus, MemberChange, StoreError};
+use crate::history::{Author, Origin, Retention};
 use crate::state::{Command, Outcome, State, Transaction};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ pub struct Local {
     writer: Mutex<()>,
     leadership: watch::Sender<bool>,
     clock: fn() -> i64,
+    retention: Retention,
 }
 
 impl Default for Local {
@@ -32,14 +34,22 @@ impl Local {
             writer: Mutex::new(()),
             leadership: watch::Sender::new(true),
             clock,
+            retention: Retention::default(),
         }
     }
 
-    fn commit(&self, transactions: Vec<Transaction>) -> Vec<Outcome> {
+    /// Sets the limits of history.
+    pub fn with_retention(self, retention: Retention) -> Self {
+        Self { retention, ..self }
+    }
+
+    fn commit(&self, author: Author, transactions: Vec<Transaction>) -> Vec<Outcome> {
         // The guarded value is `()`: a writer that panicked left the old state in place.
         let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = State::clone(&self.state.load());
-        let applied = state.apply(Command { transactions, now_ms: (self.clock)() });
+        let mut origin = Origin::new(self.retention);
+        origin.push(transactions.len(), author);
+        let applied = state.apply_from(Command { transactions, now_ms: (self.clock)() }, Some(&origin));
         self.state.store(Arc::new(state));
         applied.outcomes
     }
@@ -55,7 +65,15 @@ impl Consensus for Local {
     }
 
     fn propose(&self, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
-        async { Ok(self.commit(transactions)) }.boxed()
+        self.propose_as(Author::default(), transactions)
+    }
+
+    fn propose_as(
+        &self,
+        author: Author,
+        transactions: Vec<Transaction>,
+    ) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
+        async { Ok(self.commit(author, transactions)) }.boxed()
     }
 
     fn change_members(&self, _: MemberChange) -> BoxFuture<'_, Result<(), StoreError>> {

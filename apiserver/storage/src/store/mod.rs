@@ -23,6 +23,7 @@ pub use local::Local;
 pub use sled_disk::{OpenError, SledDisk};
 pub use space::Space;
 
+use crate::history::{Author, Reader};
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -93,6 +94,16 @@ pub trait Consensus: Send + Sync + 'static {
     /// Commits and applies independent transactions, and returns their outcomes in order. By then a quorum has synced
     /// them to disk and [`Consensus::state`] includes them.
     fn propose(&self, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>>;
+
+    /// Like [`Consensus::propose`], and names the author for history. The default suits a store without history.
+    fn propose_as(&self, _: Author, transactions: Vec<Transaction>) -> BoxFuture<'_, Result<Vec<Outcome>, StoreError>> {
+        self.propose(transactions)
+    }
+
+    /// [`Consensus::state`] with its history. The default suits a store without a disk.
+    fn history(&self) -> Reader {
+        Reader::in_memory(self.state())
+    }
 
     /// Adds or removes a member. Returns once the change is committed.
     fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<(), StoreError>>;

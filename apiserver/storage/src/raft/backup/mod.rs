@@ -1,4 +1,4 @@
-//! Backups: the whole state in one file, encrypted like a snapshot, and the restore that starts a new cluster from it.
+//! Backups: the whole state and its history in one file, encrypted like a snapshot, and the restore that starts a new cluster from it.
 
 mod envelope;
 
@@ -7,17 +7,20 @@ use super::start::RaftOptions;
 use super::types::{Entry, LogId, Membership, SnapshotMeta, TypeConfig, Vote};
 use super::{Mark, state_machine, verify, wire};
 use crate::encryption::Keyring;
+use crate::history::{Archive, History};
 use crate::state::{Draft, Key, Limits, Object, Snapshot, State};
 use crate::store::SledDisk;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied};
 use bytes::Bytes;
+use kubus_proto::codec;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::join::CONTROL_PLANES;
 use kubus_proto::kinds::{config_map, endpoint_slice, endpoints, persistent_volume};
 use kubus_proto::storage::LOCAL_FINALIZER;
 use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
+use serde::Deserialize;
 use std::path::{Path, PathBuf};
 
 /// How far a restore advances the revision. Clients may have seen later revisions than the backup has, and those must
@@ -38,10 +41,12 @@ pub enum BackupError {
     Disk(#[from] DiskError),
 }
 
-/// Encodes the state as a backup file.
-pub(super) fn create(state: &State, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
+/// Encodes the state, whose older history is on `disk`, as a backup file.
+pub(super) fn create(state: &State, disk: &dyn Disk, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
     let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state.snapshot(), keyring)?;
-    Ok(envelope::wrap(&rmp_serde::to_vec(&message)?).into())
+    let mut content = rmp_serde::to_vec(&message)?;
+    rmp_serde::encode::write(&mut content, &Archive::of(state.history(), disk, keyring))?;
+    Ok(envelope::wrap(&content).into())
 }
 
 /// Creates a backup from one member's store. The whole log is applied, since any of its entries may have been
@@ -55,28 +60,36 @@ pub fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> 
     let first = state_machine::decode_applied(&applied.raft)?.0.map_or(0, |last| last.index + 1);
     for row in disk.range(&layout::log_key(first), &layout::log_end()) {
         if let openraft::EntryPayload::Normal(proposal) = rmp_serde::from_slice::<Entry>(&row?.1)?.payload {
-            state.apply(proposal.open(keyring)?);
+            let (command, origin) = proposal.open_with_origin(keyring)?;
+            state.apply_from(command, origin.as_ref());
         }
     }
     anyhow::ensure!(!state.is_empty(), "the store is empty");
-    Ok((mark, create(&state, keyring)?))
+    Ok((mark, create(&state, disk, keyring)?))
 }
 
 /// Reads a backup and returns its format version and decrypted content.
 pub fn read(file: &Path, keyring: &Keyring) -> Result<(u32, Snapshot), BackupError> {
+    read_with_history(file, keyring).map(|(format, snapshot, _)| (format, snapshot))
+}
+
+fn read_with_history(file: &Path, keyring: &Keyring) -> Result<(u32, Snapshot, History), BackupError> {
     let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
     let bytes = std::fs::read(file).map_err(|error| BackupError::Read(file.to_owned(), error))?;
     let (format, content) = envelope::open(&bytes).map_err(|error| damaged(&error))?;
-    let message: SnapshotMessage = wire::decode(content).map_err(|error| damaged(&error))?;
+    let mut reader = codec::reader(codec::DEPTH_LIMIT, content);
+    let undecodable = |error| damaged(&wire::WireError::Decode(error));
+    let message = SnapshotMessage::deserialize(&mut reader).map_err(undecodable)?;
+    let archive: Option<Archive> = wire::trailer(&mut reader).map_err(undecodable)?;
     let (_, _, snapshot) = message.open(keyring).map_err(|error| damaged(&error))?;
-    Ok((format, snapshot))
+    Ok((format, snapshot, archive.unwrap_or_default().open(keyring).map_err(|error| damaged(&error))?))
 }
 
 /// A backup has no volume contents. A restored local volume must find its directory, not create an empty one.
 fn require_volume_data(snapshot: &mut Snapshot) -> anyhow::Result<()> {
     let volumes = persistent_volume::ROW.resource_key();
     for (_, object) in snapshot.objects.iter_mut().filter(|(key, _)| key.resource == volumes) {
-        let mut volume: serde_json::Value = kubus_proto::codec::decode(&object.bytes)?;
+        let mut volume: serde_json::Value = codec::decode(&object.bytes)?;
         let is_local =
             volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
         if let Some(kind) = volume.pointer_mut("/spec/hostPath/type").filter(|_| is_local) {
@@ -109,8 +122,9 @@ fn remove_control_plane_addresses(snapshot: &mut Snapshot) {
 /// snapshot. Every initial member must restore the same backup.
 pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Result<(), BackupError> {
     let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
-    let (_, mut snapshot) = read(file, &options.keyring)?;
+    let (_, mut snapshot, mut history) = read_with_history(file, &options.keyring)?;
     require_volume_data(&mut snapshot).map_err(|error| damaged(&error))?;
+    history.skip(snapshot.revision, snapshot.revision + REVISION_JUMP);
     snapshot.revision += REVISION_JUMP;
     snapshot.began = Some(snapshot.revision);
     snapshot.undo.clear();
@@ -128,7 +142,7 @@ pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Re
         Applied { generation: 1, revision: snapshot.revision, now_ms: snapshot.now_ms, raft, began: snapshot.began };
     let mut batch = Batch::default();
     batch.put(layout::meta_key(layout::PURGED), encode(rmp_serde::to_vec(&log_id))?);
-    layout::replace(disk, &snapshot, &applied, &options.keyring)?;
+    layout::replace_with_history(disk, &snapshot, &history, &applied, &options.keyring)?;
     // Write the purged log id only after the state. With that id and an empty state, this member would receive the
     // entries after the backup but never the backup itself. If the id is missing, openraft purges the log up to the
     // state.

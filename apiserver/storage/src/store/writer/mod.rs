@@ -8,6 +8,8 @@ mod task;
 use super::disk::{Batch, Disk, DiskError};
 use super::layout::{self, Applied};
 use crate::encryption::Keyring;
+use crate::history::History;
+use crate::history::rows::Rows;
 use crate::state::{Entry, Snapshot};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -76,10 +78,22 @@ pub enum Write {
     },
 }
 
+/// A queued write. One of the state comes with the history of that state.
+struct Queued {
+    write: Write,
+    history: Option<History>,
+}
+
+impl From<Write> for Queued {
+    fn from(write: Write) -> Self {
+        Self { write, history: None }
+    }
+}
+
 /// A handle that queues writes for the thread, in order.
 #[derive(Clone)]
 pub struct Writer {
-    queue: mpsc::Sender<Write>,
+    queue: mpsc::Sender<Queued>,
     thread: std::thread::Thread,
 }
 
@@ -107,6 +121,15 @@ impl Writer {
 
     /// Queues a write; waits while the queue is full.
     pub async fn send(&self, write: Write) -> Result<(), Closed> {
+        self.enqueue(write.into()).await
+    }
+
+    /// Queues a write of the state, together with its history.
+    pub(crate) async fn send_state(&self, write: Write, history: History) -> Result<(), Closed> {
+        self.enqueue(Queued { write, history: Some(history) }).await
+    }
+
+    async fn enqueue(&self, write: Queued) -> Result<(), Closed> {
         self.queue.send(write).await.map_err(|_| Closed)?;
         self.thread.unpark();
         Ok(())
@@ -120,7 +143,7 @@ fn object_bytes(entries: &[Arc<Entry>]) -> usize {
 
 /// What the thread does next.
 enum Next {
-    Write(Box<Write>),
+    Write(Box<Queued>),
     Due,
     Closed,
 }
@@ -129,9 +152,9 @@ struct Thread {
     disk: Arc<dyn Disk>,
     /// Encrypts state rows. Log entries arrive encrypted.
     keyring: Arc<Keyring>,
-    queue: mpsc::Receiver<Write>,
+    queue: mpsc::Receiver<Queued>,
     /// State writes that are not yet on disk.
-    pending: VecDeque<Write>,
+    pending: VecDeque<Queued>,
     pending_count: usize,
     pending_bytes: usize,
     /// When the oldest of them arrived.
@@ -141,6 +164,9 @@ struct Thread {
     stop: Arc<AtomicBool>,
     /// Digest of the objects on the disk, if the store has one.
     digest: Option<u64>,
+    history_rows: Rows,
+    /// The history and the revision of the last state in the batch that is being collected.
+    history: Option<(History, u64)>,
     /// The first write error, which every later write returns.
     failed: Option<DiskError>,
 }
@@ -149,12 +175,16 @@ impl Thread {
     fn new(
         disk: Arc<dyn Disk>,
         keyring: Arc<Keyring>,
-        queue: mpsc::Receiver<Write>,
+        queue: mpsc::Receiver<Queued>,
         generation: u32,
         undo_first: u64,
         stop: Arc<AtomicBool>,
     ) -> Self {
+        let history_rows = Rows::read(&*disk, generation).map_err(|error| DiskError::Damaged(error.to_string()));
         Self {
+            failed: history_rows.as_ref().err().cloned(),
+            history_rows: history_rows.unwrap_or_default(),
+            history: None,
             digest: layout::digest(&*disk).ok().flatten(),
             disk,
             keyring,
@@ -166,7 +196,6 @@ impl Thread {
             generation,
             undo_first,
             stop,
-            failed: None,
         }
     }
 
@@ -194,7 +223,7 @@ impl Thread {
         let Some(since) = self.pending_since.filter(|_| !self.pending.is_empty()) else {
             return self.queue.blocking_recv().map_or(Next::Closed, |write| Next::Write(Box::new(write)));
         };
-        let replaces = self.pending.iter().any(|write| matches!(write, Write::Replace { .. }));
+        let replaces = self.pending.iter().any(|queued| matches!(queued.write, Write::Replace { .. }));
         let due = replaces || self.pending_count >= STATE_BATCH_COUNT || since.elapsed() >= STATE_DELAY;
         loop {
             match self.queue.try_recv() {
@@ -210,10 +239,10 @@ impl Thread {
     }
 
     /// Writes `first` and everything queued behind it with one sync.
-    fn commit(&mut self, first: Write) {
+    fn commit(&mut self, first: Queued) {
         let (mut batch, mut callbacks) = (Batch { in_order: true, ..Batch::default() }, Vec::new());
         let mut next = Some(first);
-        while let Some(write) = next {
+        while let Some(Queued { write, history }) = next {
             match write {
                 Write::Rows { rows, done } => {
                     for (key, value) in rows {
@@ -239,7 +268,7 @@ impl Thread {
                         self.pending_bytes += object_bytes(entries);
                     }
                     self.pending_since.get_or_insert_with(Instant::now);
-                    self.pending.push_back(write);
+                    self.pending.push_back(Queued { write, history });
                 }
             }
             next = if batch.bytes < BATCH_BYTES { self.queue.try_recv().ok() } else { None };
@@ -278,8 +307,10 @@ impl Thread {
     fn catch_up(&mut self, limit_bytes: usize) {
         let mut batch = Batch::default();
         while batch.bytes < limit_bytes.min(BATCH_BYTES) || limit_bytes == usize::MAX {
-            match self.pending.pop_front() {
-                Some(Write::Apply { entries, mut applied, log_first }) => {
+            let Some(Queued { write, history }) = self.pending.pop_front() else { break };
+            match write {
+                Write::Apply { entries, mut applied, log_first } => {
+                    self.history = history.map(|history| (history, applied.revision));
                     self.pending_count -= entries.len();
                     self.pending_bytes -= object_bytes(&entries);
                     applied.generation = self.generation;
@@ -292,14 +323,18 @@ impl Thread {
                         layout::mark_digest(&mut batch, applied.revision, *digest);
                     }
                 }
-                Some(Write::Replace { image, mut applied, done }) => {
+                Write::Replace { image, mut applied, done } => {
                     self.state(std::mem::take(&mut batch));
                     applied.generation = self.generation.wrapping_add(1);
                     self.wait_for_space();
                     let keyring = self.keyring.clone();
-                    let replace = |disk: &dyn Disk| layout::replace(disk, &image, &applied, &keyring);
-                    let result = self.change(|disk| replace(disk).and_then(|()| disk.sync()));
+                    let (history, mut rows) = (history.unwrap_or_default(), Rows::default());
+                    let result = self.change(|disk| {
+                        rows = layout::replace_with_history(disk, &image, &history, &applied, &keyring)?;
+                        disk.sync()
+                    });
                     if result.is_ok() {
+                        self.history_rows = rows;
                         self.generation = applied.generation;
                         self.digest = Some(image.digest());
                         self.undo_first = image.undo.first().map_or(image.revision + 1, |undo| undo.revision);
@@ -307,7 +342,7 @@ impl Thread {
                     done(result);
                 }
                 // Only state writes are ever pending.
-                Some(Write::Rows { .. } | Write::Purge { .. }) | None => break,
+                Write::Rows { .. } | Write::Purge { .. } => break,
             }
             if batch.bytes >= BATCH_BYTES {
                 self.state(std::mem::take(&mut batch));
@@ -319,14 +354,18 @@ impl Thread {
         }
     }
 
-    fn state(&mut self, batch: Batch) {
+    fn state(&mut self, mut batch: Batch) {
+        if let Some((history, revision)) = self.history.take() {
+            self.history_rows.update(&mut batch, &history, revision, &self.keyring);
+        }
         if batch.is_empty() {
             return;
         }
         self.wait_for_space();
         // The log still has these changes. The next append fails with the same error and stops Raft.
-        if let Err(error) = self.change(|disk| disk.write(batch)) {
-            tracing::error!(%error, "cannot write the state");
+        match self.change(|disk| disk.write(batch)) {
+            Ok(()) => self.history_rows.written(),
+            Err(error) => tracing::error!(%error, "cannot write the state"),
         }
     }
 

@@ -142,7 +142,7 @@ fn run(disk: &Arc<Recorder>, random: &mut StdRng) -> Vec<(u64, usize)> {
                 continue;
             }
         };
-        assert!(sender.try_send(write).is_ok(), "there is room");
+        assert!(sender.try_send(write.into()).is_ok(), "there is room");
         if random.random_bool(0.5)
             && let Ok(first) = thread.queue.try_recv()
         {
@@ -165,7 +165,7 @@ fn a_crash_may_part_new_entries_of_the_log_and_nothing_else() {
         let disk = Arc::new(Recorder::default());
         let (_sender, queue) = mpsc::channel(QUEUE_COUNT);
         let mut thread = Thread::new(disk.clone(), Arc::default(), queue, 0, 1, Arc::default());
-        thread.commit(Write::Rows { rows: rows.clone(), done: Box::new(|result| result.expect("written")) });
+        thread.commit(Write::Rows { rows: rows.clone(), done: Box::new(|result| result.expect("written")) }.into());
         // The last event is the sync.
         assert_eq!(disk.moment(), steps + 1, "{rows:?}");
     }

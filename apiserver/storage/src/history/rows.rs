@@ -1,0 +1,124 @@
+//! History on disk: one head, and a summary and a body for each segment. `store/layout.rs` lists the keys.
+
+use super::segment::{Body, HistoryError, Segment, Summary, damaged};
+use super::{Class, Head, History};
+use crate::encryption::Keyring;
+use crate::store::disk::{Batch, Disk, DiskError};
+use crate::store::layout::{self, HISTORY_BODY, HISTORY_HEAD, HISTORY_SUMMARY};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+fn key(generation: u32, kind: u8, class: Class, id: u64) -> Vec<u8> {
+    let mut key = layout::kind_key(generation, kind);
+    key.push(class as u8);
+    key.extend_from_slice(&id.to_be_bytes());
+    key
+}
+
+/// Reads the packed records of a segment; `None` if it has been removed.
+pub(super) fn body(disk: &dyn Disk, generation: u32, summary: &Summary) -> Result<Option<Vec<u8>>, DiskError> {
+    let key = key(generation, HISTORY_BODY, summary.class, summary.id);
+    // A large value is read in parts, so the first read fails if the writer removes it meanwhile.
+    disk.get(&key).or_else(|_| disk.get(&key))
+}
+
+fn summaries(disk: &dyn Disk, generation: u32) -> Result<Vec<Summary>, HistoryError> {
+    let (start, end) = (layout::kind_key(generation, HISTORY_SUMMARY), layout::kind_end(generation, HISTORY_SUMMARY));
+    disk.range(&start, &end).map(|row| rmp_serde::from_slice(&row?.1).map_err(damaged)).collect()
+}
+
+/// Loads the history of the state at `revision`.
+pub(crate) fn load(
+    disk: &dyn Disk,
+    generation: u32,
+    revision: u64,
+    keyring: &Keyring,
+) -> Result<History, HistoryError> {
+    let head = disk.get(&layout::kind_key(generation, HISTORY_HEAD))?;
+    let head: Option<(u64, Head)> = head.map(|row| rmp_serde::from_slice(&row)).transpose().map_err(damaged)?;
+    // If a binary without history has written the state since, history has a gap and must start afresh.
+    let Some((_, head)) = head.filter(|(written_at, _)| *written_at == revision) else { return Ok(History::default()) };
+    let stored = |summary| Segment::new(summary, Body::Stored(generation));
+    History::assemble(head, summaries(disk, generation)?.into_iter().map(stored).collect(), |open| {
+        let packed = body(disk, generation, &open.summary)?.ok_or_else(|| damaged("a segment is missing"))?;
+        open.summary.unpack(&packed, keyring)
+    })
+}
+
+/// The segments that one generation on disk has. The writer uses it to write only what has changed.
+#[derive(Debug, Default)]
+pub(crate) struct Rows {
+    generation: u32,
+    /// The first and the last revision of each segment, by class.
+    segments: [VecDeque<(u64, u64)>; 3],
+    /// Closed segments that are in a batch that has not been written yet.
+    unwritten: Vec<Arc<Segment>>,
+}
+
+impl Rows {
+    /// For a generation without rows.
+    pub fn empty(generation: u32) -> Self {
+        Self { generation, ..Self::default() }
+    }
+
+    /// Reads which segments a generation has.
+    pub fn read(disk: &dyn Disk, generation: u32) -> Result<Self, HistoryError> {
+        let mut rows = Self::empty(generation);
+        for summary in summaries(disk, generation)? {
+            rows.segments[summary.class as usize].push_back((summary.id, summary.last.revision));
+        }
+        Ok(rows)
+    }
+
+    /// Adds to `batch` what turns the rows into those of `history`, which belongs to the state at `revision`.
+    pub fn update(&mut self, batch: &mut Batch, history: &History, revision: u64, keyring: &Keyring) {
+        for class in Class::ALL {
+            self.remove_dropped(batch, class, history.queue(class).horizon.revision, history.is_on());
+            let (queue, stored) = (history.queue(class), self.segments[class as usize].back().copied());
+            let is_new = |last: u64| stored.is_none_or(|(_, stored)| last > stored);
+            let in_memory = |segment: &&Arc<Segment>| !matches!(**segment.body.load(), Body::Stored(_));
+            let closed: Vec<&Arc<Segment>> = queue.closed.iter().rev().take_while(in_memory).collect();
+            for segment in closed.into_iter().rev() {
+                // A segment may have been stored while it was open, and not have grown since.
+                if is_new(segment.summary.last.revision) {
+                    self.put(batch, segment, keyring);
+                }
+                self.unwritten.push(segment.clone());
+            }
+            if queue.open.back().is_some_and(|last| is_new(last.revision))
+                && let Some(open) = queue.open_segment(class)
+            {
+                self.put(batch, &open, keyring);
+            }
+        }
+        batch.put(layout::kind_key(self.generation, HISTORY_HEAD), layout::encode(&(revision, history.head())));
+    }
+
+    /// Frees the memory of the segments that [`Rows::update`] added, now that their batch is written.
+    pub fn written(&mut self) {
+        let stored = Arc::new(Body::Stored(self.generation));
+        self.unwritten.drain(..).for_each(|segment| segment.body.store(stored.clone()));
+    }
+
+    fn remove_dropped(&mut self, batch: &mut Batch, class: Class, horizon: u64, is_on: bool) {
+        while let Some((id, _)) = self.segments[class as usize].pop_front_if(|(id, _)| *id <= horizon || !is_on) {
+            for kind in [HISTORY_BODY, HISTORY_SUMMARY] {
+                batch.remove(key(self.generation, kind, class, id));
+            }
+        }
+    }
+
+    fn put(&mut self, batch: &mut Batch, segment: &Segment, keyring: &Keyring) {
+        let summary = &segment.summary;
+        let packed = match &**segment.body.load() {
+            Body::Records(records) => summary.pack(records, keyring),
+            Body::Packed(packed) => packed.to_vec(),
+            Body::Stored(_) => return,
+        };
+        batch.put(key(self.generation, HISTORY_BODY, summary.class, summary.id), packed);
+        batch.put(key(self.generation, HISTORY_SUMMARY, summary.class, summary.id), layout::encode(summary));
+        let stored = &mut self.segments[summary.class as usize];
+        stored.pop_back_if(|(id, _)| *id == summary.id);
+        stored.push_back((summary.id, summary.last.revision));
+    }
+}
