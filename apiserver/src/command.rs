@@ -11,7 +11,7 @@ use crate::pipeline::{Api, JoinHandler};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status};
 use crate::usage::{self, UsageCache};
-use crate::{bootstrap, monitor};
+use crate::{bootstrap, history, monitor};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::metrics::{self, Registry};
@@ -86,6 +86,8 @@ struct Arguments {
     safeguards: Safeguards,
     #[command(flatten)]
     backups: Schedule,
+    #[command(flatten)]
+    history: history::Limits,
 }
 
 /// The audit log, with the flags of kube-apiserver.
@@ -153,6 +155,7 @@ async fn run() -> anyhow::Result<()> {
         options.keyring = Arc::new(Keyring::load(file)?);
     }
     let replica = raft::start(options, arguments.safeguards.clone()).await.context("cannot start the store")?;
+    replica.retain_history(arguments.history.into());
     let store: Arc<dyn Consensus> = replica.clone();
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
     if let Some(path) = &arguments.service_account_key {
@@ -183,17 +186,17 @@ async fn run() -> anyhow::Result<()> {
         api = api.with_auditor(auditor.clone());
     }
     tasks.spawn(bootstrap::run_with(
-        api.clone(),
+        api.for_own_tasks(),
         store.leadership(),
         arguments.service_cidr,
         arguments.service_ipv6_cidr,
     ));
-    tasks.spawn(crd_finalizer::run(api.clone(), store.leadership()));
-    tasks.spawn(api_service_availability::run(api.clone(), store.leadership()));
-    tasks.spawn(quota_status::run(api.clone(), store.leadership()));
-    tasks.spawn(api.clone().revoke_removed());
+    tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(api.for_own_tasks().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
-    tasks.spawn(event_ttl::run(api.clone(), store.leadership(), event_ttl));
+    tasks.spawn(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
     tasks.spawn(monitor::run(store.clone(), latest));
     registry.register_collector(Box::new(monitor::Metrics {

@@ -14,6 +14,7 @@ pub mod crd;
 pub mod discovery;
 mod error;
 mod flow_control;
+mod history;
 mod monitor;
 mod objects;
 pub mod openapi;

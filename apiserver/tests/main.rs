@@ -13,6 +13,7 @@ mod every_verb;
 mod facts;
 mod format_1;
 mod go_types;
+mod history;
 mod hook;
 mod limits;
 mod lossy_disk;

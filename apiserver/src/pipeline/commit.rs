@@ -150,9 +150,10 @@ impl Api {
         if transactions.is_empty() {
             return Ok(Vec::new());
         }
+        let author = self.author_of(&transactions);
         let outcomes = match &self.fencing_token {
-            Some(token) => fenced::propose(&*self.store, token, transactions).await,
-            None => self.store.propose(transactions).await,
+            Some(token) => fenced::propose_as(&*self.store, token, author, transactions).await,
+            None => self.store.propose_as(author, transactions).await,
         };
         outcomes.map_err(store_error)
     }

@@ -22,6 +22,7 @@ mod eviction;
 mod field_manager;
 mod get;
 mod graceful_deletion;
+mod history;
 mod join;
 mod list;
 mod members;
@@ -62,6 +63,7 @@ use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb};
+use kubus_storage::history::Author;
 use kubus_storage::state::State;
 use kubus_storage::store::{Consensus, StoreError};
 use kubus_validation::convert;
@@ -78,6 +80,8 @@ pub struct Api {
     store: Arc<dyn Consensus>,
     /// The Lease that must still be held when a write commits.
     fencing_token: Option<Arc<FencingToken>>,
+    /// Who history names for the commits.
+    author: Author,
     write_locks: Arc<WriteLocks>,
     streams: Arc<dyn OpenStreams>,
     webhooks: Webhooks,
@@ -99,6 +103,7 @@ impl Api {
         Self {
             store,
             fencing_token: None,
+            author: Author::default(),
             write_locks: Arc::default(),
             streams,
             webhooks: Webhooks::default(),
@@ -187,10 +192,11 @@ impl Api {
         let state = self.state_for_path(&request.path).await;
         let call = match Call::parse(caller, self.access.clone(), request, &state)? {
             Parsed::Resource(call) => call,
+            Parsed::Path(path) if history::serves(&path.path) => return self.serve_history(&path, trail).await,
             Parsed::Path(path) => {
                 trail.set_path(path.target());
                 let _seat = self.admit_path(&path, &state).await?;
-                return self.path(*path).await;
+                return self.acting_for(&path.caller, "").path(*path).await;
             }
         };
         trail.set_resource(&call.path, call.verb, &call.attributes());
@@ -201,7 +207,7 @@ impl Api {
         drop(state);
 
         // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
-        let result = match self.dispatch(&call).await {
+        let result = match self.acting_for(&call.caller, &call.path.subresource).dispatch(&call).await {
             Ok(response) => self.convert_response(&call, response).await,
             Err(error) => Err(error),
         };

@@ -1,0 +1,170 @@
+//! Turns an earlier version of an object into one that can be written now.
+
+use super::diff::remove;
+use crate::crd::registry;
+use crate::objects::{key_of, namespace_of};
+use kubus_proto::{KindRow, kinds};
+use kubus_storage::state::{Key, State, claims};
+use serde_json::Value;
+
+/// The metadata that the server sets.
+const SERVER_METADATA: [&str; 7] = [
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "managedFields",
+];
+/// The finalizers that a delete request adds.
+const DELETE_FINALIZERS: [&str; 2] = ["orphan", "foregroundDeletion"];
+const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// The labels that tie a Job's pods to its uid.
+const JOB_UID_LABELS: [&str; 2] = ["batch.kubernetes.io/controller-uid", "controller-uid"];
+
+type Path = &'static [&'static str];
+
+/// The fields that are assigned to one instance of an object after its creation, and cannot be taken back.
+fn assigned(row: &KindRow) -> &'static [Path] {
+    match (row.group, row.plural) {
+        ("", "pods") => &[&["spec", "nodeName"], &["spec", "ephemeralContainers"]],
+        ("", "nodes") => &[&["spec", "podCIDR"], &["spec", "podCIDRs"]],
+        ("", "persistentvolumes") => &[&["spec", "claimRef"]],
+        ("", "persistentvolumeclaims") => &[
+            &["spec", "volumeName"],
+            &["metadata", "annotations", BOUND_BY_CONTROLLER],
+            &["metadata", "annotations", "pv.kubernetes.io/bind-completed"],
+            &["metadata", "annotations", "volume.kubernetes.io/selected-node"],
+        ],
+        _ => &[],
+    }
+}
+
+fn field<'a>(object: &'a Value, path: &[&str]) -> &'a Value {
+    path.iter().fold(object, |value, key| &value[*key])
+}
+
+fn set(object: &mut Value, path: &[&str], value: &Value) {
+    if value.is_null() {
+        remove(object, path);
+    } else {
+        *path.iter().fold(object, |inner, key| &mut inner[*key]) = value.clone();
+    }
+}
+
+/// Makes a whole earlier version fit the object that exists. Finalizers stay, since they guard what exists now.
+pub fn keep_assigned(row: &KindRow, wanted: &mut Value, current: &Value) {
+    for path in assigned(row).iter().chain([&["metadata", "finalizers"].as_slice()]) {
+        set(wanted, path, field(current, path));
+    }
+    if is(row, &kinds::service::ROW) && wanted["metadata"]["uid"] != current["metadata"]["uid"] {
+        release_addresses(wanted);
+    }
+}
+
+/// Makes the last version of a deleted object fit for a create. Returns warnings.
+pub fn forget_assigned(row: &KindRow, wanted: &mut Value) -> Vec<String> {
+    let is_claim = is(row, &kinds::persistent_volume_claim::ROW);
+    let is_pinned = |path: &[&str]| match path {
+        // The scheduler's binding has no field manager.
+        ["spec", "nodeName"] => items(&wanted["metadata"]["managedFields"])
+            .any(|entry| entry["fieldsV1"]["f:spec"].get("f:nodeName").is_some()),
+        ["spec", "volumeName"] => wanted["metadata"]["annotations"][BOUND_BY_CONTROLLER].is_null(),
+        // Without it, any claim could bind to the volume and read its data.
+        ["spec", "claimRef"] => true,
+        _ => false,
+    };
+    let dropped: Vec<Path> = assigned(row).iter().copied().filter(|path| !is_pinned(path)).collect();
+    dropped.into_iter().for_each(|path| remove(wanted, path));
+    if is(row, &kinds::job::ROW) && wanted["spec"]["manualSelector"] != true {
+        remove(wanted, &["spec", "selector"]);
+        for label in JOB_UID_LABELS {
+            remove(wanted, &["metadata", "labels", label]);
+            remove(wanted, &["spec", "template", "metadata", "labels", label]);
+        }
+    }
+    if let Some(Value::Array(finalizers)) = wanted.pointer_mut("/metadata/finalizers") {
+        finalizers.retain(|name| !DELETE_FINALIZERS.iter().any(|own| name == own));
+    }
+    let note = if is_claim {
+        Some("only the claim is restored, not the data of its volume")
+    } else {
+        is(row, &kinds::namespace::ROW).then_some("the namespace is restored empty; undo its objects one by one")
+    };
+    note.into_iter().map(str::to_owned).collect()
+}
+
+/// Removes what the server sets, and what is no longer valid in `state`. Returns warnings.
+pub fn refresh(row: &KindRow, wanted: &mut Value, current: &Value, state: &State) -> Vec<String> {
+    SERVER_METADATA.into_iter().for_each(|key| remove(wanted, &["metadata", key]));
+    if row.subresource("status").is_some() {
+        remove(wanted, &["status"]);
+    }
+    let mut warnings = Vec::new();
+    // The garbage collector would delete the object at once.
+    let namespace = namespace_of(wanted).to_owned();
+    if let Some(Value::Array(owners)) = wanted.pointer_mut("/metadata/ownerReferences") {
+        let is_kept = |owner: &Value| items(&current["metadata"]["ownerReferences"]).any(|own| own == owner);
+        for owner in owners.extract_if(.., |owner| !is_kept(owner) && !exists(owner, &namespace, state)) {
+            let [kind, name] = ["kind", "name"].map(|key| owner[key].as_str().unwrap_or_default());
+            warnings.push(format!("the reference to the owner {kind} {name:?} is dropped, since that was deleted"));
+        }
+    }
+    if is(row, &kinds::service::ROW) {
+        warnings.extend(release_taken(row, wanted, state));
+    }
+    warnings
+}
+
+fn is(row: &KindRow, other: &KindRow) -> bool {
+    row.group == other.group && row.plural == other.plural
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn exists(owner: &Value, namespace: &str, state: &State) -> bool {
+    let [api_version, kind, name] = ["apiVersion", "kind", "name"].map(|key| owner[key].as_str().unwrap_or_default());
+    let group = api_version.split_once('/').map_or("", |(group, _)| group);
+    let custom = || {
+        let mut rows = registry::all(state).into_iter().filter_map(|crd| Some(crd.versions.first()?.row));
+        rows.find(|row| row.group == group && row.kind == kind)
+    };
+    kinds::by_kind(api_version, kind).or_else(custom).is_some_and(|row| {
+        let key = Key::new(row.resource_key(), if row.namespaced { namespace } else { "" }, name);
+        state.get(&key).is_some_and(|found| owner["uid"] == found.uid.as_str())
+    })
+}
+
+fn release_addresses(service: &mut Value) {
+    if service["spec"]["clusterIP"] != "None" {
+        remove(service, &["spec", "clusterIP"]);
+        remove(service, &["spec", "clusterIPs"]);
+    }
+}
+
+/// A Service gets its addresses and ports back, except those that another Service has taken.
+fn release_taken(row: &KindRow, service: &mut Value, state: &State) -> Vec<String> {
+    let key = key_of(row, service);
+    let is_taken = |claim: String| state.holder(&claim).is_some_and(|holder| *holder != key);
+    let mut lost = Vec::new();
+    let taken =
+        items(&service["spec"]["clusterIPs"]).filter_map(Value::as_str).find(|ip| is_taken(claims::address(ip)));
+    if let Some(ip) = taken {
+        lost.push(format!("cluster IP {ip}"));
+        release_addresses(service);
+    }
+    let mut release_port = |holder: &mut Value, field: &str| {
+        if let Some(port) = holder[field].as_i64().filter(|port| is_taken(claims::node_port(*port))) {
+            lost.push(format!("node port {port}"));
+            remove(holder, &[field]);
+        }
+    };
+    release_port(&mut service["spec"], "healthCheckNodePort");
+    if let Some(Value::Array(ports)) = service.pointer_mut("/spec/ports") {
+        ports.iter_mut().for_each(|port| release_port(port, "nodePort"));
+    }
+    lost.into_iter().map(|what| format!("{what} now belongs to another Service, so a new one is allocated")).collect()
+}

@@ -1,0 +1,132 @@
+//! Serves the routes of [`kubus_proto::history`]. A request is authorized, limited and audited as one for the objects
+//! that it names, not as one for its URL.
+
+mod author;
+mod list;
+mod object;
+mod undo;
+mod visible;
+
+use super::call::{Call, Parsed, PathCall, not_allowed, unknown_path};
+use super::options::Query;
+use super::{Api, store_error};
+use crate::audit::Trail;
+use crate::authenticate::AUTHENTICATED;
+use crate::crd::registry;
+use crate::flow_control::{self, Seat};
+use kubus_proto::history::{HISTORY_OBJECT_PATH, HISTORY_PATH, UNDO_PATH};
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, kinds};
+use kubus_storage::history::{Class, HistoryError, Reader, is_recorded};
+use kubus_storage::state::State;
+
+/// The message if reading history fails.
+const UNREADABLE: &str = "history cannot be read";
+
+/// Whether `path` is a route of history.
+pub(super) fn serves(path: &str) -> bool {
+    [HISTORY_PATH, HISTORY_OBJECT_PATH, UNDO_PATH].contains(&path.trim_end_matches('/'))
+}
+
+impl Api {
+    /// Serves a route of history.
+    pub(super) async fn serve_history(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let route = path.path.trim_end_matches('/');
+        if path.method != if route == UNDO_PATH { Method::Post } else { Method::Get } {
+            return Err(not_allowed());
+        }
+        // A node may read what its pods use now, which says nothing about earlier objects of that name.
+        if !path.caller.in_group(AUTHENTICATED) || author::class_of(&path.caller) == Class::Component {
+            let message = format!("forbidden: User {:?} cannot use the history of objects", path.caller.user.name);
+            return Err(ApiError::new(Reason::Forbidden, message));
+        }
+        self.store.barrier().await.map_err(store_error)?;
+        let (query, state) = (Query::parse(&path.query), self.store.state());
+        let read = read_call(path, &query, &state)?;
+        match (route, read) {
+            (HISTORY_PATH, None) => {
+                trail.set_path(path.target());
+                let _seat = self.admit_path(path, &state).await?;
+                self.list_changes(path, &query, None).await
+            }
+            (HISTORY_PATH, Some(read)) => {
+                let _seat = self.admit_history(&read, &read, &state, trail).await?;
+                self.list_changes(path, &query, Some(&read)).await
+            }
+            (_, None) => Err(bad("resource and name are required")),
+            (_, Some(read)) if read.path.name.is_empty() => Err(bad("name is required")),
+            (HISTORY_OBJECT_PATH, Some(read)) => {
+                let _seat = self.admit_history(&read, &read, &state, trail).await?;
+                self.get_at(&read, &query).await
+            }
+            (_, Some(read)) => {
+                let write = undo::write_call(path, &read, &query, &state)?;
+                let _seat = self.admit_history(&read, &write, &state, trail).await?;
+                self.acting_for(&path.caller, "").undo(&read, &write, &query).await
+            }
+        }
+    }
+
+    /// Audits and queues a request as `call`, and checks that the caller may also `read`.
+    async fn admit_history(
+        &self,
+        read: &Call,
+        call: &Call,
+        state: &State,
+        trail: &mut Trail,
+    ) -> Result<Option<Seat<'_>>, ApiError> {
+        trail.set_resource(&read.path, call.verb, &call.attributes());
+        let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
+        let seat = self.flow_control.admit(flow, state).await?;
+        read.authorize(state)?;
+        if !is_recorded(&read.row().resource_key()) {
+            return Err(bad(format!("history does not record {}, which change constantly", read.row().plural)));
+        }
+        Ok(seat)
+    }
+
+    /// The current state with its history; 410 if there is none.
+    fn history(&self) -> Result<Reader, ApiError> {
+        let reader = self.store.history();
+        if reader.state().history().is_on() {
+            return Ok(reader);
+        }
+        let message = "history is not retained: it is turned off, or the control planes are not all upgraded yet; \
+                       turn it on with `kubus up --history-retention`";
+        Err(ApiError::new(Reason::Gone, message))
+    }
+}
+
+/// The get or list of the objects that the query names; `None` if it names no resource.
+fn read_call(path: &PathCall, query: &Query, state: &State) -> Result<Option<Call>, ApiError> {
+    let [group, resource, namespace, name] = ["group", "resource", "namespace", "name"].map(|key| query.text(key));
+    if resource.is_empty() {
+        return if group.is_empty() && name.is_empty() { Ok(None) } else { Err(bad("resource is required")) };
+    }
+    let custom = || {
+        let kind = registry::named(state, &format!("{resource}.{group}"))?;
+        Some(kind.version(kind.common_version()?)?.row)
+    };
+    let row: &KindRow = kinds::by_plural(group, resource).or_else(custom).ok_or_else(unknown_path)?;
+    if row.namespaced && namespace.is_empty() && !name.is_empty() {
+        return Err(bad(format!("namespace is required for {resource}")));
+    }
+    call_of(path, ApiRequest::new(Method::Get, ResourcePath::of(row, namespace, name, "")), state).map(Some)
+}
+
+/// Parses `request` as if the caller of `path` had sent it.
+fn call_of(path: &PathCall, request: ApiRequest, state: &State) -> Result<Call, ApiError> {
+    match Call::parse(path.caller.clone(), path.access.clone(), ApiRequest { id: path.id, ..request }, state)? {
+        Parsed::Resource(call) => Ok(*call),
+        Parsed::Path(_) => Err(unknown_path()),
+    }
+}
+
+fn bad(message: impl Into<String>) -> ApiError {
+    ApiError::new(Reason::BadRequest, message)
+}
+
+fn unreadable(error: HistoryError) -> ApiError {
+    super::internal(UNREADABLE, &error)
+}

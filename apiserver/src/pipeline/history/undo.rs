@@ -1,0 +1,211 @@
+//! Undo: works out the object to write from history, and hands it to the ordinary update or create.
+
+use super::visible::Visible;
+use super::{UNREADABLE, bad, call_of, object, unreadable};
+use crate::history::past::Point;
+use crate::history::{diff, restore, time};
+use crate::pipeline::blocking::run_blocking;
+use crate::pipeline::call::{Call, PathCall};
+use crate::pipeline::field_manager::New;
+use crate::pipeline::options::Query;
+use crate::pipeline::strategy::Part;
+use crate::pipeline::update::UpdateOptions;
+use crate::pipeline::{Api, commit, internal, response};
+use bytes::Bytes;
+use kubus_proto::path::{ResourcePath, encode};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, Verb, codec};
+use kubus_storage::history::{Class, Filter, Reader};
+use kubus_storage::state::State;
+use serde_json::Value;
+
+/// The default field manager.
+const MANAGER: &str = "kubus-undo";
+/// How often an undo starts over because a controller changed the object meanwhile.
+const ATTEMPTS: usize = 5;
+
+/// The versions that an undo works from.
+enum Source {
+    /// Take back the change from the first version to the second.
+    Change(Bytes, Bytes),
+    /// Write this version.
+    Version(Bytes, Option<String>),
+}
+
+/// The update of the object that `read` gets, or its create if it does not exist.
+pub(super) fn write_call(path: &PathCall, read: &Call, query: &Query, state: &State) -> Result<Call, ApiError> {
+    let exists = state.get(&read.key()).is_some();
+    let (method, name) = if exists { (Method::Put, read.path.name.as_str()) } else { (Method::Post, "") };
+    let mut request = ApiRequest::new(method, ResourcePath::of(read.row(), &read.path.namespace, name, ""));
+    let manager = Some(query.text("fieldManager")).filter(|manager| !manager.is_empty()).unwrap_or(MANAGER);
+    let dry_run = query.all("dryRun").map(|value| format!("&dryRun={}", encode(value)));
+    request.query = std::iter::once(format!("fieldManager={}", encode(manager))).chain(dry_run).collect();
+    call_of(path, request, state)
+}
+
+impl Api {
+    /// Reverts the object that `read` gets, with `write`. Responds with 201 if it had been deleted.
+    pub(super) async fn undo(&self, read: &Call, write: &Call, query: &Query) -> Result<ApiResponse, ApiError> {
+        let to = Some(query.text("to")).filter(|to| !to.is_empty()).map(|to| Point::read("to", to)).transpose()?;
+        let state = self.store.state();
+        // A retry must not undo the undo.
+        let committed = state.committed_changes(&write.request_id()).and_then(|mut changes| changes.pop());
+        if let Some((_, revision)) = committed.filter(|(key, _)| *key == read.key()) {
+            let entry = commit::entry(&state, Some(revision))?;
+            let response = response::bytes(if entry.before.is_none() { 201 } else { 200 }, entry.published());
+            return self.convert_response(write, response).await;
+        }
+        write.authorize(&state)?;
+        let mut first_seen = None;
+        for _ in 0..ATTEMPTS {
+            let (reader, call) = (self.history()?, read.clone());
+            let state = reader.state().clone();
+            let (source, seen) = run_blocking(UNREADABLE, move || source(&call, to, &reader)).await??;
+            let is_update = state.get(&read.key()).is_some();
+            if *first_seen.get_or_insert(seen) != seen || is_update != (write.verb == Verb::Update) {
+                break;
+            }
+            if let Some(response) = self.write_undone(read, write, source, &state).await? {
+                return self.convert_response(write, response).await;
+            }
+        }
+        Err(conflict(read, "the object was changed during the undo; check its history and try again"))
+    }
+
+    /// Returns `None` if the object is no longer as in `state`.
+    async fn write_undone(
+        &self,
+        read: &Call,
+        write: &Call,
+        source: Source,
+        state: &State,
+    ) -> Result<Option<ApiResponse>, ApiError> {
+        let row = read.row();
+        let current = match state.get(&read.key()) {
+            Some(current) => self.in_request_version(read, &current.bytes).await?,
+            None => Value::Null,
+        };
+        let (mut wanted, mut warnings) = match source {
+            Source::Change(before, after) => {
+                let before = self.in_request_version(read, &before).await?;
+                (diff::revert(&before, &self.in_request_version(read, &after).await?, &current), Vec::new())
+            }
+            Source::Version(bytes, warning) => {
+                let (mut wanted, mut warnings) =
+                    (self.in_request_version(read, &bytes).await?, Vec::from_iter(warning));
+                if current.is_null() {
+                    warnings.extend(restore::forget_assigned(row, &mut wanted));
+                } else {
+                    restore::keep_assigned(row, &mut wanted, &current);
+                }
+                (wanted, warnings)
+            }
+        };
+        warnings.extend(restore::refresh(row, &mut wanted, &current, state));
+        let mut response = if current.is_null() {
+            self.create_object(write, New::built(wanted), &write.ownership(Part::Whole, false)?).await?
+        } else {
+            let (options, mut is_stale) = (UpdateOptions::parse(write, Part::Whole, false)?, false);
+            // This runs on the version that the commit replaces. Only a newer status is no conflict.
+            let updated = self.update_object(write, &options, |latest, _| {
+                is_stale = diff::differs(&current, latest, has_status(read));
+                if is_stale {
+                    Err(conflict(read, "the object has changed").into())
+                } else {
+                    Ok(New::built(wanted.clone()))
+                }
+            });
+            let updated = updated.await;
+            if is_stale {
+                return Ok(None);
+            }
+            let (written, warnings) = updated?;
+            ApiResponse { warnings, ..response::bytes(200, written) }
+        };
+        response.warnings.extend(warnings);
+        Ok(Some(response))
+    }
+
+    async fn in_request_version(&self, read: &Call, stored: &Bytes) -> Result<Value, ApiError> {
+        decode(&self.convert_for_request(read, vec![stored.clone()], 0).await?.pop().unwrap_or_default())
+    }
+}
+
+/// What to undo, and the revision of the newest change that no controller made.
+fn source(read: &Call, to: Option<Point>, reader: &Reader) -> Result<(Source, u64), ApiError> {
+    let key = read.key();
+    let current = reader.state().get(&key);
+    if current.map(|current| decode(&current.bytes)).transpose()?.as_ref().is_some_and(is_terminating) {
+        return Err(conflict(read, "the object is being deleted; undo its deletion once it is gone"));
+    }
+    let (visible, filter) = (Visible::of(&read.caller, &read.access, read.attributes(), reader)?, Filter::from(&key));
+    let mut scan = reader.scan(&filter, u64::MAX, i64::MIN);
+    let (mut seen, mut terminating) = (0, None);
+    for found in scan.by_ref() {
+        let (class, record) = found.map_err(unreadable)?;
+        if !visible.includes(&record) {
+            break;
+        }
+        let is_by_controller = class == Class::Component && !record.user.is_empty();
+        seen = seen.max(if is_by_controller { 0 } else { record.revision });
+        let before = record.before.as_ref().map(|(_, bytes)| bytes);
+        match (before, &record.after) {
+            _ if to.is_some() && seen > 0 => break,
+            _ if to.is_some() => {}
+            // Controllers strip a terminating object of its finalizers, so go back to before that.
+            _ if current.is_none() => {
+                for version in record.after.iter().chain(before) {
+                    if !is_terminating(&decode(version)?) {
+                        return Ok((Source::Version(version.clone(), None), seen));
+                    }
+                    terminating = Some(version.clone());
+                }
+            }
+            (Some(before), Some(after)) => {
+                if !is_by_controller && diff::differs(&decode(before)?, &decode(after)?, has_status(read)) {
+                    return Ok((Source::Change(before.clone(), after.clone()), seen));
+                }
+            }
+            _ => {
+                let next = "delete it to undo that, or name a version from its history with --to";
+                return Err(bad(format!("no user has changed {} since it was created; {next}", subject(read))));
+            }
+        }
+    }
+    if let Some(to) = to {
+        let (bytes, warning) = object::version(read, to, object::find(read, to, reader)?)?;
+        return Ok((Source::Version(bytes, warning), seen));
+    }
+    let since = time(scan.horizon(Class::User).at_ms);
+    match (terminating, current) {
+        (Some(bytes), _) => Ok((Source::Version(bytes, None), seen)),
+        (None, None) => {
+            let error = read.not_found();
+            Err(ApiError { message: format!("{}, nor in the history since {since}", error.message), ..error })
+        }
+        (None, Some(_)) => {
+            let message = format!("no user has changed {} since {since}; older history is not retained", subject(read));
+            Err(ApiError::new(Reason::Gone, message))
+        }
+    }
+}
+
+fn subject(read: &Call) -> String {
+    format!("{} {:?}", read.row().qualified(), read.path.name)
+}
+
+fn has_status(read: &Call) -> bool {
+    read.row().subresource("status").is_some()
+}
+
+fn is_terminating(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+}
+
+fn decode(bytes: &Bytes) -> Result<Value, ApiError> {
+    codec::decode(bytes).map_err(|error| internal(UNREADABLE, &error))
+}
+
+fn conflict(read: &Call, why: &str) -> ApiError {
+    ApiError::conflict(read.row().group, read.row().plural, &read.path.name, why)
+}

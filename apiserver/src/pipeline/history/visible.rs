@@ -1,0 +1,69 @@
+//! Hides the history of a deleted namespace from the users of a later one with the same name.
+
+use super::unreadable;
+use crate::authenticate::Caller;
+use crate::authorize::{self, Access, Attributes};
+use crate::history::past::created_ms;
+use kubus_proto::ApiError;
+use kubus_proto::kinds::namespace;
+use kubus_storage::history::{Filter, Horizon, Reader, Record};
+use kubus_storage::state::{Key, State};
+
+/// Which records of some objects a caller may read.
+pub(super) enum Visible {
+    /// None.
+    Nothing,
+    /// Those since this namespace was created. The permission comes from a RoleBinding in it.
+    Since(Key, Horizon),
+    /// All.
+    Everything,
+}
+
+impl Visible {
+    /// What `attributes` give `caller` access to.
+    pub fn of(caller: &Caller, access: &Access, attributes: Attributes<'_>, reader: &Reader) -> Result<Self, ApiError> {
+        let state = reader.state();
+        let allows = |attributes: &Attributes<'_>| {
+            access.with_context(state, |context| {
+                authorize::decide(caller.part, &caller.user, attributes, context).allowed
+            })
+        };
+        if allows(&Attributes { namespace: "", ..attributes }) {
+            return Ok(Self::Everything);
+        }
+        let key = Key::new(namespace::ROW.resource_key(), "", attributes.namespace);
+        let Some(namespace) = state.get(&key).filter(|_| allows(&attributes)) else { return Ok(Self::Nothing) };
+        let mut since = Horizon { revision: 0, at_ms: created_ms(&namespace.bytes).unwrap_or(i64::MAX) };
+        // The creation time has only whole seconds.
+        let filter = Filter::from(&key);
+        for found in reader.scan(&filter, u64::MAX, i64::MIN) {
+            let (_, record) = found.map_err(unreadable)?;
+            if record.before.is_none() || record.after.is_none() {
+                since.revision = record.revision;
+                break;
+            }
+        }
+        Ok(Self::Since(key, since))
+    }
+
+    /// Whether the caller may read `record`.
+    pub fn includes(&self, record: &Record) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Since(_, since) => record.revision >= since.revision && record.at_ms >= since.at_ms,
+            Self::Everything => true,
+        }
+    }
+
+    /// Whether the caller may read what the change log has for `revision`.
+    pub fn includes_revision(&self, revision: u64, state: &State) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Since(key, _) => {
+                let then = state.object_at(key, revision).ok().flatten();
+                then.zip(state.get(key)).is_some_and(|(then, now)| then.uid == now.uid)
+            }
+            Self::Everything => true,
+        }
+    }
+}
