@@ -46,11 +46,13 @@ Basic commands:
   set            Change common fields: env, image, resources, selector, serviceaccount, subject
   scale          Set the replica count of a workload
   rollout        Manage rollouts: status, history, undo, restart, pause, resume
+  undo           Revert the last change to an object, or restore a deleted one
 
 Troubleshooting and debugging:
   describe       Show the details and events of resources
   explain        Show the API documentation of a resource type or field
   events         List recent events
+  history        Show who changed an object or a namespace, when, and how
   logs           Print a container's logs
   exec           Run a command in a container
   attach         Attach to the main process of a running container
@@ -196,6 +198,7 @@ pub enum Command {
     Explain(commands::explain::ExplainArgs),
     Expose(commands::expose::ExposeArgs),
     Get(commands::get::GetArgs),
+    History(commands::history::HistoryArgs),
     Join(cluster::JoinArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
@@ -228,6 +231,7 @@ pub enum Command {
     Top(commands::top::TopArgs),
     /// Mark nodes schedulable again
     Uncordon(commands::cordon::CordonArgs),
+    Undo(commands::undo::UndoArgs),
     Up(cluster::UpArgs),
     Version(commands::version::VersionArgs),
     Wait(commands::wait::WaitArgs),

@@ -13,6 +13,7 @@ mod format_1;
 mod full_disk;
 mod gateway;
 mod guarantees;
+mod history;
 mod host_recovery;
 mod hostile_clients;
 mod hosts;

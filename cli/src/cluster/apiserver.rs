@@ -57,7 +57,10 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let restore = spec.restore.as_ref().map(|file| ("--restore", file.display().to_string()));
     let ipv6 = spec.is_dual_stack.then(|| ("--service-ipv6-cidr", SERVICE_IPV6_RANGE.to_owned()));
     let ipv4 = spec.network.service_cidr.map(|cidr| ("--service-cidr", cidr.to_string()));
-    let arguments = arguments.into_iter().chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
+    let age = spec.settings.history_retention_s.map(|seconds| ("--history-retention", seconds.to_string()));
+    let size = spec.settings.history_bytes.map(|bytes| ("--history-size", bytes.to_string()));
+    let arguments =
+        arguments.into_iter().chain(age).chain(size).chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }
 }

@@ -1,7 +1,8 @@
 //! Operational settings of one host. They are saved with the cluster, so every later command uses them.
 
-use crate::watching::parse_duration;
+use crate::commands::history::with_days;
 use kubus_proto::credentials::LIFETIME_S;
+use kubus_proto::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::num::NonZeroU16;
@@ -31,7 +32,10 @@ pub const VARIABLES: [&str; 7] = [
 /// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
 const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 
-/// Flags for backups, credentials and restarts.
+/// Sizes of history in bytes. A snapshot and a backup contain all of it, and must stay below 2 GiB.
+const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
+
+/// Flags for backups, history, credentials and restarts.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct SettingsArgs {
     /// Time between scheduled backups, such as 30m; 0 turns them off [default: 1h]
@@ -40,6 +44,12 @@ pub struct SettingsArgs {
     /// Number of scheduled backups to keep [default: 24]
     #[arg(long, value_name = "N")]
     backup_retention: Option<NonZeroU16>,
+    /// How long to keep the history of objects, such as 30d; 0 turns it off and deletes it [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    history_retention: Option<u64>,
+    /// Maximum size of that history before compression, from 1Mi to 1Gi [default: 256Mi]
+    #[arg(long, value_name = "SIZE", value_parser = history_size)]
+    history_size: Option<u64>,
     /// Lifetime of certificates and NATS tokens; they are renewed halfway through [default: 8760h]
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     credential_lifetime: Option<u64>,
@@ -49,7 +59,7 @@ pub struct SettingsArgs {
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let duration = parse_duration(text)?;
+    let duration = with_days(text)?;
     let is_whole = duration.subsec_nanos() == 0 && !text.starts_with('-');
     is_whole
         .then_some(duration.as_secs())
@@ -62,12 +72,20 @@ fn lifetime(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "must be between 20s and 87600h".to_owned())
 }
 
+fn history_size(text: &str) -> Result<u64, String> {
+    let bytes = Quantity::parse(text).ok().and_then(|size| u64::try_from(size.value()).ok());
+    bytes.filter(|bytes| HISTORY_BYTES.contains(bytes)).ok_or_else(|| "must be between 1Mi and 1Gi".to_owned())
+}
+
 /// See [`SettingsArgs`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
     pub backup_interval_s: u64,
     pub backup_retention: u16,
+    /// The API server has the defaults of history.
+    pub history_retention_s: Option<u64>,
+    pub history_bytes: Option<u64>,
     pub credential_lifetime_s: u64,
     pub auto_restart: bool,
     pub variables: BTreeMap<String, String>,
@@ -78,6 +96,8 @@ impl Default for Settings {
         Self {
             backup_interval_s: 3_600,
             backup_retention: 24,
+            history_retention_s: None,
+            history_bytes: None,
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
             variables: BTreeMap::new(),
@@ -93,6 +113,12 @@ impl Settings {
                 || (args.backup_interval.or(args.credential_lifetime).is_none() && args.backup_retention.is_none()),
             "this host is a worker; set backups and the credential lifetime on the control planes"
         );
+        anyhow::ensure!(
+            is_control_plane || args.history_retention.or(args.history_size).is_none(),
+            "this host is a worker; set the limits of history on the control planes"
+        );
+        self.history_retention_s = args.history_retention.or(self.history_retention_s);
+        self.history_bytes = args.history_size.or(self.history_bytes);
         self.backup_interval_s = args.backup_interval.unwrap_or(self.backup_interval_s);
         self.backup_retention = args.backup_retention.map_or(self.backup_retention, NonZeroU16::get);
         self.credential_lifetime_s = args.credential_lifetime.unwrap_or(self.credential_lifetime_s);

@@ -2,7 +2,7 @@
 
 mod watch;
 
-use super::raw;
+use super::{history, raw};
 use crate::context::{Context, EMPTY_NAME, Query, TABLE_ACCEPT};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -60,6 +60,9 @@ pub struct GetArgs {
     /// Get this subresource, e.g. status or scale
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
+    /// Get named objects as they were at this resourceVersion or RFC 3339 time, or this long ago, such as 1h
+    #[arg(long, value_name = "WHEN", conflicts_with_all = ["watch", "watch_only", "raw", "subresource"])]
+    at: Option<String>,
     /// With -w: print the watch event type of each change
     #[arg(long)]
     output_watch_events: bool,
@@ -81,7 +84,7 @@ struct Group {
 }
 
 /// Runs the command.
-pub async fn run(args: GetArgs, context: &Context) -> Result<()> {
+pub async fn run(mut args: GetArgs, context: &Context) -> Result<()> {
     if let Some(address) = &args.raw {
         if !args.resources.is_empty() {
             fail!("arguments may not be passed when --raw is specified");
@@ -97,6 +100,10 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<()> {
     let output = args.output.parse()?.with_headers(!args.no_headers);
     let mut errors = Vec::new();
     let (groups, several_kinds) = groups(&args, context, &mut errors).await?;
+    args.at = args.at.as_deref().map(|text| history::point("--at", text, context)).transpose()?;
+    if args.at.is_some() && groups.iter().any(|group| group.names.is_empty()) {
+        fail!("--at needs the name of an object; `kubus history TYPE` shows which ones changed");
+    }
     if args.watch || args.watch_only {
         CliError::all(errors)?;
         return watch::run(&args, context, &output, &groups).await;
@@ -204,8 +211,7 @@ async fn tables(
             }
         }
         for name in &group.names {
-            let path = ResourcePath::of(group.row, &group.namespace, name, &args.subresource);
-            match context.get_path(&path, for_table(args, Query::new()), accepted(args)).await {
+            match named(args, context, group, name, for_table(args, Query::new()), accepted(args)).await {
                 Ok(response) => join(&mut table, as_table(args, group.row, response, context)),
                 Err(error) => errors.push(error),
             }
@@ -223,6 +229,25 @@ async fn tables(
         }
     }
     Ok(printed)
+}
+
+/// Gets one object of a group. An earlier version always comes as an object, never as a Table.
+async fn named(
+    args: &GetArgs,
+    context: &Context,
+    group: &Group,
+    name: &str,
+    query: Query,
+    accept: &str,
+) -> Result<Value> {
+    match &args.at {
+        Some(at) => history::get_at(group.row, &group.namespace, name, at, context).await,
+        None => {
+            context
+                .get_path(&ResourcePath::of(group.row, &group.namespace, name, &args.subresource), query, accept)
+                .await
+        }
+    }
 }
 
 /// The query of a table request. Sorting needs the full objects to be included in the rows.
@@ -318,8 +343,7 @@ async fn objects(
             }
         }
         for name in &group.names {
-            let path = ResourcePath::of(group.row, &group.namespace, name, &args.subresource);
-            match context.get_path(&path, Query::new(), codec::JSON).await {
+            match named(args, context, group, name, Query::new(), codec::JSON).await {
                 Ok(object) => found.push(object),
                 Err(error) => errors.push(error),
             }
