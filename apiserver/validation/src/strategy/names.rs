@@ -2,6 +2,7 @@
 //! valid.
 //! <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>
 
+pub use super::domains::domain_prefixed_path;
 use kubus_proto::selector::{is_dns_label, is_dns_subdomain, is_label_value};
 
 /// The rule for `metadata.name`.
@@ -151,20 +152,6 @@ fn is_name_part(text: &str) -> bool {
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let edge = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphanumeric);
     edge(text.as_bytes().first()) && edge(text.as_bytes().last()) && text.bytes().all(inner)
-}
-
-/// `domain/path`, as in a Job's `managedBy`.
-pub fn domain_prefixed_path(text: &str) -> Vec<String> {
-    let Some((domain, path)) = text.split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
-    else {
-        return vec!["must be a domain-prefixed path (such as \"acme.io/foo\")".to_owned()];
-    };
-    let good = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:/@%".contains(&b);
-    let mut problems = dns_subdomain(domain);
-    if !path.bytes().all(good) {
-        problems.push("path must be valid".to_owned());
-    }
-    problems
 }
 
 /// The value of a label.
