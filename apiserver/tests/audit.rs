@@ -96,3 +96,29 @@ async fn requests_leave_the_events_that_the_policy_wants() {
     assert_eq!(decisions, ["allow", "forbid", "forbid"]);
     assert_eq!(events[7]["impersonatedUser"]["username"], "root");
 }
+
+#[tokio::test]
+async fn an_atomic_apply_logs_each_write_by_its_own_rule() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let log = directory.path().join("audit.log");
+    let (cluster, auditor) = cluster(&log).await;
+    let writes = json!({"writes": [
+        {"method": "POST", "path": SECRETS, "body": {"metadata": {"name": "s"}, "stringData": {"k": "hidden"}}},
+        {"method": "POST", "path": CONFIG_MAPS, "body": {"metadata": {"name": "c"}}},
+    ]});
+    let request = cluster.ask(Method::Post, kubus_proto::atomic::ATOMIC_APPLY_PATH).user("jane", &["system:masters"]);
+    request.body(&writes).send().await.ok(200);
+    auditor.flush().await;
+    let events = events(&log);
+    assert_eq!(
+        events.iter().map(brief).collect::<Vec<_>>(),
+        [
+            "Metadata RequestReceived jane post -/- 0",
+            "Metadata ResponseComplete jane create secrets/s 201",
+            "RequestResponse ResponseComplete jane create configmaps/c 201",
+            "Metadata ResponseComplete jane post -/- 200",
+        ]
+    );
+    assert_eq!(events[1]["annotations"]["kubus.io/atomic-apply"], events[3]["auditID"]);
+    assert!(!std::fs::read_to_string(&log).expect("a log").contains("hidden"));
+}

@@ -3,6 +3,7 @@
 mod admission;
 mod aggregation;
 mod approvals;
+mod atomic;
 mod audit;
 mod bus;
 mod common;

@@ -18,6 +18,10 @@ const CANCELLED: u16 = 504;
 /// The status logged for a request whose handler panicked.
 const PANICKED: u16 = 500;
 
+/// The prefix of routes whose bodies can hold objects of any kind. A policy's rule for Secrets does not match them, so
+/// their bodies are never logged.
+const OBJECT_ROUTES: &str = "/kubus/v1/";
+
 /// The audit state of a request. Empty if auditing is off, or once the policy has excluded the request.
 #[derive(Default)]
 pub struct Trail(Option<Box<Open>>);
@@ -121,7 +125,10 @@ impl Trail {
     ) {
         let Some(open) = &mut self.0 else { return };
         let caller = open.record.caller.as_deref();
-        let config = open.auditor.policy.evaluate(caller.map(Caller::sender), verb, target);
+        let mut config = open.auditor.policy.evaluate(caller.map(Caller::sender), verb, target);
+        if matches!(target, Target::Path(path) if path.starts_with(OBJECT_ROUTES)) {
+            config.level = config.level.min(Level::Metadata);
+        }
         open.is_evaluated = true;
         if config.level == Level::None {
             self.0 = None;

@@ -25,6 +25,11 @@ impl Access {
         fresh
     }
 
+    /// A copy for a forked state, whose roles must not reach the shared index.
+    pub(crate) fn fork(&self) -> Self {
+        Self { index: ArcSwap::new(self.index.load_full()) }
+    }
+
     /// Calls `with` with the authorization context of `state`.
     pub fn with_context<T>(&self, state: &State, with: impl FnOnce(&Context<'_>) -> T) -> T {
         let rules = || self.index(state);

@@ -51,6 +51,10 @@ pub struct PathCall {
     pub content_type: String,
     /// MessagePack.
     pub body: Bytes,
+    /// The client's user agent.
+    pub user_agent: String,
+    /// Paths of the duplicate fields in the body.
+    pub duplicates: Vec<String>,
 }
 
 /// A request for a built-in or custom resource.
@@ -80,6 +84,8 @@ pub struct Call {
     pub accept: Accept,
     /// MessagePack, empty for none.
     pub body: Bytes,
+    /// Whether the request is part of an atomic dry run. It writes to the staging store, but admission sees a dry run.
+    pub is_staged_dry_run: bool,
     /// Paths of the duplicate fields in the body.
     duplicates: Vec<String>,
     selected_node: Option<String>,
@@ -136,8 +142,21 @@ impl Call {
             path.row.group == aggregation::METRICS_GROUP && aggregation::find(state, &request.path).is_some()
         };
         let Some(path) = path.filter(|path| !is_claimed(path)) else {
-            let ApiRequest { id, path, query, method, accept, content_type, body, .. } = request;
-            let call = PathCall { caller, access, id, path, query, method, accept, content_type, body };
+            let ApiRequest { id, path, query, method, accept, content_type, body, user_agent, .. } = request;
+            let duplicates = request.duplicate_fields;
+            let call = PathCall {
+                caller,
+                access,
+                id,
+                path,
+                query,
+                method,
+                accept,
+                content_type,
+                body,
+                user_agent,
+                duplicates,
+            };
             return Ok(Parsed::Path(Box::new(call)));
         };
         let query = Query::parse(&request.query).in_storage_version(&path);
@@ -187,6 +206,7 @@ impl Call {
             content_type,
             accept,
             body,
+            is_staged_dry_run: false,
             duplicates,
             selected_node,
             selected_name,
@@ -302,7 +322,7 @@ impl Call {
             attributes: self.attributes(),
             access: &self.access,
             memo: &self.memo,
-            dry_run,
+            dry_run: dry_run || self.is_staged_dry_run,
             parameters: ["fieldManager", "fieldValidation"].map(|name| (name, self.query.text(name))),
             old,
             state,
@@ -345,7 +365,8 @@ impl PathCall {
     }
 }
 
-fn duplicate_warnings(paths: &[String]) -> Vec<String> {
+/// One warning for each duplicate field.
+pub fn duplicate_warnings(paths: &[String]) -> Vec<String> {
     paths.iter().map(|path| format!("duplicate field {path:?}")).collect()
 }
 

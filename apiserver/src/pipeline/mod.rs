@@ -4,6 +4,7 @@
 
 mod aggregated;
 mod apply;
+mod atomic;
 mod authentication;
 mod bind;
 pub(crate) mod blocking;

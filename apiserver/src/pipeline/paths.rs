@@ -10,6 +10,7 @@ use crate::flow_control::{Request, Seat};
 use crate::openapi;
 use crate::{aggregation, bootstrap};
 use kubus_client::etag;
+use kubus_proto::atomic::ATOMIC_APPLY_PATH;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
 use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
@@ -45,6 +46,9 @@ impl Api {
         let path = call.path.trim_end_matches('/').to_owned();
         if path == BINDINGS_PATH && call.method == Method::Post {
             return self.bind_batch(call).await;
+        }
+        if path == ATOMIC_APPLY_PATH {
+            return self.atomic_apply(&call).await;
         }
         if path == JOIN_PATH && call.method == Method::Post {
             return self.join(&call).await;

@@ -73,6 +73,12 @@ impl State {
         Self { limits, ..Self::default() }
     }
 
+    /// A copy on which to try changes that may never commit. Its next revision is `revision + 1`, which must be above
+    /// every real one, and its change log is empty.
+    pub fn fork(&self, revision: u64) -> Self {
+        Self { revision, log: log::ChangeLog::default(), ..self.clone() }
+    }
+
     /// Revision of the last change, 0 if there was none.
     pub fn revision(&self) -> u64 {
         self.revision
