@@ -8,7 +8,7 @@ use serde_json::Value;
 pub const ATOMIC_APPLY_PATH: &str = "/kubus/v1/apply";
 /// The most objects in one request.
 pub const ATOMIC_OBJECTS_LIMIT: usize = 500;
-/// The most bytes in one request, and in the objects that it stores. It equals the limit of other request bodies.
+/// The most bytes in one request, and in the objects that it stores. It fits into one NATS message.
 pub const ATOMIC_BYTES_LIMIT: usize = 3 * 1024 * 1024;
 
 /// Ordinary write requests that commit together.

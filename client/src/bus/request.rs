@@ -6,6 +6,7 @@ use super::replies::Reply;
 use super::{BusError, api_error, retry};
 use crate::metrics;
 use bytes::Bytes;
+use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, rng};
 use std::time::Duration;
@@ -64,7 +65,7 @@ async fn send_with_retries(
     started: Instant,
 ) -> Result<ApiResponse, BusError> {
     let payload: Bytes = codec::encode(&request)?.into();
-    check_size(request.body.len(), payload.len(), connection.transport.max_payload())?;
+    check_size(&request.path, request.body.len(), payload.len(), connection.transport.max_payload())?;
     let slot = connection.replies.register();
     let mut leader_change = LeaderChange::of(connection, request.method.is_write());
     let (mut attempt, mut pauses, mut tried_leader) = (0, 0, false);
@@ -186,9 +187,9 @@ async fn wait_connected(connection: &Connection, until: Instant) -> bool {
     matches!(tokio::time::timeout_at(until, link.wait_for(|link| link.connected)).await, Ok(Ok(_)))
 }
 
-fn check_size(body: usize, message: usize, max_payload: usize) -> Result<(), ApiError> {
-    let limit = OBJECT_LIMIT_BYTES.min(max_payload);
-    if body <= OBJECT_LIMIT_BYTES && message <= max_payload {
+fn check_size(path: &str, body: usize, message: usize, max_payload: usize) -> Result<(), ApiError> {
+    let limit = if path == ATOMIC_APPLY_PATH { ATOMIC_BYTES_LIMIT } else { OBJECT_LIMIT_BYTES }.min(max_payload);
+    if body <= limit && message <= max_payload {
         return Ok(());
     }
     Err(ApiError::new(Reason::RequestEntityTooLarge, format!("Request entity too large: limit is {limit}")))
@@ -200,12 +201,13 @@ mod tests {
 
     #[test]
     fn what_does_not_fit_is_refused_before_it_is_sent() {
-        assert!(check_size(10, 100, 1 << 20).is_ok());
+        assert!(check_size("/api", 10, 100, 1 << 20).is_ok());
+        assert!(check_size(ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT, ATOMIC_BYTES_LIMIT + 100, 4 << 20).is_ok());
         for (body, message, limit) in
             [(OBJECT_LIMIT_BYTES + 1, OBJECT_LIMIT_BYTES + 100, OBJECT_LIMIT_BYTES), (900, 1_001, 1_000)]
         {
             let max_payload = if limit == 1_000 { limit } else { 8 << 20 };
-            let error = check_size(body, message, max_payload).expect_err("too large");
+            let error = check_size("/api", body, message, max_payload).expect_err("too large");
             assert_eq!(error.reason, Reason::RequestEntityTooLarge);
             assert_eq!(error.message, format!("Request entity too large: limit is {limit}"));
         }
