@@ -255,7 +255,7 @@ impl<'a> Target<'a> {
     }
 
     /// Rejects an empty name, which would address the whole collection.
-    fn path(&self) -> Result<String> {
+    pub(crate) fn path(&self) -> Result<String> {
         if self.name.is_empty() {
             fail!("{EMPTY_NAME}");
         }

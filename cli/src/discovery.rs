@@ -38,6 +38,21 @@ pub struct Resource {
 }
 
 impl Resource {
+    /// The resources that a CRD defines, with the names that are needed to address their objects.
+    pub(crate) fn defined_by(crd: &Value) -> Vec<Self> {
+        let (spec, text) = (&crd["spec"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+        let resource = |version: &Value| Self {
+            group: text(&spec["group"]),
+            version: text(&version["name"]),
+            plural: text(&spec["names"]["plural"]),
+            singular: text(&spec["names"]["kind"]).to_lowercase(),
+            kind: text(&spec["names"]["kind"]),
+            namespaced: spec["scope"] == "Namespaced",
+            ..Self::default()
+        };
+        spec["versions"].as_array().into_iter().flatten().map(resource).collect()
+    }
+
     /// `apps/v1`, or `v1` in the core group.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.clone() } else { format!("{}/{}", self.group, self.version) }

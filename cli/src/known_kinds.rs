@@ -6,6 +6,7 @@ use crate::discovery::{self, Resource};
 use crate::error::{CliError, Result};
 use kubus_proto::{KIND_TABLE, KindRow, kinds};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::path::PathBuf;
 use tokio::sync::Mutex;
 
@@ -65,6 +66,17 @@ impl KnownKinds {
             return Ok(Some(row));
         }
         self.find(context, |resource| resource.kind == kind && resource.api_version() == api_version).await
+    }
+
+    /// Makes the kinds of the CRDs among `objects` known to this process before they are installed.
+    pub(crate) async fn add_crds<'a>(&self, objects: impl Iterator<Item = &'a Value>, context: &Context) -> Result<()> {
+        let crds = objects.filter(|object| object["kind"] == kinds::custom_resource_definition::ROW.kind);
+        let defined: Vec<Resource> = crds.flat_map(Resource::defined_by).collect();
+        if !defined.is_empty() {
+            let resources = [self.custom(context, true).await?, defined].concat();
+            *self.custom.lock().await = Some(Custom { resources, is_fresh: true });
+        }
+        Ok(())
     }
 
     /// The kinds of a category such as `all`.

@@ -81,6 +81,17 @@ impl Manifest {
 
 /// Reads the objects of `-f` or `-k`, in order. Returns the valid ones, and an error for each of the others.
 pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>, Vec<CliError>)> {
+    Ok(recognize_all(find(files, context).await?, context).await)
+}
+
+/// Like [`read`], but also accepts custom resources whose CRD is among the objects and not yet installed.
+pub(crate) async fn read_with_crds(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>, Vec<CliError>)> {
+    let found = find(files, context).await?;
+    context.kinds.add_crds(found.iter().flatten().map(|(_, object)| object), context).await?;
+    Ok(recognize_all(found, context).await)
+}
+
+async fn find(files: &FileArgs, context: &Context) -> Result<Vec<Found>> {
     files.check()?;
     let mut found = Vec::new();
     if let Some(directory) = &files.kustomize {
@@ -113,6 +124,10 @@ pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>,
     if found.is_empty() {
         fail!("no objects passed to {}", if files.is_empty() { "the command" } else { "-f or -k" });
     }
+    Ok(found)
+}
+
+async fn recognize_all(found: Vec<Found>, context: &Context) -> (Vec<Manifest>, Vec<CliError>) {
     let (mut manifests, mut errors) = (Vec::new(), Vec::new());
     for found in found {
         let recognized = match found {
@@ -124,7 +139,7 @@ pub async fn read(files: &FileArgs, context: &Context) -> Result<(Vec<Manifest>,
             Err(error) => errors.push(error),
         }
     }
-    Ok((manifests, errors))
+    (manifests, errors)
 }
 
 fn files_of(path: &Path, recursive: bool) -> Result<Vec<PathBuf>> {

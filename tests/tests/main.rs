@@ -2,6 +2,7 @@
 
 mod access;
 mod apiserver_faults;
+mod atomic_apply;
 mod bad_input;
 mod certificates;
 mod client_patches;

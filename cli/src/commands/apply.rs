@@ -1,6 +1,7 @@
 //! `kubus apply`: <https://kubernetes.io/docs/tasks/manage-kubernetes-objects/declarative-config/>.
 
 mod annotation;
+mod atomic;
 pub mod client_side;
 mod last_applied;
 mod migration;
@@ -12,7 +13,7 @@ use super::change::ChangeArgs;
 use super::dry_run::DryRun;
 use super::prune::{self, Named};
 use super::removal::RemovalArgs;
-use crate::context::{APPLY_MANAGER, Context, Target};
+use crate::context::{APPLY_MANAGER, Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::manifest::{self, FileArgs, Manifest};
@@ -31,6 +32,9 @@ pub struct ApplyArgs {
     /// Use only objects that match this label selector
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
+    /// Apply and prune all objects in one commit, or change nothing; at most 500 objects and 3 MiB
+    #[arg(long)]
+    atomic: bool,
     /// With --prune: consider all applied objects, regardless of their labels
     #[arg(long)]
     all: bool,
@@ -94,7 +98,10 @@ pub async fn run(args: ApplyArgs, context: &Context) -> Result<()> {
     let selector = Selector::parse(args.selector.as_deref().unwrap_or_default())
         .map_err(|error| CliError::message(error.to_string()))?;
     let pruned = if args.prune { prune::rows(&args.prune_allowlist, context).await? } else { Vec::new() };
-    let (manifests, mut errors) = manifest::read(&args.files, context).await?;
+    let (manifests, mut errors) = match args.atomic {
+        true => manifest::read_with_crds(&args.files, context).await?,
+        false => manifest::read(&args.files, context).await?,
+    };
     let mut named = Named::default();
     named.namespaces.extend(context.explicit_namespace.clone());
     let mut objects = Vec::new();
@@ -102,6 +109,10 @@ pub async fn run(args: ApplyArgs, context: &Context) -> Result<()> {
     let selected: Vec<&Manifest> = manifests.iter().filter(|manifest| is_selected(manifest)).collect();
     if selected.is_empty() && errors.is_empty() {
         fail!("no objects passed to apply");
+    }
+    if args.atomic {
+        CliError::all(errors)?;
+        return atomic::run(&args, &selected, &pruned, context).await;
     }
     for manifest in selected {
         match apply(&args, manifest, context).await {
@@ -118,17 +129,20 @@ pub async fn run(args: ApplyArgs, context: &Context) -> Result<()> {
         }
     }
     CliError::all(errors)?;
-    match objects.len() {
-        0 => {}
-        1 => args.change.print(objects.remove(0), context)?,
-        _ => {
-            args.change.print(json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": objects}), context)?
-        }
-    }
+    print_objects(&args, objects, context)?;
     if args.prune {
         delete_left_over(&args, &pruned, &named, context).await?;
     }
     Ok(())
+}
+
+/// Prints one object as itself, and several as a List.
+fn print_objects(args: &ApplyArgs, mut objects: Vec<Value>, context: &Context) -> Result<()> {
+    match objects.len() {
+        0 => Ok(()),
+        1 => args.change.print(objects.remove(0), context),
+        _ => args.change.print(json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": objects}), context),
+    }
 }
 
 /// Refuses flags that contradict each other.
@@ -150,6 +164,8 @@ fn check(args: &ApplyArgs) -> Result<()> {
             "all resources selected for prune without explicitly passing --all. To prune all resources, pass the --all \
              flag. If you did not mean to prune all resources, specify a label selector",
         ),
+        (args.atomic && args.removal.force, "--force cannot be used with --atomic, because a deletion can take time"),
+        (args.atomic && dry_run == DryRun::Client, "--dry-run=client doesn't work with --atomic; use --dry-run=server"),
         (args.prune && args.removal.force, "--force cannot be used with --prune"),
         (
             args.prune && args.server_side,
@@ -163,7 +179,8 @@ fn check(args: &ApplyArgs) -> Result<()> {
     Ok(())
 }
 
-async fn apply(args: &ApplyArgs, manifest: &Manifest, context: &Context) -> Result<Applied> {
+/// The namespace to apply a manifest in. Fails if the manifest has no name.
+fn namespace_of(manifest: &Manifest, context: &Context) -> Result<String> {
     if manifest.name().is_empty() {
         if let Some(prefix) = manifest.object["metadata"]["generateName"].as_str() {
             fail!("from {prefix}: cannot use generate name with apply");
@@ -171,14 +188,22 @@ async fn apply(args: &ApplyArgs, manifest: &Manifest, context: &Context) -> Resu
         let source = &manifest.source;
         fail!("error when retrieving current configuration of: {source:?}: resource name may not be empty");
     }
-    let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
+    manifest.namespace(context.explicit_namespace.as_deref())
+}
+
+fn server_side_request(args: &ApplyArgs, query: Query) -> Result<server_side::Request<'_>> {
+    Ok(server_side::Request {
+        manager: args.change.field_manager.as_deref().unwrap_or(server_side::MANAGER),
+        is_forced: args.force_conflicts,
+        subresource: &args.subresource,
+        query: query.with("fieldValidation", field_validation(&args.validate)?),
+    })
+}
+
+async fn apply(args: &ApplyArgs, manifest: &Manifest, context: &Context) -> Result<Applied> {
+    let namespace = namespace_of(manifest, context)?;
     if args.server_side {
-        let request = server_side::Request {
-            manager: args.change.field_manager.as_deref().unwrap_or(server_side::MANAGER),
-            is_forced: args.force_conflicts,
-            subresource: &args.subresource,
-            query: args.change.dry_run.query().with("fieldValidation", field_validation(&args.validate)?),
-        };
+        let request = server_side_request(args, args.change.dry_run.query())?;
         let object = server_side::apply(manifest, &namespace, &request, context).await?;
         return Ok(Applied { object, done: "serverside-applied" });
     }

@@ -116,7 +116,7 @@ fn is_empty(patch: &Value) -> bool {
 }
 
 /// With `--overwrite=false`, fails if the patch would revert changes made since the last apply.
-fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()> {
+pub(super) fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()> {
     let Some(original) = last_applied(current) else { return Ok(()) };
     let changed = merge::two_way(row, &original, current);
     if merge::contradict(row, patch, &changed) {

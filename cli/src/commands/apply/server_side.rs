@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 /// Default field manager of server-side apply.
 pub const MANAGER: &str = "kubectl";
 /// The field manager that retains the last-applied annotation, so that client-side apply can be used again.
-const ANNOTATION_MANAGER: &str = "kubectl-last-applied";
+pub(super) const ANNOTATION_MANAGER: &str = "kubectl-last-applied";
 /// Maximum attempts to migrate field ownership while the object is modified concurrently.
 const CONFLICT_LIMIT: usize = 5;
 
@@ -78,12 +78,7 @@ pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, 
             "Warning: {text}. This is non-fatal and will be retried next time you apply. Error: {error}"
         ));
     };
-    if let Some(annotation) = unowned_annotation(&object, manager) {
-        let mut only = json!({"apiVersion": object["apiVersion"], "kind": object["kind"],
-            "metadata": {"name": object["metadata"]["name"], "annotations": {LAST_APPLIED: annotation}}});
-        if !namespace.is_empty() {
-            only["metadata"]["namespace"] = json!(namespace);
-        }
+    if let Some(only) = unowned_annotation(&object, manager) {
         match request.send(&target, &only, ANNOTATION_MANAGER, context).await {
             Ok(kept) => object = kept,
             Err(error) => {
@@ -104,11 +99,16 @@ pub async fn apply(manifest: &Manifest, namespace: &str, request: &Request<'_>, 
     Ok(object)
 }
 
-/// The last-applied annotation, if no other field manager would retain it.
-fn unowned_annotation(object: &Value, manager: &str) -> Option<Value> {
+/// An apply configuration with only the last-applied annotation, if no other field manager would retain it.
+pub(super) fn unowned_annotation(object: &Value, manager: &str) -> Option<Value> {
     let annotation = &object["metadata"]["annotations"][LAST_APPLIED];
     let is_kept = manager != MANAGER || annotation.is_null() || migration::is_annotation_owned(object, "Apply");
-    (!is_kept).then(|| annotation.clone())
+    let mut only = json!({"apiVersion": object["apiVersion"], "kind": object["kind"],
+        "metadata": {"name": object["metadata"]["name"], "annotations": {LAST_APPLIED: annotation}}});
+    if let Some(namespace) = object["metadata"].get("namespace") {
+        only["metadata"]["namespace"] = namespace.clone();
+    }
+    (!is_kept).then_some(only)
 }
 
 /// Transfers the fields of client-side apply to the request's manager, and returns whether there were any.
