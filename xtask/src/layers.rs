@@ -18,6 +18,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("storage", &["proto", "client"]),
     ("apiserver", &["proto", "client", "schema", "validation", "storage"]),
     ("scheduler", &["proto", "client"]),
+    // It runs the scheduler's own filters.
+    ("why", &["proto", "client", "scheduler"]),
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
     ("nodeagent", &["proto", "client", "runtime"]),

@@ -1,0 +1,158 @@
+//! What one run has read from the cluster, and the needs that name what it has not.
+
+use crate::json::{list, name, namespace, text};
+use crate::report::{ObjectRef, group_of};
+use kubus_proto::KIND_TABLE;
+use kubus_proto::path::encode;
+use kubus_scheduler::why::{Cluster, NodeVerdict};
+use serde_json::Value;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, OnceLock};
+
+/// A kind and its place in the API.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Resource {
+    pub api_version: String,
+    pub kind: String,
+    pub plural: String,
+    pub namespaced: bool,
+}
+
+impl Resource {
+    pub fn built_in(group: &str, kind: &str) -> Option<Self> {
+        let row = KIND_TABLE.iter().find(|row| row.kind == kind && row.group == group)?;
+        let (api_version, plural) = (row.api_version(), row.plural.to_owned());
+        Some(Self { api_version, kind: kind.to_owned(), plural, namespaced: row.namespaced })
+    }
+}
+
+/// Selects objects of one kind.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Filter {
+    All,
+    /// Only the metadata of all.
+    Metadata,
+    Name(String),
+    /// `key=value`.
+    Label(String),
+    /// The events of objects with this name.
+    About(String),
+    /// The dependents of the object with this uid. The API cannot select these.
+    Owner(String),
+}
+
+/// One get or list. An empty namespace means all.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Query {
+    pub resource: Resource,
+    pub namespace: String,
+    pub filter: Filter,
+}
+
+impl Query {
+    /// The unfiltered list of the same kind.
+    pub fn all_in(&self, namespace: &str) -> Self {
+        Self { resource: self.resource.clone(), namespace: namespace.to_owned(), filter: Filter::All }
+    }
+
+    pub fn path(&self) -> String {
+        let Resource { api_version, plural, .. } = &self.resource;
+        let mut path = format!("/{}/{api_version}", if api_version.contains('/') { "apis" } else { "api" });
+        if !self.namespace.is_empty() {
+            path = format!("{path}/namespaces/{}", encode(&self.namespace));
+        }
+        match &self.filter {
+            Filter::Name(name) => format!("{path}/{plural}/{}", encode(name)),
+            _ => format!("{path}/{plural}"),
+        }
+    }
+}
+
+/// A TCP port of a pod.
+pub type Port = (ObjectRef, u16);
+
+/// The result of connecting to a [`Port`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Connection {
+    Accepted,
+    Refused,
+    /// The attempt says nothing about the port, for this reason.
+    Unknown(String),
+}
+
+/// Something that a rule read and that is not cached.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// The kinds that CRDs define.
+    CustomKinds,
+    Objects(Query),
+    Connection(Port),
+}
+
+/// The objects of one response, indexed by every filter.
+#[derive(Default)]
+pub struct Collection {
+    items: Vec<Arc<Value>>,
+    index: HashMap<(String, Filter), Vec<usize>>,
+}
+
+impl Collection {
+    pub fn new(items: Vec<Value>) -> Self {
+        let mut index: HashMap<(String, Filter), Vec<usize>> = HashMap::new();
+        for (position, item) in items.iter().enumerate() {
+            let metadata = &item["metadata"];
+            let labels = metadata["labels"].as_object().into_iter().flatten();
+            let mut filters = vec![Filter::All, Filter::Name(name(item).to_owned())];
+            filters.extend(labels.map(|(key, value)| Filter::Label(format!("{key}={}", text(value)))));
+            filters.extend(list(&metadata["ownerReferences"]).iter().map(|o| Filter::Owner(text(&o["uid"]).into())));
+            filters.extend(item["involvedObject"]["name"].as_str().map(|about| Filter::About(about.to_owned())));
+            for filter in filters {
+                // Cluster-scoped objects have events and dependents in any namespace.
+                if !namespace(item).is_empty() && matches!(filter, Filter::All | Filter::About(_) | Filter::Owner(_)) {
+                    index.entry((String::new(), filter.clone())).or_default().push(position);
+                }
+                index.entry((namespace(item).to_owned(), filter)).or_default().push(position);
+            }
+        }
+        Self { items: items.into_iter().map(Arc::new).collect(), index }
+    }
+
+    fn select(&self, query: &Query) -> Vec<&Arc<Value>> {
+        let filter = if query.filter == Filter::Metadata { Filter::All } else { query.filter.clone() };
+        let positions = self.index.get(&(query.namespace.clone(), filter));
+        positions.into_iter().flatten().map(|position| &self.items[*position]).collect()
+    }
+}
+
+/// Every response of one run, including the failures.
+#[derive(Default)]
+pub struct Cache {
+    pub custom_kinds: Option<Result<Vec<Resource>, String>>,
+    pub objects: HashMap<Query, Result<Collection, String>>,
+    pub connections: HashMap<Port, Connection>,
+    /// The scheduler's view of the cached objects, decoded on first use.
+    pub cluster: OnceLock<Cluster>,
+    /// The results of the scheduler's filters, by the pod's uid. Each costs a pass over all pods.
+    pub verdicts: Mutex<HashMap<String, Vec<NodeVerdict>>>,
+}
+
+impl Cache {
+    /// Serves a query from its own response or from a list that contains it; `None` if it must be fetched.
+    pub fn select(&self, query: &Query) -> Option<Result<Vec<&Arc<Value>>, &str>> {
+        let lists = [query.all_in(""), query.all_in(&query.namespace)];
+        if let Some(list) = lists.iter().find_map(|list| self.objects.get(list)?.as_ref().ok()) {
+            return Some(Ok(list.select(query)));
+        }
+        let own = if matches!(query.filter, Filter::Owner(_)) { &lists[1] } else { query };
+        Some(self.objects.get(own)?.as_ref().map(|list| list.select(query)).map_err(String::as_str))
+    }
+
+    /// The resource of a kind, if it is built in or the custom kinds are cached and have it.
+    pub fn resource(&self, api_version: &str, kind: &str) -> Option<Resource> {
+        let group = group_of(api_version);
+        Resource::built_in(group, kind).or_else(|| {
+            let custom = self.custom_kinds.as_ref()?.as_ref().ok()?;
+            custom.iter().find(|custom| custom.kind == kind && group_of(&custom.api_version) == group).cloned()
+        })
+    }
+}

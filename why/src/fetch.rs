@@ -1,0 +1,267 @@
+//! The only I/O: runs the rules, fetches what they need, and repeats.
+
+use crate::cache::{Cache, Collection, Connection, Filter, Need, Port, Query, Resource};
+use crate::finding::{Finding, Log};
+use crate::json::text;
+use crate::report::{Health, ObjectRef, Report, group_of};
+use crate::source::Source;
+use crate::view::View;
+use crate::{change, plan, rules};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use jiff::Timestamp;
+use kubus_proto::history::{Change, HISTORY_PATH, History};
+use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
+use kubus_proto::kinds::pod;
+use kubus_proto::path::{ResourcePath, encode};
+use kubus_proto::request::Method;
+use kubus_proto::stream::STREAM_ACCEPT;
+use kubus_proto::{ApiRequest, codec};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The most times that a rule runs again. Each link of a chain takes two or three.
+const ROUNDS_LIMIT: usize = 32;
+/// The most gets and lists of one run, not counting pages.
+const QUERIES_LIMIT: usize = 1_000;
+/// The most requests in flight.
+const CONCURRENCY_LIMIT: usize = 8;
+const PAGE_SIZE: usize = 1_000;
+const PAGES_LIMIT: usize = 200;
+/// The most connections to pods in one run.
+const CONNECTIONS_LIMIT: usize = 64;
+/// The most logs read in one run.
+const LOGS_LIMIT: usize = 16;
+const LOG_LINES: usize = 5;
+const LOG_BYTES_LIMIT: usize = 4_096;
+/// The most objects whose history is read in one run.
+const HISTORIES_LIMIT: usize = 48;
+/// The most changes read for one object.
+const CHANGES_LIMIT: usize = 10;
+const METADATA_ACCEPT: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+const NOT_FOUND: u16 = 404;
+
+/// One run, with its cache.
+pub struct Fetcher<'a> {
+    source: &'a dyn Source,
+    cache: Cache,
+    now: Timestamp,
+}
+
+impl<'a> Fetcher<'a> {
+    pub fn new(source: &'a dyn Source) -> Self {
+        Self { source, cache: Cache::default(), now: kubus_proto::clock::now() }
+    }
+
+    /// Runs `rule` for each of `0..count` until it needs nothing more. Returns its results and what they left unchecked.
+    pub async fn settle<T: Send>(
+        &mut self,
+        count: usize,
+        rule: &(dyn Fn(&View, usize) -> T + Sync),
+    ) -> Vec<(T, Vec<String>)> {
+        let (mut results, mut pending) = (BTreeMap::new(), Vec::from_iter(0..count));
+        for _ in 0..ROUNDS_LIMIT {
+            let mut needs = BTreeSet::new();
+            pending.retain(|index| {
+                let view = View::new(&self.cache, self.now);
+                results.insert(*index, (rule(&view, *index), view.unchecked.take()));
+                let own = view.needs.take();
+                let is_pending = !own.is_empty();
+                needs.extend(own);
+                is_pending
+            });
+            if needs.is_empty() {
+                break;
+            }
+            self.satisfy(needs).await;
+        }
+        results.into_values().collect()
+    }
+
+    pub async fn diagnose(&mut self, objects: &[&Value]) -> Vec<Finding> {
+        let results = self.settle(objects.len(), &|view, index| rules::diagnose(view, objects[index])).await;
+        results.into_iter().map(|(finding, unchecked)| finding.with_unchecked(unchecked)).collect()
+    }
+
+    async fn satisfy(&mut self, needs: BTreeSet<Need>) {
+        let (source, mut queries, mut ports) = (self.source, Vec::new(), Vec::new());
+        for need in needs {
+            match need {
+                Need::CustomKinds => self.cache.custom_kinds = Some(custom_kinds(source).await),
+                Need::Objects(query) => queries.push(query),
+                Need::Connection(port) => ports.push(port),
+            }
+        }
+        let mut reads = Vec::new();
+        for query in plan::requests(&self.cache, queries) {
+            if self.cache.objects.len() + reads.len() < QUERIES_LIMIT {
+                reads.push(async move { (read(source, &query).await, query) }.boxed());
+            } else {
+                self.cache.objects.insert(query, Err(format!("the limit of {QUERIES_LIMIT} requests was reached")));
+            }
+        }
+        self.cache.objects.extend(run_all(reads).await.into_iter().map(|(result, query)| (query, result)));
+        let mut connections = Vec::new();
+        for port in ports {
+            if self.cache.connections.len() + connections.len() < CONNECTIONS_LIMIT {
+                connections.push(async move { (port.clone(), connect(source, &port).await) }.boxed());
+            } else {
+                let reason = format!("the limit of {CONNECTIONS_LIMIT} connections was reached");
+                self.cache.connections.insert(port, Connection::Unknown(reason));
+            }
+        }
+        self.cache.connections.extend(run_all(connections).await);
+    }
+
+    /// Adds log lines and the preceding change. The first findings get them if there are more than the limits allow.
+    pub async fn report(&self, mut findings: Vec<Finding>) -> Vec<Report> {
+        let source = self.source;
+        let (mut logs, mut histories, mut requested) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (index, finding) in findings.iter().enumerate().filter(|(_, finding)| finding.health != Health::Healthy) {
+            if let Some(log) = finding.log.clone().filter(|_| logs.len() < LOGS_LIMIT) {
+                logs.push(async move { (index, log_lines(source, &log).await) }.boxed());
+            }
+            for object in change::suspects(finding) {
+                if histories.len() < HISTORIES_LIMIT && requested.insert(object.clone()) {
+                    let known = self.cache.resource(&object.api_version, &object.kind);
+                    histories.push(async move { (object.clone(), history(source, known, &object).await) }.boxed());
+                }
+            }
+        }
+        let (logs, histories) = futures::join!(run_all(logs), run_all(histories));
+        for (index, lines) in logs {
+            findings[index].evidence.extend(lines);
+        }
+        let histories = BTreeMap::from_iter(histories);
+        let report =
+            |finding: Finding| Report { change: change::preceding(&finding, &histories), ..finding.into_report() };
+        findings.into_iter().map(report).collect()
+    }
+}
+
+async fn run_all<T>(requests: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+    futures::stream::iter(requests).buffered(CONCURRENCY_LIMIT).collect().await
+}
+
+fn request(method: Method, path: String, parameters: &[(&str, &str)], accept: &str) -> ApiRequest {
+    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+    let query = given.map(|(key, value)| format!("{key}={}", encode(value))).collect::<Vec<_>>().join("&");
+    ApiRequest { query, accept: accept.to_owned(), ..ApiRequest::new(method, path) }
+}
+
+/// Sends a request and decodes the response; `None` for 404.
+async fn send<T: DeserializeOwned>(source: &dyn Source, request: ApiRequest) -> Result<Option<T>, String> {
+    let response = source.request(request).await?;
+    match response.code {
+        NOT_FOUND => Ok(None),
+        400.. => {
+            let status: Value = codec::decode(&response.body).unwrap_or_default();
+            Err(status["message"].as_str().map_or_else(|| format!("status {}", response.code), str::to_owned))
+        }
+        _ => codec::decode(&response.body).map(Some).map_err(|error| format!("cannot decode the response: {error}")),
+    }
+}
+
+async fn custom_kinds(source: &dyn Source) -> Result<Vec<Resource>, String> {
+    let all = send::<Vec<Definition>>(source, request(Method::Get, DEFINITIONS_PATH.into(), &[], codec::JSON)).await?;
+    let resource = |Definition { group, version, kind, plural, namespaced, .. }| Resource {
+        api_version: format!("{group}/{version}"),
+        kind,
+        plural,
+        namespaced,
+    };
+    Ok(all.ok_or("the API server does not list them")?.into_iter().map(resource).collect())
+}
+
+async fn read(source: &dyn Source, query: &Query) -> Result<Collection, String> {
+    let (key, selector) = match &query.filter {
+        Filter::Name(_) => {
+            let object = send(source, request(Method::Get, query.path(), &[], codec::JSON)).await?;
+            return Ok(Collection::new(object.map(|object| trimmed(object, &query.resource)).into_iter().collect()));
+        }
+        Filter::Label(label) => ("labelSelector", label.clone()),
+        Filter::About(name) => ("fieldSelector", format!("involvedObject.name={name}")),
+        Filter::All | Filter::Metadata | Filter::Owner(_) => ("", String::new()),
+    };
+    let accept = if query.filter == Filter::Metadata { METADATA_ACCEPT } else { codec::JSON };
+    let (mut items, mut token, limit) = (Vec::new(), String::new(), PAGE_SIZE.to_string());
+    for _ in 0..PAGES_LIMIT {
+        let parameters = [(key, selector.as_str()), ("limit", &limit), ("continue", &token)];
+        let page = send::<Value>(source, request(Method::Get, query.path(), &parameters, accept)).await?;
+        let mut page = page.filter(Value::is_object).ok_or("the API server does not serve them")?;
+        if let Value::Array(page) = page["items"].take() {
+            items.extend(page.into_iter().map(|item| trimmed(item, &query.resource)));
+        }
+        token = text(&page["metadata"]["continue"]).to_owned();
+        if token.is_empty() {
+            return Ok(Collection::new(items));
+        }
+    }
+    Err(format!("there are more than {}", PAGES_LIMIT * PAGE_SIZE))
+}
+
+/// Adds the type, which list items lack, and drops what no rule may or needs to see.
+fn trimmed(mut object: Value, resource: &Resource) -> Value {
+    let Some(fields) = object.as_object_mut() else { return object };
+    fields.insert("apiVersion".into(), json!(resource.api_version));
+    fields.insert("kind".into(), json!(resource.kind));
+    if let Some(Value::Object(metadata)) = fields.get_mut("metadata") {
+        metadata.remove("managedFields");
+    }
+    if let ("Secret", Some(Value::Object(data))) = (resource.kind.as_str(), fields.get_mut("data")) {
+        let private = data.iter_mut().filter(|(key, value)| *key != "tls.crt" && !text(value).is_empty());
+        private.for_each(|(_, value)| *value = json!("*"));
+    }
+    object
+}
+
+async fn stream(source: &dyn Source, request: ApiRequest, limit: usize) -> Result<Vec<u8>, String> {
+    let ticket = send(source, request).await?.ok_or("the pod is gone")?;
+    source.read_stream(ticket, limit).await
+}
+
+async fn connect(source: &dyn Source, (pod, port): &Port) -> Connection {
+    let path = ResourcePath::of(&pod::ROW, &pod.namespace, &pod.name, "portforward");
+    let request = request(Method::Post, path, &[("ports", &port.to_string())], STREAM_ACCEPT);
+    match stream(source, request, 0).await {
+        Ok(_) => Connection::Accepted,
+        Err(error) if error.contains("inside the pod: Connection refused") => Connection::Refused,
+        Err(error) => Connection::Unknown(error),
+    }
+}
+
+/// The end of a log as evidence; nothing if it cannot be read.
+async fn log_lines(source: &dyn Source, log: &Log) -> Vec<String> {
+    let path = ResourcePath::of(&pod::ROW, &log.pod.namespace, &log.pod.name, "log");
+    let (lines, previous) = (LOG_LINES.to_string(), log.previous.to_string());
+    let parameters = [("container", log.container.as_str()), ("tailLines", &lines), ("previous", &previous)];
+    let request = request(Method::Get, path, &parameters, STREAM_ACCEPT);
+    let bytes = stream(source, request, LOG_BYTES_LIMIT).await.unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = text.trim_end().lines().take(LOG_LINES).map(|line| format!("  {line}"));
+    let heading = format!("the log of container {} in {} ends with:", log.container, log.pod);
+    if text.trim().is_empty() { Vec::new() } else { std::iter::once(heading).chain(lines).collect() }
+}
+
+/// The last changes of an object, newest first; none if history is forbidden or not served.
+async fn history(source: &dyn Source, known: Option<Resource>, object: &ObjectRef) -> Vec<Change> {
+    let is_it = |custom: &Resource| {
+        custom.kind == object.kind && group_of(&custom.api_version) == group_of(&object.api_version)
+    };
+    let resource = match known {
+        Some(resource) => Some(resource),
+        None => custom_kinds(source).await.unwrap_or_default().into_iter().find(is_it),
+    };
+    let Some(resource) = resource else { return Vec::new() };
+    let limit = CHANGES_LIMIT.to_string();
+    let parameters = [
+        ("namespace", object.namespace.as_str()),
+        ("group", group_of(&resource.api_version)),
+        ("resource", &resource.plural),
+        ("name", &object.name),
+        ("limit", &limit),
+    ];
+    let history = send::<History>(source, request(Method::Get, HISTORY_PATH.into(), &parameters, codec::JSON)).await;
+    history.ok().flatten().map(|history| history.items).unwrap_or_default()
+}

@@ -1,0 +1,165 @@
+//! What a rule returns, and how the findings of related objects combine.
+
+use crate::json::one_line;
+use crate::report::{Cause, Health, ObjectRef, Report};
+use jiff::Timestamp;
+
+/// The container log that supports a finding.
+#[derive(Clone, Debug)]
+pub struct Log {
+    pub pod: ObjectRef,
+    pub container: String,
+    pub previous: bool,
+}
+
+/// A [`Report`] in the making.
+#[derive(Clone, Debug, Default)]
+pub struct Finding {
+    pub health: Health,
+    pub summary: String,
+    /// Makes the object its own cause, unless `cause` is set.
+    reason: String,
+    pub cause: Option<Cause>,
+    /// Starts with the object once [`Finding::about`] has run.
+    pub path: Vec<ObjectRef>,
+    pub evidence: Vec<String>,
+    pub next: Option<String>,
+    /// The reads that failed.
+    pub unchecked: Vec<String>,
+    pub log: Option<Log>,
+    /// When the failure began, if that is known.
+    pub since: Option<Timestamp>,
+    /// Objects outside `path` whose changes can cause the failure.
+    pub suspects: Vec<ObjectRef>,
+    /// Stands for the cause's object when findings are grouped, so that the pods of a workload are one cause.
+    pub group: Option<ObjectRef>,
+}
+
+impl Finding {
+    pub fn new(health: Health, reason: &str, summary: impl Into<String>) -> Self {
+        Self { health, reason: reason.to_owned(), summary: summary.into(), ..Self::default() }
+    }
+
+    pub fn healthy(summary: impl Into<String>) -> Self {
+        Self::new(Health::Healthy, "", summary)
+    }
+
+    pub fn unknown(summary: impl Into<String>) -> Self {
+        Self::new(Health::Unknown, "", summary)
+    }
+
+    pub fn progressing(reason: &str, summary: impl Into<String>) -> Self {
+        Self::new(Health::Progressing, reason, summary)
+    }
+
+    pub fn unhealthy(reason: &str, summary: impl Into<String>) -> Self {
+        Self::new(Health::Unhealthy, reason, summary)
+    }
+
+    /// The symptom of a reference to an object that does not exist.
+    pub fn missing(summary: impl Into<String>, object: ObjectRef) -> Self {
+        let next = object.command_in_namespace(&format!("get {}", crate::json::quoted(&object.kind.to_lowercase())));
+        Self::unhealthy(&format!("{}NotFound", object.kind), summary).caused_by(object, "does not exist").next(next)
+    }
+
+    /// The symptom of another object's finding.
+    pub fn through(summary: impl Into<String>, inner: Self) -> Self {
+        Self { summary: summary.into(), evidence: inner.as_evidence(0), ..inner }
+    }
+
+    /// Blames another object for this finding.
+    pub fn caused_by(self, object: ObjectRef, predicate: &str) -> Self {
+        let message = format!("{object} {predicate}");
+        let cause = Cause { object: object.clone(), reason: self.reason.clone(), message };
+        Self { cause: Some(cause), path: vec![object], ..self }
+    }
+
+    pub fn evidence<T: Into<String>>(mut self, lines: impl IntoIterator<Item = T>) -> Self {
+        self.evidence.extend(lines.into_iter().map(Into::into).filter(|line: &String| !line.is_empty()));
+        self
+    }
+
+    pub fn next(self, command: impl Into<String>) -> Self {
+        Self { next: Some(command.into()), ..self }
+    }
+
+    pub fn is_unhealthy(&self) -> bool {
+        self.health == Health::Unhealthy
+    }
+
+    /// Whether it is unhealthy or progressing.
+    pub fn is_problem(&self) -> bool {
+        self.health >= Health::Progressing
+    }
+
+    /// Completes a rule's finding with the object that it is about.
+    pub fn about(mut self, object: ObjectRef) -> Self {
+        if self.cause.is_none() && !self.reason.is_empty() {
+            let message = format!("{object} {}", self.summary);
+            self.cause = Some(Cause { object: object.clone(), reason: self.reason.clone(), message });
+        }
+        if self.next.is_none() && self.cause.is_some() {
+            self.next = Some(object.command("describe"));
+        }
+        if self.path.first() != Some(&object) {
+            self.path.insert(0, object);
+        }
+        self
+    }
+
+    /// This finding as evidence for another. `alike` more objects are in the same state.
+    pub fn as_evidence(&self, alike: usize) -> Vec<String> {
+        let object = self.path.first().map(ObjectRef::to_string).unwrap_or_default();
+        let more = if alike > 0 { format!(" (and {alike} more)") } else { String::new() };
+        let details = self.evidence.iter().map(|line| format!("  {line}"));
+        std::iter::once(format!("{object}{more} {}", self.summary)).chain(details).collect()
+    }
+
+    /// The first of the worst findings about one object, with the other problems as evidence.
+    pub fn worst(mut findings: Vec<Self>) -> Option<Self> {
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.health));
+        let mut findings = findings.into_iter();
+        let first = findings.next()?;
+        let mut others: Vec<String> = findings
+            .filter(|other| other.is_problem() && other.summary != first.summary)
+            .map(|other| match other.cause {
+                Some(cause) => format!("it also {} ({})", other.summary, cause.message),
+                None => format!("it also {}", other.summary),
+            })
+            .collect();
+        others.dedup();
+        Some(first.evidence(others))
+    }
+
+    /// Adds the reads that failed. With any, the object is not known to be healthy.
+    pub fn with_unchecked(mut self, unchecked: Vec<String>) -> Self {
+        if self.health == Health::Healthy && !unchecked.is_empty() {
+            self.health = Health::Unknown;
+            self.summary.push_str(", but not everything was checked");
+        }
+        Self { unchecked, ..self }
+    }
+
+    pub fn into_report(self) -> Report {
+        let lines = |lines: Vec<String>| -> Vec<String> { lines.iter().map(|line| one_line(line)).collect() };
+        let mut unchecked = self.unchecked;
+        if self.health == Health::Unknown && unchecked.is_empty() {
+            unchecked.push("whether it works: its status does not say".to_owned());
+        }
+        Report {
+            object: self.path.first().cloned().unwrap_or_default(),
+            health: self.health,
+            summary: one_line(&self.summary),
+            cause: self.cause.map(|cause| Cause {
+                reason: one_line(&cause.reason),
+                message: one_line(&cause.message),
+                object: cause.object,
+            }),
+            path: self.path,
+            evidence: lines(self.evidence),
+            change: None,
+            next: self.next.as_deref().map(one_line),
+            unchecked: lines(unchecked),
+        }
+    }
+}

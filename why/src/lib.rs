@@ -1,0 +1,48 @@
+//! Finds the root cause of an unhealthy object, for `kubus why` and the dashboard.
+//!
+//! The rules are pure functions of a cache. A rule that reads something that is not cached gets "unknown" and leaves a
+//! need behind; the fetcher satisfies all needs at once, and the rule runs again. So rules recurse along the object
+//! graph without I/O, and many small reads become one list.
+
+mod cache;
+mod change;
+mod fetch;
+mod finding;
+mod json;
+mod plan;
+mod problems;
+mod report;
+mod rules;
+mod source;
+mod view;
+
+pub use report::{Cause, Health, ObjectRef, Problems, Report};
+pub use source::{Source, read_stream};
+
+use fetch::Fetcher;
+use serde_json::Value;
+
+/// Explains one object, which must have its `apiVersion` and `kind`.
+pub async fn explain(source: &dyn Source, object: &Value) -> Report {
+    explain_all(source, &[object]).await.pop().unwrap_or_default()
+}
+
+/// Explains each object, in order. The objects share their requests.
+pub async fn explain_all(source: &dyn Source, objects: &[&Value]) -> Vec<Report> {
+    let mut fetcher = Fetcher::new(source);
+    let findings = fetcher.diagnose(objects).await;
+    fetcher.report(findings).await
+}
+
+/// Lists what is not healthy in a namespace, or with `None` in the cluster, with one report for each root cause.
+pub async fn problems(source: &dyn Source, namespace: Option<&str>) -> Problems {
+    let mut fetcher = Fetcher::new(source);
+    let listed = fetcher.settle(1, &|view, _| problems::subjects(view, namespace.unwrap_or_default())).await;
+    let (subjects, unlisted) = listed.into_iter().next().unwrap_or_default();
+    let subjects: Vec<&Value> = subjects.iter().map(AsRef::as_ref).collect();
+    let (findings, unchecked) = problems::group(fetcher.diagnose(&subjects).await, unlisted);
+    Problems { items: fetcher.report(findings).await, unchecked }
+}
+
+#[cfg(test)]
+mod tests;

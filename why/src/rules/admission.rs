@@ -1,0 +1,133 @@
+//! Traces a refused request to the quota, policy or webhook that refused it, and diagnoses the API server's extensions.
+
+use super::{conditions, follow, service};
+use crate::cache::Filter;
+use crate::finding::Finding;
+use crate::json::*;
+use crate::report::ObjectRef;
+use crate::view::*;
+use kubus_proto::quantity::Quantity;
+use serde_json::{Value, json};
+
+/// The port of a webhook or aggregated API that names none.
+const HTTPS_PORT: u16 = 443;
+
+/// A controller's last attempt to create something for `owner`, if it failed.
+pub fn last_refusal<'a>(view: &View<'a>, owner: &Value) -> Option<&'a Value> {
+    last_event(&view.events(owner), &["FailedCreate", "SuccessfulCreate"]).filter(|e| e["reason"] == "FailedCreate")
+}
+
+/// Explains the message with which the API server refused an object of `owner`.
+pub fn blame(view: &View, owner: &Value, message: &str, summary: &str) -> Finding {
+    let own = ObjectRef::of(owner);
+    let mut finding = cause(view, &own.namespace, message, summary)
+        .unwrap_or_else(|| Finding::unhealthy("FailedCreate", format!("{summary}: creating more is refused")));
+    finding.evidence.insert(0, message.to_owned());
+    if finding.suspects.is_empty() {
+        finding.suspects.push(own);
+    }
+    finding
+}
+
+fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<Finding> {
+    let refused_by = |reason: &str, object: ObjectRef, predicate: &str| {
+        let next = object.command("describe");
+        Some(Finding::unhealthy(reason, summary).caused_by(object, predicate).next(next))
+    };
+    if let Some(quota) = word_after(message, "exceeded quota: ") {
+        return refused_by("QuotaExceeded", ObjectRef::new(QUOTA, namespace, quota), "is exceeded");
+    }
+    if let Some(quota) = word_after(message, "failed quota: ") {
+        let predicate = "requires requests or limits that the pod does not set";
+        return refused_by("QuotaRequiresResources", ObjectRef::new(QUOTA, namespace, quota), predicate);
+    }
+    if let Some(level) = word_after(message, "violates PodSecurity ") {
+        let predicate = format!("enforces the Pod Security level {level}");
+        return refused_by("PodSecurity", ObjectRef::new(NAMESPACE, "", namespace), &predicate);
+    }
+    if let Some(policy) = word_after(message, "ValidatingAdmissionPolicy ") {
+        let kind = (VALIDATING_WEBHOOKS.0, "ValidatingAdmissionPolicy");
+        return refused_by("PolicyDenied", ObjectRef::new(kind, "", policy), "denies the request");
+    }
+    for (marker, kind, namespace) in [
+        ("serviceaccount \"", SERVICE_ACCOUNT, namespace),
+        ("no PriorityClass with name ", ("scheduling.k8s.io/v1", "PriorityClass"), ""),
+        ("RuntimeClass \"", ("node.k8s.io/v1", "RuntimeClass"), ""),
+    ] {
+        if let Some(name) = word_after(message, marker).filter(|_| message.ends_with("found")) {
+            let missing = ObjectRef::new(kind, namespace, name);
+            let create = missing.command_in_namespace(&format!("create serviceaccount {}", quoted(name)));
+            let finding = Finding::missing(summary, missing);
+            return Some(if kind == SERVICE_ACCOUNT { finding.next(create) } else { finding });
+        }
+    }
+    if message.contains(" usage per ") || message.contains(" ratio per ") {
+        let ranges = view.list(("v1", "LimitRange"), namespace, Filter::All)?;
+        let mentions = |range: &&&Value| {
+            let bounds = list(&range["spec"]["limits"]).iter();
+            let bounds = bounds.flat_map(|limit| ["min", "max", "maxLimitRequestRatio"].map(|bound| &limit[bound]));
+            let mut amounts = bounds.flat_map(|bound| bound.as_object().into_iter().flatten());
+            amounts.any(|(_, amount)| message.contains(&format!(" is {}", text(amount))))
+        };
+        let range = ranges.iter().find(mentions).or(ranges.first())?;
+        return refused_by("LimitRangeViolated", ObjectRef::of(range), "does not allow these requests or limits");
+    }
+    let failed = word_after(message, "failed calling webhook ");
+    let hook = failed.or(word_after(message, "admission webhook "))?;
+    let all = [MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS].map(|kind| view.list(kind, "", Filter::All));
+    let mut all = all.into_iter().flatten().flatten();
+    let configuration = all.find(|found| list(&found["webhooks"]).iter().any(|own| own["name"] == hook))?;
+    let object = ObjectRef::of(configuration);
+    match failed {
+        Some(_) => follow(view, Lookup::Found(configuration), summary).or_else(|| {
+            refused_by("WebhookFailed", object, &format!("has the webhook {hook}, which cannot be called"))
+        }),
+        None => refused_by("WebhookDenied", object, &format!("has the webhook {hook}, which denies the request")),
+    }
+}
+
+/// The problem of the Service that the API server calls, given as a ServiceReference.
+fn callee(view: &View, reference: &Value, summary: &str) -> Option<Finding> {
+    let port = reference.get("port").cloned().unwrap_or(json!(HTTPS_PORT));
+    service::backend(view, reference["namespace"].as_str()?, text(&reference["name"]), &port, summary)
+}
+
+pub fn webhooks(view: &View, configuration: &Value) -> Finding {
+    let mut problems = Vec::new();
+    for hook in list(&configuration["webhooks"]) {
+        let (name, client) = (text(&hook["name"]), &hook["clientConfig"]);
+        if let Some(url) = client["url"].as_str() {
+            view.skip(format!("whether webhook {name} responds at {url}"));
+        }
+        let effect = if hook["failurePolicy"] == "Ignore" { "skip it" } else { "fail" };
+        let summary = format!("has the webhook {name}, which cannot be called, so matching requests {effect}");
+        problems.extend(callee(view, &client["service"], &summary));
+    }
+    Finding::worst(problems).unwrap_or_else(|| Finding::healthy("has no webhook whose Service is down"))
+}
+
+/// Diagnoses an APIService or a CRD.
+pub fn extension(view: &View, object: &Value) -> Finding {
+    let spec = &object["spec"];
+    let conversion = &spec["conversion"]["webhook"]["clientConfig"]["service"];
+    callee(view, &spec["service"], "is unavailable")
+        .or_else(|| callee(view, conversion, "cannot convert between its versions"))
+        .unwrap_or_else(|| conditions::diagnose(view, object))
+}
+
+/// A quota that is used up is a problem only while it refuses something.
+pub fn quota(view: &View, quota: &Value) -> Finding {
+    let status = &quota["status"];
+    let amount = |value: &Value| Quantity::parse(text(value)).ok().map(Quantity::milli_value);
+    let full = status["hard"].as_object().into_iter().flatten();
+    let full = full.filter(|(resource, hard)| amount(&status["used"][*resource]) >= amount(hard));
+    let full = full.map(|(resource, hard)| {
+        format!("{resource} is used up: {} of {}", text(&status["used"][resource]), text(hard))
+    });
+    let sets = view.list(REPLICA_SET, namespace(quota), Filter::All).unwrap_or_default();
+    let mut refusals = sets.iter().filter_map(|set| condition(set, "ReplicaFailure", "True")).map(message);
+    match refusals.find(|refusal| word_after(refusal, "exceeded quota: ") == Some(name(quota))) {
+        Some(refusal) => Finding::unhealthy("QuotaExceeded", "is exceeded").evidence([refusal]).evidence(full),
+        None => Finding::healthy("is not holding back any ReplicaSet").evidence(full),
+    }
+}

@@ -1,0 +1,124 @@
+//! Diagnoses custom resources and other kinds without a rule, by the conventions for status conditions.
+
+use super::{CONTROLLER_TIMEOUT_S, diagnose as diagnose_any};
+use crate::cache::Filter;
+use crate::finding::Finding;
+use crate::json::*;
+use crate::report::Health;
+use crate::view::*;
+use serde_json::Value;
+
+/// Endings of the types of conditions that should be True.
+const POSITIVE: [&str; 14] = [
+    "Ready",
+    "Available",
+    "Healthy",
+    "Synced",
+    "Established",
+    "Accepted",
+    "Programmed",
+    "ResolvedRefs",
+    "Reconciled",
+    "Succeeded",
+    "Valid",
+    "Installed",
+    "Deployed",
+    "Approved",
+];
+/// Endings of the types of conditions that should be False. These are tested first, as `NotReady` ends with `Ready`.
+const NEGATIVE: [&str; 12] = [
+    "Degraded",
+    "Failed",
+    "Failure",
+    "Error",
+    "Stalled",
+    "Denied",
+    "Conflicted",
+    "Invalid",
+    "NotReady",
+    "Unavailable",
+    "Unhealthy",
+    "Dangling",
+];
+/// Values of `status.phase` and `status.state`, in lower case.
+const GOOD_PHASES: [&str; 9] =
+    ["ready", "running", "active", "available", "healthy", "succeeded", "completed", "bound", "ok"];
+const BAD_PHASES: [&str; 7] = ["failed", "failure", "error", "errored", "degraded", "unhealthy", "invalid"];
+/// How long a warning event counts, in seconds.
+const WARNING_WINDOW_S: i64 = 600;
+/// The kinds that operators usually create.
+pub const DEPENDENTS: [Kind; 7] = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB, REPLICA_SET, POD, CLAIM];
+
+/// The status that a condition of this type should have, if the type is conventional.
+fn expected(condition: &Value) -> Option<&'static str> {
+    let ends_with = |endings: &[&str]| endings.iter().any(|ending| text(&condition["type"]).ends_with(ending));
+    if ends_with(&NEGATIVE) { Some("False") } else { ends_with(&POSITIVE).then_some("True") }
+}
+
+/// The conditions that report a problem. Each summary starts with `subject`.
+pub fn problems(view: &View, conditions: &[Value], subject: &str) -> Vec<Finding> {
+    let problem = |condition: &Value| {
+        let (kind, status) = (text(&condition["type"]), text(&condition["status"]));
+        let health = match (expected(condition)?, status) {
+            ("True", "False") | ("False", "True") => Health::Unhealthy,
+            ("True", "Unknown") if view.age(&condition["lastTransitionTime"]) < CONTROLLER_TIMEOUT_S => {
+                Health::Progressing
+            }
+            ("True", "Unknown") => Health::Unknown,
+            _ => return None,
+        };
+        let reason = condition["reason"].as_str().filter(|reason| !reason.is_empty()).unwrap_or(kind);
+        let detail =
+            Some(message(condition)).filter(|message| !message.is_empty()).map(|message| format!(": {message}"));
+        Some(Finding::new(health, reason, format!("{subject}has {kind}={status}{}", detail.unwrap_or_default())))
+    };
+    conditions.iter().filter_map(problem).collect()
+}
+
+pub fn diagnose(view: &View, object: &Value) -> Finding {
+    let own = reported(view, object);
+    if own.health == Health::Healthy {
+        return own;
+    }
+    let owned = Filter::Owner(uid(object).to_owned());
+    let dependents = view.optional(|| DEPENDENTS.map(|kind| view.list(kind, namespace(object), owned.clone())));
+    let mut dependents = dependents.into_iter().flatten().flatten().map(|dependent| diagnose_any(view, dependent));
+    if let Some(inner) = dependents.find(Finding::is_unhealthy) {
+        return Finding::through(if own.is_problem() { own.summary } else { "owns an unhealthy object".into() }, inner);
+    }
+    let is_recent_warning =
+        |event: &&Value| event["type"] == "Warning" && view.age(last_seen(event)) < WARNING_WINDOW_S;
+    match view.events(object).into_iter().rev().find(is_recent_warning) {
+        Some(event) if own.is_problem() => own.evidence([message(event)]),
+        Some(event) => Finding::unhealthy(text(&event["reason"]), format!("has a warning event: {}", message(event))),
+        None => own,
+    }
+}
+
+/// What an object's status says about it.
+fn reported(view: &View, object: &Value) -> Finding {
+    let status = &object["status"];
+    let conditions = list(&status["conditions"]);
+    let phase = status["phase"].as_str().unwrap_or(text(&status["state"]));
+    let mut problems = problems(view, conditions, "");
+    if BAD_PHASES.contains(&&*phase.to_lowercase()) {
+        problems.push(Finding::unhealthy(phase, format!("is in the state {phase}")).evidence([message(status)]));
+    }
+    let passed: Vec<&Value> =
+        conditions.iter().filter(|c| expected(c) == Some("True") && c["status"] == "True").collect();
+    let generations = passed.iter().copied().chain([status]).filter_map(|part| part["observedGeneration"].as_i64());
+    let (observed, current) = (generations.max(), number(&object["metadata"]["generation"]));
+    if let Some(observed) = observed.filter(|observed| *observed < current) {
+        let summary = format!("is at generation {current}, but its controller last processed {observed}");
+        problems.push(Finding::progressing("NotObserved", summary));
+    }
+    Finding::worst(problems).unwrap_or_else(|| {
+        let types: Vec<&str> = passed.iter().map(|condition| text(&condition["type"])).collect();
+        match types.is_empty() {
+            false => Finding::healthy(format!("is {}", enumerate(&types))),
+            true if GOOD_PHASES.contains(&&*phase.to_lowercase()) => Finding::healthy(format!("is {phase}")),
+            true if !phase.is_empty() => Finding::unknown(format!("is in the state {phase}")),
+            true => Finding::unknown("reports no condition that shows its health"),
+        }
+    })
+}

@@ -1,0 +1,121 @@
+//! Finds the NetworkPolicy that blocks a connection, from the resolved rules that the nodes enforce.
+
+use super::pods;
+use super::service::{Target, target};
+use crate::cache::Filter;
+use crate::finding::Finding;
+use crate::json::*;
+use crate::report::ObjectRef;
+use crate::view::{NETWORK_POLICY, View};
+use ipnet::IpNet;
+use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::network_policy::{Rules, protocol};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+
+const INGRESS: &str = "Ingress";
+const EGRESS: &str = "Egress";
+
+/// A connection to a pod.
+struct Flow<'a> {
+    /// `None` stands for any client.
+    client: Option<&'a Value>,
+    server: &'a Value,
+    port: Target<'a>,
+}
+
+/// The policy that lets no client at all reach a port of `server`.
+pub fn to(view: &View, server: &Value, port: Target, summary: &str) -> Option<Finding> {
+    let flow = Flow { client: None, server, port };
+    let predicate = format!("allows no existing pod or address to reach port {}", port.number);
+    Some(blocked(blocking(view, server, INGRESS, &flow)?, &predicate, summary))
+}
+
+/// The policy that keeps `client` from reaching a port of `server`.
+pub fn between(view: &View, client: &Value, server: &Value, port: Target, summary: &str) -> Option<Finding> {
+    let flow = Flow { client: Some(client), server, port };
+    let policy = blocking(view, client, EGRESS, &flow).or_else(|| blocking(view, server, INGRESS, &flow))?;
+    let (from, to) = (ObjectRef::of(client), ObjectRef::of(server));
+    Some(blocked(policy, &format!("does not allow {from} to reach port {} of {to}", port.number), summary))
+}
+
+fn blocked(policy: &Value, predicate: &str, summary: &str) -> Finding {
+    let policy = ObjectRef::of(policy);
+    let next = policy.command("describe");
+    Finding::unhealthy("BlockedByNetworkPolicy", summary).caused_by(policy, predicate).next(next)
+}
+
+/// A policy that isolates `pod` in this direction, if none allows the flow.
+fn blocking<'a>(view: &View<'a>, pod: &Value, direction: &str, flow: &Flow) -> Option<&'a Value> {
+    if pod["spec"]["hostNetwork"] == true {
+        return None;
+    }
+    let mut policies = view.list(NETWORK_POLICY, namespace(pod), Filter::All)?;
+    policies.retain(|policy| {
+        list(&policy["spec"]["policyTypes"]).iter().any(|kind| kind == direction)
+            && pods::matcher(&selector(policy))(&pod["metadata"]["labels"])
+    });
+    if policies.iter().any(|policy| allows(policy, direction, flow)) {
+        return None;
+    }
+    // A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
+    policies.into_iter().min_by_key(|policy| list(&policy["spec"][direction.to_lowercase()]).is_empty())
+}
+
+fn selector(policy: &Value) -> Value {
+    policy["spec"].get("podSelector").cloned().unwrap_or_else(|| json!({}))
+}
+
+fn allows(policy: &Value, direction: &str, flow: &Flow) -> bool {
+    let Ok(policy) = kubus_client::stored::from_value(policy) else { return true };
+    let Rules { ingress, egress } = Rules::of(&policy);
+    let (rules, peer): (Vec<_>, _) = match direction {
+        INGRESS => (ingress.into_iter().map(|rule| (rule.from, rule.ports)).collect(), flow.client),
+        _ => (egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(), Some(flow.server)),
+    };
+    let address = peer.and_then(|peer| text(&peer["status"]["podIP"]).parse::<IpAddr>().ok());
+    let has_peer = |peer: &NetworkPolicyPeer| {
+        let range = peer.ip_block.as_ref().and_then(|block| block.cidr.parse::<IpNet>().ok());
+        address.is_none_or(|address| range.is_some_and(|range| range.contains(&address)))
+    };
+    rules.into_iter().any(|(peers, ports)| {
+        let (peers, ports) = (peers.unwrap_or_default(), ports.unwrap_or_default());
+        (peers.is_empty() || peers.iter().any(has_peer))
+            && (ports.is_empty() || ports.iter().any(|port| has_port(port, flow)))
+    })
+}
+
+fn has_port(port: &NetworkPolicyPort, flow: &Flow) -> bool {
+    let number = flow.port.number;
+    protocol(port.protocol.as_deref()) == flow.port.protocol
+        && match &port.port {
+            None => true,
+            Some(IntOrString::Int(first)) => (*first..=port.end_port.unwrap_or(*first)).contains(&i32::from(number)),
+            Some(IntOrString::String(name)) => {
+                let named = json!({"targetPort": name, "protocol": flow.port.protocol});
+                target(&named, flow.server).is_some_and(|named| named.number == number)
+            }
+        }
+}
+
+pub fn diagnose(view: &View, policy: &Value) -> Finding {
+    let (own, selector) = (ObjectRef::of(policy), selector(policy));
+    let Some(pods) = pods::selected(view, &own.namespace, &selector) else {
+        return Finding::unknown("selects pods that could not be read");
+    };
+    let is_for_all = string_map(&selector["matchLabels"]).is_empty() && list(&selector["matchExpressions"]).is_empty();
+    if pods.is_empty() && !is_for_all {
+        return Finding::unhealthy("SelectorMatchesNoPods", "has no effect: its podSelector matches no pod")
+            .next(own.command_in_namespace("get pods --show-labels"));
+    }
+    let node = pods.first().and_then(|pod| super::node::of(view, pod));
+    if let Some(mut finding) = node.and_then(|node| super::node::routing_failure(view, node)) {
+        finding.summary = "is not enforced".to_owned();
+        return finding;
+    }
+    let types = list(&policy["spec"]["policyTypes"]).iter().map(|kind| text(kind).to_lowercase());
+    let closed = types.filter(|direction| list(&policy["spec"][direction]).is_empty());
+    Finding::healthy(format!("applies to {}", counted(pods.len(), "pod")))
+        .evidence(closed.map(|direction| format!("it allows no {direction} traffic; other policies may")))
+}

@@ -1,0 +1,148 @@
+//! Traces a failing container to a Service that its command or environment names.
+
+use crate::finding::Finding;
+use crate::json::*;
+use crate::report::{Health, ObjectRef};
+use crate::rules::{diagnose, network_policy, pods, service};
+use crate::view::{CONFIG_MAP, Lookup, SERVICE, View};
+use kubus_proto::selector::is_dns_label;
+use serde_json::{Value, json};
+
+/// The most host names of one container that are looked up.
+const HOSTS_LIMIT: usize = 8;
+/// Words that a host name follows in a wait loop.
+const BEFORE_HOST: [&str; 4] = ["nslookup", "-z", "-vz", "-zv"];
+/// Endings of the names of variables that hold a host name.
+const HOST_VARIABLES: [&str; 4] = ["_HOST", "_HOSTNAME", "_ADDR", "_ADDRESS"];
+/// URL schemes without a host.
+const LOCAL_SCHEMES: [&str; 6] = ["file", "unix", "sqlite", "s3", "gs", "classpath"];
+
+/// A word that may name a Service.
+#[derive(Debug, PartialEq, Eq)]
+struct Host<'a> {
+    service: &'a str,
+    namespace: Option<&'a str>,
+    port: Option<u16>,
+    /// Whether it can mean nothing else, so that a missing Service is an error.
+    is_certain: bool,
+}
+
+/// Makes a broken Service that `container` uses the cause of `finding`, if there is one.
+pub fn blame(view: &View, pod: &Value, container: &Value, finding: Finding) -> Finding {
+    let broken = view.optional(|| {
+        let words = ["command", "args"].into_iter().flat_map(|field| list(&container[field])).map(text);
+        let mut hosts = hosts_in(words.flat_map(words_of), false);
+        for (variable, value) in variables(view, pod, container) {
+            hosts.extend(hosts_in(words_of(value), HOST_VARIABLES.iter().any(|end| variable.ends_with(end))));
+        }
+        hosts.iter().take(HOSTS_LIMIT).find_map(|host| broken_service(view, pod, host, &finding.summary))
+    });
+    let Some(mut broken) = broken else { return finding };
+    broken.evidence.splice(0..0, finding.evidence);
+    broken.log = broken.log.or(finding.log);
+    broken.health = Health::Unhealthy;
+    broken
+}
+
+/// A container's variables that have a literal value or come from a ConfigMap.
+fn variables<'a>(view: &View<'a>, pod: &Value, container: &'a Value) -> Vec<(&'a str, &'a str)> {
+    let data =
+        |reference: &Value| Some(&view.get(CONFIG_MAP, namespace(pod), reference["name"].as_str()?).found()?["data"]);
+    let mut all = Vec::new();
+    for variable in list(&container["env"]) {
+        let reference = &variable["valueFrom"]["configMapKeyRef"];
+        let value = data(reference).map_or(&variable["value"], |data| &data[text(&reference["key"])]);
+        all.push((text(&variable["name"]), text(value)));
+    }
+    let maps = list(&container["envFrom"]).iter().filter_map(|from| data(&from["configMapRef"])?.as_object());
+    all.extend(maps.flatten().map(|(key, value)| (key.as_str(), text(value))));
+    all
+}
+
+fn words_of(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| c.is_whitespace() || "\"'`,;=()$|&<>".contains(c)).filter(|word| !word.is_empty())
+}
+
+fn hosts_in<'a>(words: impl Iterator<Item = &'a str>, is_host_variable: bool) -> Vec<Host<'a>> {
+    let mut previous = "";
+    let mut hosts = Vec::new();
+    for word in words {
+        hosts.extend(host(word, is_host_variable || BEFORE_HOST.contains(&previous)));
+        previous = word;
+    }
+    hosts
+}
+
+fn host(word: &str, is_expected: bool) -> Option<Host<'_>> {
+    let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
+    let authority = rest.split(['/', '?']).next()?.rsplit('@').next()?;
+    let (host, port) = authority.split_once(':').map_or((authority, None), |(host, port)| (host, port.parse().ok()));
+    let is_named = is_expected || !scheme.is_empty();
+    let (service, namespace, is_certain) = match host.trim_end_matches('.').split('.').collect::<Vec<_>>()[..] {
+        [service] if is_named || port.is_some() => (service, None, is_named),
+        // This may also be a name such as example.com.
+        [service, namespace] if is_named || port.is_some() => (service, Some(namespace), false),
+        [service, namespace, "svc", ..] | [_, service, namespace, "svc", ..] => (service, Some(namespace), true),
+        _ => return None,
+    };
+    let is_name = service.starts_with(|c: char| c.is_ascii_lowercase()) && service != "localhost";
+    let is_valid = is_name && is_dns_label(service) && namespace.is_none_or(is_dns_label);
+    (is_valid && !LOCAL_SCHEMES.contains(&scheme)).then_some(Host { service, namespace, port, is_certain })
+}
+
+fn broken_service(view: &View, pod: &Value, host: &Host, symptom: &str) -> Option<Finding> {
+    let mut aliases = list(&pod["spec"]["hostAliases"]).iter().flat_map(|alias| list(&alias["hostnames"]));
+    if aliases.any(|alias| alias == host.service) || host.service == name(pod) && host.namespace.is_none() {
+        return None;
+    }
+    let summary = format!("{symptom}; it uses service/{}", host.service);
+    let service = match view.get(SERVICE, host.namespace.unwrap_or(namespace(pod)), host.service) {
+        Lookup::Found(service) => service,
+        Lookup::Missing(service) if host.is_certain => return Some(Finding::missing(summary, service)),
+        _ => return None,
+    };
+    let selector = &service["spec"]["selector"];
+    if namespace(service) == namespace(pod)
+        && pods::matcher(&json!({"matchLabels": selector}))(&pod["metadata"]["labels"])
+    {
+        // Its own Service, or one without a selector.
+        return None;
+    }
+    let inner = diagnose(view, service);
+    // A Service that lacks only an external address still works inside the cluster.
+    if inner.is_unhealthy() && inner.cause.as_ref().is_some_and(|cause| cause.reason != service::NO_ADDRESS) {
+        return Some(Finding::through(summary, inner));
+    }
+    let ports = list(&service["spec"]["ports"]);
+    let Some(port) = ports.iter().find(|port| host.port.is_none_or(|wanted| port["port"] == wanted)) else {
+        let (own, wanted) = (ObjectRef::of(service), host.port.filter(|_| service::has_virtual_ip(service))?);
+        return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &format!("has no port {wanted}")));
+    };
+    let servers = pods::labelled(view, namespace(service), selector).filter(|_| selector.is_object())?;
+    let server = servers.into_iter().find(|server| pods::is_ready(server))?;
+    network_policy::between(view, pod, server, service::target(port, server)?, &summary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_names_are_found_in_commands() {
+        for (command, expected) in [
+            ("until nslookup db.$(cat ns).svc.cluster.local; do sleep 2; done", vec![("db", None, None, true)]),
+            ("until nc -z db 5432; do sleep 1; done", vec![("db", None, None, true)]),
+            ("app --dsn=postgres://me:pw@db:5432/x", vec![("db", None, Some(5432), true)]),
+            ("app --peer db-0.db.data.svc.cluster.local:80", vec![("db", Some("data"), Some(80), true)]),
+            (
+                "app cache:6379 https://example.com",
+                vec![("cache", None, Some(6379), false), ("example", Some("com"), None, false)],
+            ),
+            ("app db http://localhost:80 http://10.0.0.1 s3://bucket file:///x http://a.b.org", vec![]),
+        ] {
+            let hosts = hosts_in(words_of(command), false);
+            let found: Vec<_> = hosts.iter().map(|h| (h.service, h.namespace, h.port, h.is_certain)).collect();
+            assert_eq!(found, expected, "{command}");
+        }
+    }
+}

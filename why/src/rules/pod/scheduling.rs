@@ -1,0 +1,135 @@
+//! Diagnoses pods without a node, by their claims and by running the scheduler's filters against every node.
+
+use super::config;
+use crate::cache::Filter;
+use crate::finding::Finding;
+use crate::json::*;
+use crate::report::ObjectRef;
+use crate::rules::pods::workload_of;
+use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
+use crate::view::*;
+use kubus_client::stored::from_value;
+use kubus_scheduler::why::{Cluster, NodeVerdict};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::sync::PoisonError;
+
+/// The most nodes listed.
+const NODES_LIMIT: usize = 10;
+/// The most pods of one run that the filters run for. Others get the scheduler's own summary.
+const FILTERED_PODS_LIMIT: usize = 16;
+/// Rejections that follow from a node's state, not from the pod's spec.
+const NODE_STATES: [&str; 2] = ["node(s) were unschedulable", "untolerated taint {node.kubernetes.io/"];
+
+pub fn diagnose(view: &View, pod: &Value) -> Finding {
+    let gates: Vec<&str> = list(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
+    if !gates.is_empty() {
+        let summary = format!("is pending until its scheduling gates are removed ({})", gates.join(", "));
+        return Finding::new(view.overdue(created(pod), CONTROLLER_TIMEOUT_S), "SchedulingGated", summary);
+    }
+    let claims = config::claims(pod).into_iter().filter_map(|claim| {
+        follow(view, view.get(CLAIM, namespace(pod), &claim), &format!("is pending: it needs its claim {claim}"))
+    });
+    let claim = Finding::worst(claims.collect());
+    let unscheduled = condition(pod, "PodScheduled", "False");
+    let own = match (claim, unscheduled) {
+        (Some(claim), _) if claim.is_unhealthy() => return claim,
+        (Some(claim), None) => return claim,
+        (Some(claim), Some(unscheduled)) if message(unscheduled).contains("unbound immediate") => return claim,
+        (_, Some(unscheduled)) => unscheduled,
+        (None, None) => return ignored(view, pod),
+    };
+    if own["reason"] != "Unschedulable" {
+        return Finding::unhealthy("SchedulerError", format!("is pending: {}", message(own)));
+    }
+    if let Some(node) = pod["status"]["nominatedNodeName"].as_str().filter(|node| !node.is_empty()) {
+        return Finding::progressing("Preempting", format!("is waiting for preempted pods to leave {node}"));
+    }
+    match verdicts(view, pod).filter(|verdicts| !verdicts.is_empty()) {
+        Some(verdicts) => unschedulable(view, pod, message(own), verdicts),
+        None => Finding::unhealthy("Unschedulable", "is unschedulable").evidence([message(own)]),
+    }
+}
+
+/// A pod that no scheduler has looked at.
+fn ignored(view: &View, pod: &Value) -> Finding {
+    let health = view.overdue(created(pod), CONTROLLER_TIMEOUT_S);
+    match text(&pod["spec"]["schedulerName"]) {
+        "" | "default-scheduler" => {
+            Finding::new(health, "NotScheduled", "is pending: the scheduler has not processed it").next("kubus status")
+        }
+        other => Finding::new(
+            health,
+            "SchedulerNotFound",
+            format!("is pending: no scheduler named {other} has processed it"),
+        )
+        .next(workload_of(pod).command("edit")),
+    }
+}
+
+fn verdicts(view: &View, pod: &Value) -> Option<Vec<NodeVerdict>> {
+    let mut known = view.cache.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
+    if known.len() >= FILTERED_PODS_LIMIT || known.contains_key(uid(pod)) {
+        return known.get(uid(pod)).cloned();
+    }
+    let lists = [NODE, POD, CLAIM, VOLUME, STORAGE_CLASS, NAMESPACE].map(|kind| view.list(kind, "", Filter::All));
+    let [Some(nodes), Some(pods), Some(claims), Some(volumes), Some(classes), Some(namespaces)] = lists else {
+        return None;
+    };
+    let cluster = view.cache.cluster.get_or_init(|| Cluster {
+        nodes: decoded(&nodes),
+        pods: decoded(&pods),
+        claims: decoded(&claims),
+        volumes: decoded(&volumes),
+        classes: decoded(&classes),
+        namespaces: decoded(&namespaces),
+    });
+    let verdicts = cluster.ask(&from_value(pod).ok()?);
+    known.insert(uid(pod).to_owned(), verdicts.clone());
+    Some(verdicts)
+}
+
+fn decoded<T: DeserializeOwned>(objects: &[&Value]) -> Vec<T> {
+    objects.iter().filter_map(|object| from_value(object).ok()).collect()
+}
+
+fn unschedulable(view: &View, pod: &Value, message: &str, mut verdicts: Vec<NodeVerdict>) -> Finding {
+    let free: Vec<&str> = verdicts.iter().filter(|node| node.against.is_empty()).map(|node| &*node.node).collect();
+    if !free.is_empty() {
+        return Finding::progressing(
+            "Scheduling",
+            format!("should be scheduled soon: it now fits on {}", enumerate(&free)),
+        );
+    }
+    let is_state = |reason: &String| NODE_STATES.iter().any(|state| reason.contains(state));
+    let of_spec = |verdict: &NodeVerdict| verdict.against.iter().filter(|reason| !is_state(reason)).count();
+    verdicts.sort_by_cached_key(|verdict| (of_spec(verdict), verdict.against.len(), verdict.node.clone()));
+    let summary = match verdicts.len() {
+        1 => "is unschedulable: it does not fit on the only node".to_owned(),
+        count => format!("is unschedulable: it fits on none of the {count} nodes"),
+    };
+    let shown = &verdicts[..verdicts.len().min(NODES_LIMIT)];
+    let width = shown.iter().map(|verdict| verdict.node.len()).max().unwrap_or_default();
+    let mut lines: Vec<String> = shown.iter().map(|v| format!("{:width$}  {}", v.node, v.against.join("; "))).collect();
+    if verdicts.len() > shown.len() {
+        lines.push(format!("and {} more nodes: {message}", verdicts.len() - shown.len()));
+    }
+    let nearest = &verdicts[0];
+    if of_spec(nearest) == 0
+        && let Some(finding) = follow(view, view.get(NODE, "", &nearest.node), &summary)
+    {
+        return finding.evidence(lines);
+    }
+    let against = nearest.against.join("; ");
+    let selector = labels_text(&pod["spec"]["nodeSelector"]);
+    let (reason, next) = if against.contains("node affinity/selector") {
+        lines.extend((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")));
+        ("NoMatchingNode", "kubus get nodes --show-labels".to_owned())
+    } else {
+        let reasons = [("Insufficient ", "InsufficientResources"), ("untolerated taint", "UntoleratedTaint")];
+        let reason =
+            reasons.iter().find(|(marker, _)| against.contains(marker)).map_or("Unschedulable", |found| found.1);
+        (reason, ObjectRef::new(NODE, "", &nearest.node).command("describe"))
+    };
+    Finding::unhealthy(reason, summary).evidence(lines).next(next)
+}

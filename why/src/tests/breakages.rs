@@ -1,0 +1,160 @@
+//! Breakages and their healthy twins that need time, hardware or other controllers. The rest run on a real cluster.
+
+use super::*;
+use base64::Engine;
+
+/// Checks that the first of `objects` is healthy, and has the `expected` verdict once `objects[index]` is patched.
+async fn check(objects: &[Value], index: usize, patch: &str, expected: &str) {
+    let mut fake = Fake::with(objects.to_vec());
+    let twin = fake.explain().await;
+    assert_eq!(twin.health, Health::Healthy, "{twin:#?}");
+    fake.objects[index] = patched(objects[index].clone(), patch);
+    let report = fake.explain().await;
+    assert_eq!(verdict(&report), expected, "{patch}\n{report:#?}");
+}
+
+#[tokio::test]
+async fn node_conditions_are_causes() {
+    let with = |kind: &str, reason: &str| {
+        format!(
+            "status: {{conditions: [{{type: Ready, status: 'True'}}, {{type: {kind}, status: 'True', reason: {reason}}}]}}"
+        )
+    };
+    check(&[node()], 0, &with("DiskPressure", "Full"), "node/n1 DiskPressure").await;
+    check(&[node()], 0, "status: {conditions: [{type: Ready, status: 'False'}]}", "node/n1 NodeNotReady").await;
+    let objects: Vec<Value> = service(true).into_iter().chain([pod("p", ""), node()]).collect();
+    check(&objects, 3, &with("NetworkDegraded", "NotPrivileged"), "node/n1 NetworkDegraded").await;
+}
+
+#[tokio::test]
+async fn a_ready_pod_is_unhealthy_until_it_has_outlasted_its_crashes() {
+    let objects = [deployment(1, 1), pod("p", ""), node()];
+    for (count, reason, uptime, expected) in [
+        (4, "Error", 5, "pod/p CrashLoopBackOff"),
+        (1, "OOMKilled", 5, "pod/p OOMKilled"),
+        (1, "Error", 5, "Healthy"),
+        (4, "Error", 90, "Healthy"),
+    ] {
+        let patch = format!(
+            "status: {{containerStatuses: [{{name: c, ready: true, restartCount: {count}, state: {{running: {{startedAt: AGO:{uptime}}}}},
+              lastState: {{terminated: {{exitCode: 1, reason: {reason}, startedAt: AGO:110, finishedAt: AGO:100}}}}}}]}}"
+        );
+        check(&objects, 1, &patch, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn replaced_pods_count_only_if_evictions_repeat() {
+    let evicted = "status: {phase: Failed, reason: Evicted, conditions: [{type: Ready, status: 'False', lastTransitionTime: AGO:9}]}";
+    let objects = [deployment(1, 1), pod("one", ""), pod("two", evicted), pod("three", ""), node()];
+    check(&objects, 1, evicted, "pod/one Evicted").await;
+}
+
+#[tokio::test]
+async fn a_service_without_a_connection_is_judged_by_declared_ports() {
+    let objects: Vec<Value> = service(true).into_iter().chain([pod("p", ""), node()]).collect();
+    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 8080}]}", "service/web WrongTargetPort").await;
+    check(&objects, 0, "spec: {ports: [{port: 80, targetPort: 80, protocol: UDP}]}", "service/web WrongTargetPort")
+        .await;
+    check(&objects, 2, "spec: {containers: [{name: c}]}", "Unknown").await;
+    check(&objects, 0, "spec: {type: ExternalName, externalName: example.com}", "Unknown").await;
+}
+
+#[tokio::test]
+async fn certificates_must_be_current_and_cover_their_hosts() {
+    let data = |host: &str, year| {
+        let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).expect("parameters");
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let pem = parameters.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate").pem();
+        format!("data: {{tls.key: eA==, tls.crt: '{}'}}", base64::engine::general_purpose::STANDARD.encode(pem))
+    };
+    let ingress = "spec: {tls: [{hosts: [www.example.com], secretName: tls}]}, status: {loadBalancer: {ingress: [{ip: 10.0.0.9}]}}";
+    let objects =
+        [object("networking.k8s.io/v1 Ingress web", ingress), object("v1 Secret tls", &data("*.example.com", 4000))];
+    check(&objects, 1, &data("*.example.com", 2000), "secret/tls CertificateExpired").await;
+    check(&objects, 1, &data("example.com", 4000), "secret/tls CertificateHostMismatch").await;
+    check(&objects, 1, "data: {tls.key: null}", "secret/tls InvalidCertificate").await;
+}
+
+#[tokio::test]
+async fn routes_follow_their_gateways_and_backends() {
+    let parent =
+        |conditions: &str| format!("status: {{parents: [{{parentRef: {{name: g}}, conditions: [{conditions}]}}]}}");
+    let accepted = "{type: Accepted, status: 'True'}";
+    let gateway = "spec: {gatewayClassName: kubus}, status: {conditions: [{type: Programmed, status: 'True'}], listeners: [{name: http}]}";
+    for kind in ["HTTPRoute", "GRPCRoute"] {
+        let spec =
+            "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}, {name: old, weight: 0}]}]}";
+        let mut objects = vec![
+            object(&format!("gateway.networking.k8s.io/v1 {kind} r"), &format!("{spec}, {}", parent(accepted))),
+            object("gateway.networking.k8s.io/v1 Gateway g", gateway),
+            object("gateway.networking.k8s.io/v1 GatewayClass kubus", &format!("status: {{conditions: [{accepted}]}}")),
+            pod("p", ""),
+            node(),
+        ];
+        objects.extend(service(true));
+        let own = format!("{}/r", kind.to_lowercase());
+        let refused = parent("{type: Accepted, status: 'False', reason: NotAllowedByListeners}");
+        let conflict = "status: {listeners: [{name: http, conditions: [{type: Conflicted, status: 'True', reason: ProtocolConflict}]}]}";
+        for (index, patch, expected) in [
+            (0, "spec: {parentRefs: [{name: typo}]}", "gateway/typo GatewayNotFound".to_owned()),
+            (0, "spec: {rules: [{backendRefs: [{name: typo, port: 80}]}]}", "service/typo ServiceNotFound".to_owned()),
+            (0, "spec: {rules: [{backendRefs: [{name: web, port: 81}]}]}", "service/web PortNotFound".to_owned()),
+            (0, &refused, format!("{own} NotAllowedByListeners")),
+            (0, "status: null", format!("{own} NotObserved")),
+            (1, "spec: {gatewayClassName: typo}, status: null", "gatewayclass/typo GatewayClassNotFound".to_owned()),
+            (1, conflict, "gateway/g ProtocolConflict".to_owned()),
+            (3, &waiting("ErrImageNeverPull", "absent"), "pod/p ErrImageNeverPull".to_owned()),
+        ] {
+            check(&objects, index, patch, &expected).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn custom_resources_are_judged_by_conditions_and_dependents() {
+    let database = object(
+        "example.com/v1 Database db",
+        "metadata: {generation: 2}, status: {conditions: [{type: Ready, status: 'True'}]}",
+    );
+    for (status, expected) in [
+        (
+            "conditions: [{type: Ready, status: 'True'}, {type: Degraded, status: 'True', reason: Lag}]",
+            "database/db Lag",
+        ),
+        ("conditions: null, phase: Failed", "database/db Failed"),
+        ("conditions: [{type: Ready, status: 'Unknown'}]", "Unknown"),
+        ("conditions: [{type: Sharded, status: 'False'}]", "Unknown"),
+        ("observedGeneration: 1", "Progressing"),
+    ] {
+        check(std::slice::from_ref(&database), 0, &format!("status: {{{status}}}"), expected).await;
+    }
+    let owned = patched(deployment(0, 1), "metadata: {ownerReferences: [{uid: Database-db}]}");
+    let objects = [database, owned, pod("p", &waiting("InvalidImageName", "invalid")), node()];
+    check(&objects, 0, "status: {conditions: [{type: Ready, status: 'False'}]}", "pod/p InvalidImageName").await;
+}
+
+#[tokio::test]
+async fn a_cron_job_that_skips_runs_names_the_job_in_the_way() {
+    let job = "metadata: {ownerReferences: [{uid: CronJob-c}]}, spec: {selector: {matchLabels: {app: web}}}, status: {active: 1}";
+    let objects = [
+        object("batch/v1 CronJob c", "status: {active: [{name: j}]}"),
+        object(
+            "v1 Event e",
+            "involvedObject: {kind: CronJob, name: c}, reason: SuccessfulCreate, lastTimestamp: AGO:60",
+        ),
+        object("batch/v1 Job j", job),
+        pod("p", "metadata: {ownerReferences: [{uid: Job-j, controller: true}]}"),
+    ];
+    check(&objects, 1, "reason: JobAlreadyActive", "job/j JobAlreadyActive").await;
+}
+
+#[tokio::test]
+async fn a_stateful_set_names_the_outdated_pod_that_blocks_its_rollout() {
+    let set = "spec: {selector: {matchLabels: {app: web}}}, status: {replicas: 1, updateRevision: new}";
+    let owner = "{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: StatefulSet-db, controller: true}";
+    let old = format!("metadata: {{labels: {{controller-revision-hash: old}}, ownerReferences: [{owner}]}}");
+    let pod = pod("db-0", &format!("{old}, {}", waiting("ImagePullBackOff", "not found")));
+    let report = Fake::with([object("apps/v1 StatefulSet db", set), pod, node()]).explain().await;
+    assert_eq!(report.next.as_deref(), Some("kubus delete pod/db-0 -n a"), "{report:#?}");
+}

@@ -1,0 +1,172 @@
+//! The cluster as the rules see it while they diagnose one object.
+
+use crate::cache::{Cache, Connection, Filter, Need, Query, Resource};
+use crate::finding::Finding;
+use crate::json::{last_seen, name, namespace, text, time, uid};
+use crate::report::{Health, ObjectRef, group_of};
+use jiff::Timestamp;
+use kubus_proto::static_pod::MIRROR;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// An `apiVersion` and a `kind`.
+pub type Kind<'a> = (&'a str, &'a str);
+
+pub const CLAIM: Kind = ("v1", "PersistentVolumeClaim");
+pub const CONFIG_MAP: Kind = ("v1", "ConfigMap");
+pub const DAEMON_SET: Kind = ("apps/v1", "DaemonSet");
+pub const DEPLOYMENT: Kind = ("apps/v1", "Deployment");
+pub const EVENT: Kind = ("v1", "Event");
+pub const INGRESS: Kind = ("networking.k8s.io/v1", "Ingress");
+pub const JOB: Kind = ("batch/v1", "Job");
+pub const MUTATING_WEBHOOKS: Kind = ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration");
+pub const NAMESPACE: Kind = ("v1", "Namespace");
+pub const NETWORK_POLICY: Kind = ("networking.k8s.io/v1", "NetworkPolicy");
+pub const NODE: Kind = ("v1", "Node");
+pub const POD: Kind = ("v1", "Pod");
+pub const QUOTA: Kind = ("v1", "ResourceQuota");
+pub const REPLICA_SET: Kind = ("apps/v1", "ReplicaSet");
+pub const SECRET: Kind = ("v1", "Secret");
+pub const SERVICE: Kind = ("v1", "Service");
+pub const SERVICE_ACCOUNT: Kind = ("v1", "ServiceAccount");
+pub const STATEFUL_SET: Kind = ("apps/v1", "StatefulSet");
+pub const STORAGE_CLASS: Kind = ("storage.k8s.io/v1", "StorageClass");
+pub const VALIDATING_WEBHOOKS: Kind = ("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration");
+pub const VOLUME: Kind = ("v1", "PersistentVolume");
+
+/// Why a need is unchecked if the run ends before it is fetched.
+const NOT_FETCHED: &str = "the chain of causes is too long";
+
+/// The result of reading one object.
+pub enum Lookup<'a> {
+    Found(&'a Value),
+    Missing(ObjectRef),
+    /// The read failed, or has not happened yet.
+    Unknown,
+}
+
+impl<'a> Lookup<'a> {
+    pub fn found(self) -> Option<&'a Value> {
+        if let Self::Found(object) = self { Some(object) } else { None }
+    }
+}
+
+/// Reads from the cache, and records each read that it could not serve.
+pub struct View<'a> {
+    pub cache: &'a Cache,
+    now: Timestamp,
+    pub needs: RefCell<BTreeSet<Need>>,
+    pub unchecked: RefCell<Vec<String>>,
+    /// The objects diagnosed so far. One that is still in progress is unknown, which ends cycles.
+    pub findings: RefCell<HashMap<ObjectRef, Finding>>,
+}
+
+impl<'a> View<'a> {
+    pub fn new(cache: &'a Cache, now: Timestamp) -> Self {
+        Self { cache, now, needs: RefCell::default(), unchecked: RefCell::default(), findings: RefCell::default() }
+    }
+
+    pub fn now(&self) -> Timestamp {
+        self.now
+    }
+
+    /// The seconds since a timestamp. A missing one is long ago.
+    pub fn age(&self, timestamp: &Value) -> i64 {
+        time(timestamp).map_or(i64::MAX, |time| self.now.as_second() - time.as_second())
+    }
+
+    /// Progressing for the first `seconds` after a timestamp, then unhealthy.
+    pub fn overdue(&self, timestamp: &Value, seconds: i64) -> Health {
+        if self.age(timestamp) < seconds { Health::Progressing } else { Health::Unhealthy }
+    }
+
+    /// Records that something was not checked, so that the object is not called healthy.
+    pub fn skip(&self, what: String) {
+        let mut unchecked = self.unchecked.borrow_mut();
+        if !unchecked.contains(&what) {
+            unchecked.push(what);
+        }
+    }
+
+    /// Runs reads that only add detail, so that their failure leaves nothing unchecked.
+    pub fn optional<T>(&self, read: impl FnOnce() -> T) -> T {
+        let before = self.unchecked.borrow().len();
+        let result = read();
+        self.unchecked.borrow_mut().truncate(before);
+        result
+    }
+
+    pub fn custom_kinds(&self) -> Option<&'a [Resource]> {
+        let error = match &self.cache.custom_kinds {
+            Some(Ok(kinds)) => return Some(kinds),
+            Some(Err(error)) => error.as_str(),
+            None => {
+                self.needs.borrow_mut().insert(Need::CustomKinds);
+                NOT_FETCHED
+            }
+        };
+        self.skip(format!("custom resources: {error}"));
+        None
+    }
+
+    /// Like [`Self::list`], for objects that outlive the view.
+    pub fn shared(&self, (api_version, kind): Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Arc<Value>>> {
+        let Some(resource) = self.cache.resource(api_version, kind) else {
+            // A kind that is not installed has no objects.
+            return self.custom_kinds().map(|_| Vec::new());
+        };
+        let namespace = if resource.namespaced { namespace.to_owned() } else { String::new() };
+        let query = Query { resource, namespace, filter };
+        let error = match self.cache.select(&query) {
+            Some(Ok(items)) => return Some(items),
+            Some(Err(error)) => error,
+            None => {
+                self.needs.borrow_mut().insert(Need::Objects(query.clone()));
+                NOT_FETCHED
+            }
+        };
+        let resource = kubus_proto::status::qualified(&query.resource.plural, group_of(api_version));
+        self.skip(format!("{resource}: {error}"));
+        None
+    }
+
+    /// The matching objects; `None` if they could not be read.
+    pub fn list(&self, kind: Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Value>> {
+        Some(self.shared(kind, namespace, filter)?.into_iter().map(AsRef::as_ref).collect())
+    }
+
+    pub fn get(&self, kind: Kind, namespace: &str, name: &str) -> Lookup<'a> {
+        let found =
+            if name.is_empty() { Some(Vec::new()) } else { self.list(kind, namespace, Filter::Name(name.into())) };
+        match found.as_deref() {
+            Some([object, ..]) => Lookup::Found(object),
+            Some([]) => Lookup::Missing(ObjectRef::new(kind, namespace, name)),
+            None => Lookup::Unknown,
+        }
+    }
+
+    /// The events of an object, oldest first.
+    pub fn events(&self, object: &Value) -> Vec<&'a Value> {
+        let mut events = self.list(EVENT, namespace(object), Filter::About(name(object).into())).unwrap_or_default();
+        // A node's events have its name as their uid, and a static pod's the uid that its node gave it.
+        let uids = ["", uid(object), name(object), text(&object["metadata"]["annotations"][MIRROR])];
+        events.retain(|event| {
+            let about = &event["involvedObject"];
+            about["kind"] == object["kind"] && uids.contains(&text(&about["uid"]))
+        });
+        let revision = |event: &Value| text(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
+        events.sort_by_cached_key(|event| (time(last_seen(event)), revision(event)));
+        events
+    }
+
+    /// Whether a pod accepts a TCP connection on this port.
+    pub fn connect(&self, pod: &Value, port: u16) -> Connection {
+        let port = (ObjectRef::of(pod), port);
+        self.cache.connections.get(&port).cloned().unwrap_or_else(|| {
+            self.needs.borrow_mut().insert(Need::Connection(port));
+            Connection::Unknown(NOT_FETCHED.to_owned())
+        })
+    }
+}
