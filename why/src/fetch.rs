@@ -54,7 +54,8 @@ impl<'a> Fetcher<'a> {
         Self { source, cache: Cache::default(), now: kubus_proto::clock::now() }
     }
 
-    /// Runs `rule` for each of `0..count` until it needs nothing more. Returns its results and what they left unchecked.
+    /// Runs `rule` for each of `0..count` until it needs nothing more. Returns its results and what they left
+    /// unchecked.
     pub async fn settle<T: Send>(
         &mut self,
         count: usize,

@@ -46,8 +46,18 @@ fn blocked(policy: &Value, predicate: &str, summary: &str) -> Finding {
     Finding::unhealthy("BlockedByNetworkPolicy", summary).caused_by(policy, predicate).next(next)
 }
 
-/// A policy that isolates `pod` in this direction, if none allows the flow.
-fn blocking<'a>(view: &View<'a>, pod: &Value, direction: &str, flow: &Flow) -> Option<&'a Value> {
+/// The directions in which policies allow a pod no traffic. That may be intended, so it is only evidence.
+pub fn isolation(view: &View, pod: &Value) -> Vec<String> {
+    let line = |direction: &str| {
+        let policies = view.optional(|| applying(view, pod, direction))?;
+        let first = policies.first().filter(|_| policies.iter().all(|policy| !has_rules(policy, direction)))?;
+        Some(format!("{} blocks all of its {} traffic", ObjectRef::of(first), direction.to_lowercase()))
+    };
+    [INGRESS, EGRESS].into_iter().filter_map(line).collect()
+}
+
+/// The policies that isolate `pod` in this direction.
+fn applying<'a>(view: &View<'a>, pod: &Value, direction: &str) -> Option<Vec<&'a Value>> {
     if pod["spec"]["hostNetwork"] == true {
         return None;
     }
@@ -56,11 +66,21 @@ fn blocking<'a>(view: &View<'a>, pod: &Value, direction: &str, flow: &Flow) -> O
         list(&policy["spec"]["policyTypes"]).iter().any(|kind| kind == direction)
             && pods::matcher(&selector(policy))(&pod["metadata"]["labels"])
     });
+    Some(policies)
+}
+
+fn has_rules(policy: &Value, direction: &str) -> bool {
+    !list(&policy["spec"][direction.to_lowercase()]).is_empty()
+}
+
+/// A policy that isolates `pod` in this direction, if none allows the flow.
+fn blocking<'a>(view: &View<'a>, pod: &Value, direction: &str, flow: &Flow) -> Option<&'a Value> {
+    let policies = applying(view, pod, direction)?;
     if policies.iter().any(|policy| allows(policy, direction, flow)) {
         return None;
     }
     // A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
-    policies.into_iter().min_by_key(|policy| list(&policy["spec"][direction.to_lowercase()]).is_empty())
+    policies.into_iter().min_by_key(|policy| !has_rules(policy, direction))
 }
 
 fn selector(policy: &Value) -> Value {
@@ -115,7 +135,7 @@ pub fn diagnose(view: &View, policy: &Value) -> Finding {
         return finding;
     }
     let types = list(&policy["spec"]["policyTypes"]).iter().map(|kind| text(kind).to_lowercase());
-    let closed = types.filter(|direction| list(&policy["spec"][direction]).is_empty());
+    let closed = types.filter(|direction| !has_rules(policy, direction));
     Finding::healthy(format!("applies to {}", counted(pods.len(), "pod")))
         .evidence(closed.map(|direction| format!("it allows no {direction} traffic; other policies may")))
 }

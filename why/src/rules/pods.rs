@@ -47,6 +47,17 @@ pub fn workload_of(pod: &Value) -> ObjectRef {
     }
 }
 
+/// Whether a change to a workload's template replaces its pods.
+pub fn can_change_template(workload: &ObjectRef) -> bool {
+    matches!(workload.kind.as_str(), "Deployment" | "StatefulSet" | "DaemonSet")
+}
+
+/// The command that edits a pod's spec, or shows it if the pod has to be created again.
+pub fn edit_command(pod: &Value) -> String {
+    let workload = workload_of(pod);
+    if can_change_template(&workload) { workload.command("edit") } else { ObjectRef::of(pod).command("describe") }
+}
+
 pub fn is_ready(pod: &Value) -> bool {
     condition(pod, "Ready", "True").is_some() && !is_deleting(pod)
 }

@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 pub const NO_ADDRESS: &str = "LoadBalancerPending";
 /// The most workloads behind one Service whose ports are checked.
 const WORKLOADS_LIMIT: usize = 4;
+/// The Service that only reserves the address of the cluster DNS.
+const CLUSTER_DNS: (&str, &str) = ("kube-system", "kube-dns");
 const SLICE: Kind = ("discovery.k8s.io/v1", "EndpointSlice");
 
 /// A port of a pod.
@@ -50,7 +52,8 @@ pub fn backend(view: &View, namespace: &str, name: &str, port: &Value, summary: 
     if used.is_empty() {
         let known: Vec<String> = ports.iter().map(port_text).collect();
         let predicate = format!("has no port {}, only {}", scalar(port), enumerate(&known));
-        return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &predicate));
+        let next = own.command("describe");
+        return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &predicate).next(next));
     }
     // Other ports and the external address do not matter to this client.
     let mut narrowed = service.clone();
@@ -113,6 +116,9 @@ fn endpoints(view: &View, service: &Value) -> Finding {
     };
     let has_none = ready == 0 && slices.is_some();
     if string_map(selector).is_empty() {
+        if (own.namespace.as_str(), own.name.as_str()) == CLUSTER_DNS && has_none {
+            return Finding::healthy("needs no endpoints: each node's agent serves its address");
+        }
         let summary = "has no ready endpoints: it has no selector, and no EndpointSlice was created for it";
         let next = format!("{} KEY=VALUE", own.command("set selector"));
         return if has_none { Finding::unhealthy("NoSelector", summary).next(next) } else { healthy() };

@@ -45,7 +45,8 @@ pub fn diagnose(view: &View, workload: &Value) -> Finding {
     let is_rolling = has_old_pods && !is_manual;
     let mut summary = format!("has {ready} of {wanted} pods ready");
     if is_rolling {
-        summary = format!("has not finished its rollout: {updated} of {wanted} pods are updated, and {ready} ready");
+        let old = existing - updated;
+        summary = format!("has not finished its rollout: {updated} new and {old} old pods, {ready} of them ready");
     }
     let is_short = ready < wanted || is_rolling;
     let pods = own_pods(view, workload, is_short);

@@ -17,7 +17,8 @@ async fn check(objects: &[Value], index: usize, patch: &str, expected: &str) {
 async fn node_conditions_are_causes() {
     let with = |kind: &str, reason: &str| {
         format!(
-            "status: {{conditions: [{{type: Ready, status: 'True'}}, {{type: {kind}, status: 'True', reason: {reason}}}]}}"
+            "status: {{conditions: [{{type: Ready, status: 'True'}}, {{type: {kind}, status: 'True', \
+             reason: {reason}}}]}}"
         )
     };
     check(&[node()], 0, &with("DiskPressure", "Full"), "node/n1 DiskPressure").await;
@@ -36,8 +37,10 @@ async fn a_ready_pod_is_unhealthy_until_it_has_outlasted_its_crashes() {
         (4, "Error", 90, "Healthy"),
     ] {
         let patch = format!(
-            "status: {{containerStatuses: [{{name: c, ready: true, restartCount: {count}, state: {{running: {{startedAt: AGO:{uptime}}}}},
-              lastState: {{terminated: {{exitCode: 1, reason: {reason}, startedAt: AGO:110, finishedAt: AGO:100}}}}}}]}}"
+            "status: {{containerStatuses: [{{name: c, ready: true, restartCount: {count}, \
+             state: {{running: {{startedAt: AGO:{uptime}}}}},
+              lastState: {{terminated: {{exitCode: 1, reason: {reason}, startedAt: AGO:110, \
+                  finishedAt: AGO:100}}}}}}]}}"
         );
         check(&objects, 1, &patch, expected).await;
     }
@@ -45,7 +48,8 @@ async fn a_ready_pod_is_unhealthy_until_it_has_outlasted_its_crashes() {
 
 #[tokio::test]
 async fn replaced_pods_count_only_if_evictions_repeat() {
-    let evicted = "status: {phase: Failed, reason: Evicted, conditions: [{type: Ready, status: 'False', lastTransitionTime: AGO:9}]}";
+    let evicted = "status: {phase: Failed, reason: Evicted, conditions: [{type: Ready, status: 'False', \
+        lastTransitionTime: AGO:9}]}";
     let objects = [deployment(1, 1), pod("one", ""), pod("two", evicted), pod("three", ""), node()];
     check(&objects, 1, evicted, "pod/one Evicted").await;
 }
@@ -68,7 +72,8 @@ async fn certificates_must_be_current_and_cover_their_hosts() {
         let pem = parameters.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate").pem();
         format!("data: {{tls.key: eA==, tls.crt: '{}'}}", base64::engine::general_purpose::STANDARD.encode(pem))
     };
-    let ingress = "spec: {tls: [{hosts: [www.example.com], secretName: tls}]}, status: {loadBalancer: {ingress: [{ip: 10.0.0.9}]}}";
+    let ingress = "spec: {tls: [{hosts: [www.example.com], secretName: tls}]}, \
+        status: {loadBalancer: {ingress: [{ip: 10.0.0.9}]}}";
     let objects =
         [object("networking.k8s.io/v1 Ingress web", ingress), object("v1 Secret tls", &data("*.example.com", 4000))];
     check(&objects, 1, &data("*.example.com", 2000), "secret/tls CertificateExpired").await;
@@ -81,7 +86,8 @@ async fn routes_follow_their_gateways_and_backends() {
     let parent =
         |conditions: &str| format!("status: {{parents: [{{parentRef: {{name: g}}, conditions: [{conditions}]}}]}}");
     let accepted = "{type: Accepted, status: 'True'}";
-    let gateway = "spec: {gatewayClassName: kubus}, status: {conditions: [{type: Programmed, status: 'True'}], listeners: [{name: http}]}";
+    let gateway = "spec: {gatewayClassName: kubus}, status: {conditions: [{type: Programmed, status: 'True'}], \
+        listeners: [{name: http}]}";
     for kind in ["HTTPRoute", "GRPCRoute"] {
         let spec =
             "spec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: web, port: 80}, {name: old, weight: 0}]}]}";
@@ -95,7 +101,8 @@ async fn routes_follow_their_gateways_and_backends() {
         objects.extend(service(true));
         let own = format!("{}/r", kind.to_lowercase());
         let refused = parent("{type: Accepted, status: 'False', reason: NotAllowedByListeners}");
-        let conflict = "status: {listeners: [{name: http, conditions: [{type: Conflicted, status: 'True', reason: ProtocolConflict}]}]}";
+        let conflict = "status: {listeners: [{name: http, conditions: [{type: Conflicted, status: 'True', \
+            reason: ProtocolConflict}]}]}";
         for (index, patch, expected) in [
             (0, "spec: {parentRefs: [{name: typo}]}", "gateway/typo GatewayNotFound".to_owned()),
             (0, "spec: {rules: [{backendRefs: [{name: typo, port: 80}]}]}", "service/typo ServiceNotFound".to_owned()),
@@ -136,7 +143,8 @@ async fn custom_resources_are_judged_by_conditions_and_dependents() {
 
 #[tokio::test]
 async fn a_cron_job_that_skips_runs_names_the_job_in_the_way() {
-    let job = "metadata: {ownerReferences: [{uid: CronJob-c}]}, spec: {selector: {matchLabels: {app: web}}}, status: {active: 1}";
+    let job = "metadata: {ownerReferences: [{uid: CronJob-c}]}, spec: {selector: {matchLabels: {app: web}}}, \
+        status: {active: 1}";
     let objects = [
         object("batch/v1 CronJob c", "status: {active: [{name: j}]}"),
         object(
@@ -157,4 +165,32 @@ async fn a_stateful_set_names_the_outdated_pod_that_blocks_its_rollout() {
     let pod = pod("db-0", &format!("{old}, {}", waiting("ImagePullBackOff", "not found")));
     let report = Fake::with([object("apps/v1 StatefulSet db", set), pod, node()]).explain().await;
     assert_eq!(report.next.as_deref(), Some("kubus delete pod/db-0 -n a"), "{report:#?}");
+}
+
+#[tokio::test]
+async fn a_policy_whose_peers_match_no_pod_blocks_a_service() {
+    let policy = |ingress: &str| format!("spec: {{podSelector: {{}}, policyTypes: [Ingress], ingress: [{ingress}]}}");
+    let mut objects = Vec::from(service(true));
+    objects.extend([pod("p", ""), node(), object("networking.k8s.io/v1 NetworkPolicy n", &policy("{}"))]);
+    let blocked = "networkpolicy/n BlockedByNetworkPolicy";
+    check(&objects, 4, &policy("{from: [{podSelector: {matchLabels: {app: typo}}}]}"), blocked).await;
+    check(&objects, 4, &policy(""), blocked).await;
+    let report = Fake::with([pod("p", ""), patched(objects[4].clone(), &policy(""))]).explain().await;
+    assert_eq!(report.evidence, ["networkpolicy/n blocks all of its ingress traffic"]);
+}
+
+#[tokio::test]
+async fn a_webhook_that_refuses_its_own_pods_names_their_deployment() {
+    let failure = "failed calling webhook \"h\": no endpoints";
+    let status = format!(
+        "status: {{replicas: 0, conditions: [{{type: ReplicaFailure, status: 'True', message: '{failure}'}}]}}"
+    );
+    let web =
+        patched(deployment(0, 1), &format!("spec: {{template: {{metadata: {{labels: {{app: web}}}}}}}}, {status}"));
+    let hook = "webhooks: [{name: h, clientConfig: {service: {namespace: a, name: web, port: 80}}}]";
+    let hook = object("admissionregistration.k8s.io/v1 MutatingWebhookConfiguration m", hook);
+    let report = Fake::with([web, hook].into_iter().chain(service(false))).explain().await;
+    assert_eq!(verdict(&report), "deployment/web NoEndpoints", "{report:#?}");
+    let path: Vec<String> = report.path.iter().map(ToString::to_string).collect();
+    assert_eq!(path, ["deployment/web", "mutatingwebhookconfiguration/m", "service/web", "deployment/web"]);
 }

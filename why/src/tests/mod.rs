@@ -55,7 +55,8 @@ fn node() -> Value {
 /// A ready pod of the Deployment `web`.
 fn pod(name: &str, patch: &str) -> Value {
     let ready = "metadata: {labels: {app: web, pod-template-hash: x},
-          ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-x, uid: ReplicaSet-web-x, controller: true}]},
+          ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-x, uid: ReplicaSet-web-x, \
+              controller: true}]},
         spec: {nodeName: n1, restartPolicy: Always, containers: [{name: c, image: web, ports: [{containerPort: 80}]}]},
         status: {phase: Running, podIP: 10.0.0.1, conditions: [{type: Ready, status: 'True'}],
           containerStatuses: [{name: c, ready: true, state: {running: {startedAt: AGO:3600}}}]}";
@@ -116,9 +117,8 @@ impl Fake {
                 let (group, version) =
                     api_version.split_once('/').filter(|_| kinds::by_kind(api_version, kind).is_none())?;
                 let namespaced = object["metadata"]["namespace"].is_string();
-                Some(
-                    json!({"group": group, "version": version, "kind": kind, "plural": plural(object), "namespaced": namespaced}),
-                )
+                Some(json!({"group": group, "version": version, "kind": kind, "plural": plural(object),
+                        "namespaced": namespaced}))
             };
             return Some(self.objects.iter().filter_map(definition).collect());
         }

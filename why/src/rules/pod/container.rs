@@ -4,7 +4,7 @@ use super::{START_TIMEOUT_S, config, containers, dependency};
 use crate::finding::{Finding, Log};
 use crate::json::*;
 use crate::report::{Health, ObjectRef};
-use crate::rules::pods::workload_of;
+use crate::rules::pods::{can_change_template, edit_command, workload_of};
 use crate::view::{Lookup, SECRET, View};
 use serde_json::Value;
 
@@ -53,7 +53,7 @@ pub fn diagnose(view: &View, pod: &Value, status: &Value, events: &[&Value]) -> 
         }
         _ => {
             let summary = format!("cannot start container {name}: {message}");
-            let own = || Finding::unhealthy(reason, &summary).next(workload_of(pod).command("edit"));
+            let own = || Finding::unhealthy(reason, &summary).next(edit_command(pod));
             Some(config::blame(view, pod, message, &summary).unwrap_or_else(own))
         }
     }
@@ -137,7 +137,7 @@ impl Container<'_> {
     }
 
     fn killed_by(&self, probe: &str, previous: bool) -> Finding {
-        let summary = format!("has {} killed because its {} probe fails", self.title(), probe.to_lowercase());
+        let summary = format!("fails its {} probe, so the node kills {}", probe.to_lowercase(), self.title());
         let finding = Finding::unhealthy(&format!("{probe}ProbeFailed"), summary);
         let finding =
             finding.evidence(self.probe_evidence(probe)).evidence([format!("{} so far", restarts(self.status))]);
@@ -205,11 +205,11 @@ impl Container<'_> {
         }
         if matches!(text(&ended["reason"]), "ContainerCannotRun" | "StartError") {
             let how = format!("cannot run: {}", message(ended));
-            return finding("ContainerCannotRun", &how).next(workload.command("edit"));
+            return finding("ContainerCannotRun", &how).next(edit_command(self.pod));
         }
         if let Some(hook) = last_event(&self.events, &["FailedPostStartHook"]) {
             let finding = finding("PostStartHookFailed", "is killed because its postStart hook fails");
-            return finding.evidence([message(hook)]).next(workload.command("edit"));
+            return finding.evidence([message(hook)]).next(edit_command(self.pod));
         }
         let finding = match (self.killing_probe(ended), number(&ended["exitCode"])) {
             (Some(probe), _) => self.killed_by(probe, previous),
@@ -254,8 +254,4 @@ impl Container<'_> {
         }
         finding
     }
-}
-
-fn can_change_template(workload: &ObjectRef) -> bool {
-    matches!(workload.kind.as_str(), "Deployment" | "StatefulSet" | "DaemonSet")
 }

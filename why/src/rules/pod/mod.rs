@@ -6,7 +6,7 @@ mod dependency;
 mod scheduling;
 
 use super::pods::{is_finished, is_ready, workload_of};
-use super::{deletion, node};
+use super::{deletion, network_policy, node};
 use crate::finding::Finding;
 use crate::json::*;
 use crate::report::ObjectRef;
@@ -58,7 +58,7 @@ pub fn diagnose(view: &View, pod: &Value) -> Finding {
 fn examine(view: &View, pod: &Value) -> Finding {
     let node = text(&pod["spec"]["nodeName"]);
     if is_settled(view, pod) {
-        return running(pod);
+        return running(view, pod);
     }
     if !is_finished(pod)
         && !is_ready(pod)
@@ -86,17 +86,19 @@ fn examine(view: &View, pod: &Value) -> Finding {
     }
     match condition(pod, "PodResizePending", "True") {
         Some(resize) => Finding::unhealthy("ResizePending", format!("cannot be resized: {}", message(resize))),
-        None => running(pod),
+        None => running(view, pod),
     }
 }
 
-fn running(pod: &Value) -> Finding {
+fn running(view: &View, pod: &Value) -> Finding {
     let restarts = statuses(pod).filter(|status| number(&status["restartCount"]) > 0).map(|status| {
         let how = container::termination(pod, status, &status["lastState"]["terminated"]);
         format!("container {} has {}; its previous run {how}", text(&status["name"]), container::restarts(status))
     });
     let node = text(&pod["spec"]["nodeName"]);
-    Finding::healthy(format!("is running on {node}, and all of its containers are ready")).evidence(restarts)
+    Finding::healthy(format!("is running on {node}, and all of its containers are ready"))
+        .evidence(restarts)
+        .evidence(network_policy::isolation(view, pod))
 }
 
 fn failed(view: &View, pod: &Value) -> Finding {

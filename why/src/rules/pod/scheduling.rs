@@ -5,7 +5,7 @@ use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::json::*;
 use crate::report::ObjectRef;
-use crate::rules::pods::workload_of;
+use crate::rules::pods::edit_command;
 use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
 use crate::view::*;
 use kubus_client::stored::from_value;
@@ -18,6 +18,8 @@ use std::sync::PoisonError;
 const NODES_LIMIT: usize = 10;
 /// The most pods of one run that the filters run for. Others get the scheduler's own summary.
 const FILTERED_PODS_LIMIT: usize = 16;
+/// The rejection by a pod's nodeSelector or node affinity.
+const NOT_SELECTED: &str = "node affinity/selector";
 /// Rejections that follow from a node's state, not from the pod's spec.
 const NODE_STATES: [&str; 2] = ["node(s) were unschedulable", "untolerated taint {node.kubernetes.io/"];
 
@@ -63,7 +65,7 @@ fn ignored(view: &View, pod: &Value) -> Finding {
             "SchedulerNotFound",
             format!("is pending: no scheduler named {other} has processed it"),
         )
-        .next(workload_of(pod).command("edit")),
+        .next(edit_command(pod)),
     }
 }
 
@@ -103,7 +105,9 @@ fn unschedulable(view: &View, pod: &Value, message: &str, mut verdicts: Vec<Node
     }
     let is_state = |reason: &String| NODE_STATES.iter().any(|state| reason.contains(state));
     let of_spec = |verdict: &NodeVerdict| verdict.against.iter().filter(|reason| !is_state(reason)).count();
-    verdicts.sort_by_cached_key(|verdict| (of_spec(verdict), verdict.against.len(), verdict.node.clone()));
+    // The nodes that the pod asks for come first: what keeps it off those is the cause.
+    let is_excluded = |verdict: &NodeVerdict| verdict.against.iter().any(|reason| reason.contains(NOT_SELECTED));
+    verdicts.sort_by_cached_key(|v| (is_excluded(v), of_spec(v), v.against.len(), v.node.clone()));
     let summary = match verdicts.len() {
         1 => "is unschedulable: it does not fit on the only node".to_owned(),
         count => format!("is unschedulable: it fits on none of the {count} nodes"),
@@ -122,7 +126,7 @@ fn unschedulable(view: &View, pod: &Value, message: &str, mut verdicts: Vec<Node
     }
     let against = nearest.against.join("; ");
     let selector = labels_text(&pod["spec"]["nodeSelector"]);
-    let (reason, next) = if against.contains("node affinity/selector") {
+    let (reason, next) = if is_excluded(nearest) {
         lines.extend((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")));
         ("NoMatchingNode", "kubus get nodes --show-labels".to_owned())
     } else {
