@@ -25,8 +25,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("nodeagent", &["proto", "client", "runtime"]),
     ("gateway", &["proto", "client", "http"]),
     ("ingress", &["proto", "client", "http"]),
-    // `kubus proxy` and `kubus why` run the gateway's and the scheduler's own code.
-    ("cli", &["proto", "client", "http", "gateway", "scheduler"]),
+    // `kubus proxy` runs the gateway's own code.
+    ("cli", &["proto", "client", "http", "gateway", "why"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

@@ -26,9 +26,9 @@ mod volume;
 mod workload;
 mod writer;
 
-pub(crate) use related::{events_of, replica_sets_of, revisions_of, slices_of};
+pub(crate) use related::{replica_sets_of, revisions_of};
 pub use writer::Description;
-pub(crate) use writer::{list, map, number, selector_text, text};
+pub(crate) use writer::selector_text;
 
 use crate::context::{Context, Query};
 use crate::error::Result;

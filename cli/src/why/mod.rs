@@ -1,30 +1,21 @@
-//! Diagnoses for `kubus why`: a one-line summary, its evidence and the next step. Each kind has a module with a pure
-//! `explain` function.
+//! Connects `kubus why` to the engine in `kubus-why`, and formats its reports.
 
-mod claim;
-mod node;
-mod pod;
-mod scheduling;
-mod service;
-mod workload;
+mod format;
 
-use crate::context::{Context, Query};
-use crate::describe::events::sort_events;
-use crate::describe::{events_of, list, map, selector_text, slices_of, text};
-use crate::error::Result;
-use crate::selection::{CHUNK_SIZE, list_all};
-use kubus_proto::KindRow;
-use kubus_proto::kinds::pod as pod_kind;
-use kubus_proto::selector::Selector;
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use futures::future::BoxFuture;
+use kubus_client::stream::Received;
+use kubus_proto::stream::StreamTicket;
+use kubus_proto::{ApiRequest, ApiResponse, KindRow};
+use kubus_why::{Health, Report, Source};
 use serde_json::Value;
 
 #[doc(hidden)]
 pub use crate::compat::why::*;
+pub(crate) use format::unchecked_lines;
 
-/// Maximum number of a workload's pods whose events are fetched.
-const PODS_LIMIT: usize = 8;
-
-/// The diagnosis of one object.
+/// The diagnosis of one object, as text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnosis {
     /// The state and its cause, as a predicate of the object's name: `is unschedulable: …`.
@@ -38,28 +29,23 @@ pub struct Diagnosis {
 }
 
 impl Diagnosis {
-    fn new(because: impl Into<String>) -> Self {
-        Self { because: because.into(), ..Self::default() }
-    }
-
-    fn healthy(because: impl Into<String>) -> Self {
-        Self { is_well: true, ..Self::new(because) }
-    }
-
-    fn with_evidence(mut self, evidence: impl IntoIterator<Item = String>) -> Self {
-        self.evidence.extend(evidence.into_iter().filter(|line| !line.is_empty()));
-        self
-    }
-
-    fn with_next(self, next: impl Into<String>) -> Self {
-        Self { next: Some(next.into()), ..self }
+    pub(crate) fn of(report: &Report, context: &Context) -> Self {
+        Self {
+            because: report.summary.clone(),
+            evidence: format::details(report, context.now()),
+            next: report.next.clone(),
+            is_well: report.health == Health::Healthy,
+        }
     }
 
     /// Formats the diagnosis. On a terminal the summary is bold.
     pub fn render(&self, subject: &str, is_terminal: bool) -> String {
         let (bold, plain) = if is_terminal { ("\x1b[1m", "\x1b[0m") } else { ("", "") };
         let mut lines = format!("{bold}{subject} {}{plain}\n", self.because);
-        self.evidence.iter().for_each(|line| lines.push_str(&format!("  {line}\n")));
+        for line in &self.evidence {
+            let indent = if format::is_heading(line) { "" } else { "  " };
+            lines.push_str(&format!("{indent}{line}\n"));
+        }
         if let Some(next) = &self.next {
             lines.push_str(&format!("Next: {next}\n"));
         }
@@ -69,74 +55,41 @@ impl Diagnosis {
 
 /// Diagnoses any object, fetching the related objects that this needs.
 pub async fn explain(row: &KindRow, object: &Value, context: &Context) -> Result<Diagnosis> {
-    let diagnosis = match (row.group, row.kind) {
-        ("", "Pod") => explain_pod(object, context).await?,
-        ("", "Node") => node::explain(object),
-        ("", "PersistentVolumeClaim") => claim::explain(object, &events(object, context).await?),
-        ("", "Service") => {
-            let selector = Selector::from_map(&map(&object["spec"]["selector"])).to_string();
-            let pods = if selector.is_empty() { Vec::new() } else { pods(object, &selector, context).await? };
-            service::explain(object, &slices_of(object, context).await?, &pods)
-        }
-        ("apps", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet")
-        | ("", "ReplicationController")
-        | ("batch", "Job") => {
-            let selector = selector_text(object).unwrap_or_default();
-            let pods = pods(object, &selector, context).await?;
-            workload::explain(object, &events(object, context).await?, &pods)
-        }
-        _ => explain_other(&events(object, context).await?),
-    };
-    Ok(diagnosis)
-}
-
-async fn explain_pod(pod: &Value, context: &Context) -> Result<Diagnosis> {
-    if let Some(condition) = scheduling::unscheduled(pod) {
-        return Ok(scheduling::explain(pod, condition, &scheduling::filter_nodes(pod, context).await));
+    let mut object = object.clone();
+    if let Some(fields) = object.as_object_mut() {
+        fields.entry("apiVersion").or_insert_with(|| row.api_version().into());
+        fields.entry("kind").or_insert_with(|| row.kind.into());
     }
-    Ok(pod::explain(pod, &events(pod, context).await?))
+    Ok(Diagnosis::of(&kubus_why::explain(context, &object).await, context))
 }
 
-/// The events of an object, oldest first.
-async fn events(object: &Value, context: &Context) -> Result<Vec<Value>> {
-    let mut events = events_of(object, context).await?;
-    sort_events(&mut events);
-    Ok(events)
-}
-
-/// Diagnoses the pods that match `selector`. Events are fetched only for unhealthy pods.
-async fn pods(object: &Value, selector: &str, context: &Context) -> Result<Vec<(String, Diagnosis)>> {
-    let namespace = text(&object["metadata"]["namespace"]);
-    let query = Query::new().with("labelSelector", selector);
-    let all = list_all(context, &pod_kind::ROW, &namespace, query, CHUNK_SIZE).await?.items;
-    let (mut diagnoses, mut read) = (Vec::new(), 0);
-    for pod in all {
-        let mut diagnosis = pod::explain(&pod, &[]);
-        if !diagnosis.is_well && read < PODS_LIMIT {
-            read += 1;
-            diagnosis = explain_pod(&pod, context).await?;
-        }
-        diagnoses.push((text(&pod["metadata"]["name"]), diagnosis));
+impl Source for Context {
+    fn request(&self, request: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+        Box::pin(async move {
+            match self.send(request).await {
+                Err(CliError::Api(error)) => {
+                    let body = kubus_proto::codec::encode(&error.to_status()).map_err(|error| error.to_string())?;
+                    Ok(ApiResponse { code: error.code(), body: body.into(), ..ApiResponse::default() })
+                }
+                other => other.map_err(|error| error.to_string()),
+            }
+        })
     }
-    Ok(diagnoses)
-}
 
-/// The message of the last event with one of these reasons.
-fn last_message(events: &[Value], reasons: &[&str]) -> Option<String> {
-    let event = events.iter().rev().find(|event| reasons.iter().any(|reason| event["reason"] == *reason))?;
-    Some(text(&event["message"]).trim().to_owned()).filter(|message| !message.is_empty())
-}
-
-/// Finds a status condition by type.
-fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
-    list(&object["status"]["conditions"]).iter().find(|condition| condition["type"] == kind)
-}
-
-/// The fallback for other kinds: the last warning event.
-fn explain_other(events: &[Value]) -> Diagnosis {
-    match events.iter().rev().find(|event| event["type"] == "Warning") {
-        Some(event) => Diagnosis::new(format!("has a warning event: {}", text(&event["message"]).trim())),
-        None => Diagnosis::healthy("has no warning events"),
+    fn read_stream(&self, ticket: StreamTicket, limit: usize) -> BoxFuture<'_, Result<Vec<u8>, String>> {
+        Box::pin(async move {
+            let (writer, mut reader) = self.server.stream(ticket).await.map_err(|error| error.to_string())?;
+            let mut bytes = Vec::new();
+            while bytes.len() < limit {
+                match reader.next().await.map_err(|error| error.to_string())? {
+                    Received::Data { data, .. } => bytes.extend_from_slice(&data),
+                    Received::Close { .. } | Received::End { .. } => break,
+                }
+            }
+            // This fails harmlessly if the node has already ended the stream.
+            let _ = writer.end().await;
+            Ok(bytes)
+        })
     }
 }
 
