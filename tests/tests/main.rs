@@ -47,3 +47,4 @@ mod traces;
 mod tutorials;
 mod unprivileged;
 mod watch_over_bad_bus;
+mod why;
