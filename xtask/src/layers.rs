@@ -10,6 +10,7 @@ use std::process::Command;
 /// crates above it.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("proto", &[]),
+    ("manifest", &[]),
     ("testbed", &[]),
     ("http", &[]),
     ("client", &["proto"]),
@@ -23,17 +24,17 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
     ("nodeagent", &["proto", "client", "runtime"]),
-    ("gateway", &["proto", "client", "http"]),
+    ("gateway", &["proto", "manifest", "client", "http"]),
     ("ingress", &["proto", "client", "http"]),
     // `kubus proxy` runs the gateway's own code.
-    ("cli", &["proto", "client", "http", "gateway", "why"]),
+    ("cli", &["proto", "manifest", "client", "http", "gateway", "why"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];
 /// Test crates, which may depend on anything.
 const UNRESTRICTED: [&str; 4] = ["simulation", "tests", "fuzz", "bench"];
 /// Crates that do no I/O, and the libraries that would let them.
-const PURE: [&str; 3] = ["proto", "schema", "validation"];
+const PURE: [&str; 4] = ["proto", "manifest", "schema", "validation"];
 const IO_LIBRARIES: [&str; 5] = ["tokio", "async-nats", "sled", "hyper", "nix"];
 
 /// A member of the workspace.

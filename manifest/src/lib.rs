@@ -1,0 +1,30 @@
+//! Reads YAML, JSON and env files as kubectl and kube-apiserver do, for the CLI and the gateway. It does no I/O.
+//!
+//! Text that kubectl reads gives the same values here. Where kubectl loses part of it silently, as with a repeated key,
+//! the result also has a [`Warning`].
+//!
+//! ```
+//! let parsed = kubus_manifest::parse_file(b"commit: 41e7203\n---\nmode: 0644\n")?;
+//! assert_eq!(parsed.documents[0]["commit"], "41e7203");
+//! assert_eq!(parsed.documents[1]["mode"], 420);
+//! # Ok::<(), kubus_manifest::Error>(())
+//! ```
+
+mod encoding;
+mod env_file;
+mod json;
+mod limits;
+mod list;
+mod report;
+mod stream;
+mod yaml;
+
+pub use env_file::{Variable, parse_env_file};
+pub use json::parse_json;
+pub use list::objects;
+pub use report::{Error, Warning};
+pub use stream::{Parsed, parse_body, parse_file, parse_text};
+pub use yaml::Dialect;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! Errors and warnings, each with its line.
+
+use crate::limits::WARNING_LIMIT;
+use std::fmt;
+use std::mem::discriminant;
+
+/// Why a text cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {reason} (column {column})")]
+pub struct Error {
+    /// Line, from 1.
+    pub line: usize,
+    /// Column, from 1.
+    pub column: usize,
+    /// What is wrong.
+    pub reason: String,
+}
+
+/// Something that kubectl reads silently, although the author probably meant something else.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Warning {
+    /// A map has a key twice. The last value wins.
+    RepeatedKey {
+        /// Line of the second key. In JSON, the first line of the document.
+        line: usize,
+        /// The key.
+        key: String,
+        /// Its path, such as `spec.containers[0].image`.
+        path: String,
+    },
+    /// A `<<` merge replaces a key that is written above it.
+    MergedOver {
+        /// Line of the `<<`.
+        line: usize,
+        /// Path of the replaced key.
+        path: String,
+    },
+    /// An unquoted key, such as `on` or `0x10`, is read as a boolean or number and so changes its spelling.
+    ChangedKey {
+        /// Its line.
+        line: usize,
+        /// The key as written.
+        written: String,
+        /// The key as read.
+        key: String,
+    },
+    /// Bytes that are invalid in the file's encoding were replaced with U+FFFD.
+    InvalidEncoding {
+        /// Line of the first such bytes.
+        line: usize,
+    },
+    /// Text follows the end of a document without a `---` line, and is ignored up to the next one.
+    IgnoredText {
+        /// Its first line.
+        line: usize,
+    },
+}
+
+impl Warning {
+    /// The line that the warning is about, from 1.
+    pub fn line(&self) -> usize {
+        match self {
+            Warning::RepeatedKey { line, .. }
+            | Warning::MergedOver { line, .. }
+            | Warning::ChangedKey { line, .. }
+            | Warning::InvalidEncoding { line }
+            | Warning::IgnoredText { line } => *line,
+        }
+    }
+
+    /// The error for a caller that refuses the text instead of warning.
+    pub fn into_error(self) -> Error {
+        let reason = match &self {
+            Warning::RepeatedKey { key, .. } => format!("key {key:?} already set in map"),
+            Warning::IgnoredText { .. } => "did not find expected <document start>; check the indentation".to_owned(),
+            other => other.to_string(),
+        };
+        Error { line: self.line(), column: 1, reason }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Warning::RepeatedKey { path, .. } => write!(f, "duplicate field {path:?}; the last value is used"),
+            Warning::MergedOver { path, .. } => {
+                write!(f, "\"<<\" replaces the field {path:?} above it; put \"<<\" first to keep the field")
+            }
+            Warning::ChangedKey { written, key, .. } => {
+                write!(f, "the key {written} is read as {key:?}; quote it to keep its spelling")
+            }
+            Warning::InvalidEncoding { .. } => {
+                f.write_str("invalid bytes are read as U+FFFD; convert the file to UTF-8")
+            }
+            Warning::IgnoredText { .. } => f.write_str(
+                "the document ends here and the text up to the next \"---\" line is ignored; check the indentation, \
+                 separators and line endings",
+            ),
+        }
+    }
+}
+
+/// Collects warnings. The limit applies to each kind, so that one kind cannot hide another.
+#[derive(Default)]
+pub(crate) struct Warnings(pub(crate) Vec<Warning>);
+
+impl Warnings {
+    pub(crate) fn add(&mut self, warning: Warning) {
+        let alike = self.0.iter().filter(|other| discriminant(*other) == discriminant(&warning)).count();
+        if alike < WARNING_LIMIT && !self.0.contains(&warning) {
+            self.0.push(warning);
+        }
+    }
+}
+
+/// The path from a document's root to the value that is being read.
+#[derive(Default)]
+pub(crate) struct Path(Vec<Step>);
+
+enum Step {
+    Key(String),
+    Index(usize),
+}
+
+impl Path {
+    /// Longest path in a warning. Without a limit, each repeated key could copy a huge parent key.
+    const LIMIT_CHARS: usize = 512;
+
+    pub(crate) fn push_key(&mut self, key: &str) {
+        self.0.push(Step::Key(key.chars().take(Self::LIMIT_CHARS).collect()));
+    }
+
+    pub(crate) fn push_index(&mut self, index: usize) {
+        self.0.push(Step::Index(index));
+    }
+
+    pub(crate) fn pop(&mut self) {
+        self.0.pop();
+    }
+
+    /// The path of a key in the current map.
+    pub(crate) fn of(&self, key: &str) -> String {
+        let mut path = String::new();
+        for step in &self.0 {
+            match step {
+                _ if path.len() > Self::LIMIT_CHARS => break,
+                Step::Key(key) => path.extend([".", key]),
+                Step::Index(index) => path.push_str(&format!("[{index}]")),
+            }
+        }
+        path.extend([".", key]);
+        path.strip_prefix('.').unwrap_or(&path).to_owned()
+    }
+}
