@@ -14,8 +14,9 @@ const TIME_MS: u64 = 1_000;
 /// Most inputs that are kept for a target, and the largest, in bytes: a checkout holds them all.
 const KEPT_LIMITS: (usize, usize) = (80, 16 * 1024);
 /// Where parsers of what comes from outside are.
-const DIRECTORIES: [&str; 8] = [
+const DIRECTORIES: [&str; 9] = [
     "proto/src",
+    "manifest/src",
     "client/src",
     "gateway/src",
     "gateway/http/src",
@@ -36,6 +37,7 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
+    ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
     ("proto/src/typed/mod.rs", "decode", "calls `codec::decode`"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
 ];

@@ -1,11 +1,7 @@
-//! Parses JSON and YAML and records duplicate fields, which cannot be detected after parsing.
+//! Parses JSON and YAML request bodies, and reports their duplicate fields.
 
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
-use std::fmt;
-
-/// Maximum number of duplicate fields reported.
-const DUPLICATES_LIMIT: usize = 32;
+use kubus_manifest::{Parsed, Warning};
+use serde_json::Value;
 
 /// A parsed document.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,153 +12,43 @@ pub struct Document {
     pub duplicates: Vec<String>,
 }
 
-/// Parses one JSON document.
-pub fn json(text: &[u8]) -> Result<Document, serde_json::Error> {
-    let mut reader = serde_json::Deserializer::from_slice(text);
-    let document = read(&mut reader)?;
-    reader.end()?;
-    Ok(document)
+impl Document {
+    fn new(value: Value, warnings: Vec<Warning>) -> Self {
+        let mut duplicates = Vec::new();
+        for warning in warnings {
+            if let Warning::RepeatedKey { path, .. } = warning
+                && !duplicates.contains(&path)
+            {
+                duplicates.push(path);
+            }
+        }
+        Self { value, duplicates }
+    }
 }
 
-/// Parses one YAML document as Kubernetes does, including YAML 1.1 octals. The error is a single line.
+/// Parses one JSON document.
+pub fn json(text: &[u8]) -> Result<Document, serde_json::Error> {
+    kubus_manifest::parse_json(text).map(|(value, warnings)| Document::new(value, warnings))
+}
+
+/// Parses one YAML document as Kubernetes does. The error is a single line.
 pub fn yaml(text: &str) -> Result<Document, String> {
-    let options = serde_saphyr::options! {
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins,
-        legacy_octal_numbers: true,
-        with_snippet: false,
-    };
-    serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| read(reader))
-        .map_err(|error| error.without_snippet().to_string())
+    let Parsed { mut documents, warnings } = kubus_manifest::parse_body(text).map_err(|error| error.to_string())?;
+    // Kubernetes drops what follows the first document, and reports success.
+    if let Some(ignored) = warnings.iter().find(|warning| matches!(warning, Warning::IgnoredText { .. })) {
+        return Err(ignored.clone().into_error().to_string());
+    }
+    if documents.len() > 1 {
+        return Err(format!("the body has {} documents; send each in its own request", documents.len()));
+    }
+    Ok(Document::new(documents.pop().unwrap_or_default(), warnings))
 }
 
 /// The first repeated key of a YAML document, with its line, as Kubernetes words it.
 pub(crate) fn repeated_key(text: &str) -> Option<String> {
-    let options =
-        serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error, with_snippet: false };
-    match serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| read(reader))
-        .err()?
-        .without_snippet()
-    {
-        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), location, .. } => {
-            Some(format!("line {}: key {key:?} already set in map", location.line()))
-        }
-        _ => None,
-    }
-}
-
-fn read<'de, D: Deserializer<'de>>(reader: D) -> Result<Document, D::Error> {
-    let mut found = Found::default();
-    let value = Node(&mut found).deserialize(reader)?;
-    Ok(Document { value, duplicates: found.duplicates })
-}
-
-/// The current field path and the duplicates found so far.
-#[derive(Default)]
-struct Found {
-    path: String,
-    duplicates: Vec<String>,
-}
-
-impl Found {
-    /// Runs `read` with `place` appended to the path.
-    fn below<T>(&mut self, place: &str, read: impl FnOnce(&mut Self) -> T) -> T {
-        let length = self.path.len();
-        if length > 0 && !place.starts_with('[') {
-            self.path.push('.');
-        }
-        self.path.push_str(place);
-        let result = read(self);
-        self.path.truncate(length);
-        result
-    }
-
-    fn note(&mut self) {
-        if self.duplicates.len() < DUPLICATES_LIMIT && !self.duplicates.contains(&self.path) {
-            self.duplicates.push(self.path.clone());
-        }
-    }
-}
-
-/// Deserializes one value.
-struct Node<'a>(&'a mut Found);
-
-impl<'de> DeserializeSeed<'de> for Node<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, reader: D) -> Result<Value, D::Error> {
-        reader.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for Node<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a JSON value")
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<Value, D::Error> {
-        reader.deserialize_any(self)
-    }
-
-    fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Bool(value))
-    }
-
-    fn visit_i64<E: Error>(self, value: i64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_f64<E: Error>(self, value: f64) -> Result<Value, E> {
-        // JSON cannot represent NaN or infinity. Kubernetes also rejects YAML's `.nan`.
-        Number::from_f64(value).map(Value::Number).ok_or_else(|| E::custom(format!("unsupported value: {value}")))
-    }
-
-    fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
-        Ok(value.into())
-    }
-
-    fn visit_string<E: Error>(self, value: String) -> Result<Value, E> {
-        Ok(Value::String(value))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let mut all = Vec::new();
-        loop {
-            let place = format!("[{}]", all.len());
-            match self.0.below(&place, |found| items.next_element_seed(Node(found)))? {
-                Some(item) => all.push(item),
-                None => return Ok(Value::Array(all)),
-            }
-        }
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
-        let mut all = Map::new();
-        while let Some(key) = fields.next_key::<String>()? {
-            let known = all.contains_key(&key);
-            let value = self.0.below(&key, |found| {
-                if known {
-                    found.note();
-                }
-                fields.next_value_seed(Node(found))
-            })?;
-            all.insert(key, value);
-        }
-        Ok(Value::Object(all))
-    }
+    let warnings = kubus_manifest::parse_body(text).ok()?.warnings;
+    let error = warnings.into_iter().find(|warning| matches!(warning, Warning::RepeatedKey { .. }))?.into_error();
+    Some(format!("line {}: {}", error.line, error.reason))
 }
 
 #[cfg(test)]
@@ -186,12 +72,16 @@ mod tests {
         let text = "a: 1\na: 2\nb:\n  c:\n  - d: 1\n    d: 3\n  - d: 1\ne:\n";
         let read = yaml(text).expect("YAML");
         assert_eq!((read.value, read.duplicates), (twice, vec!["a".to_owned(), "b.c[0].d".to_owned()]));
+        for text in [text, "{\"a\": 1,\n\"a\": 2}"] {
+            assert_eq!(repeated_key(text).as_deref(), Some("line 2: key \"a\" already set in map"));
+        }
     }
 
     #[test]
     fn yaml_is_read_as_kubernetes_reads_it() {
         for (text, expected) in [
-            ("on: yes\nmode: 0644\n", json!({"on": true, "mode": 420})),
+            ("on: yes\nmode: 0644\n", json!({"true": true, "mode": 420})),
+            ("---\nid: 41e7203\nlist: '[\n]'\nsize: 2.0\n---\n", json!({"id": "41e7203", "list": "[ ]", "size": 2})),
             ("at: 2022-09-06T10:46:52Z\n", json!({"at": "2022-09-06T10:46:52Z"})),
             ("a: &x {b: 1}\nc: *x\n", json!({"a": {"b": 1}, "c": {"b": 1}})),
             ("1: a\ntrue: b\n", json!({"1": "a", "true": "b"})),
@@ -206,7 +96,7 @@ mod tests {
         for text in ["{", "{} x", "a: [", "a: .nan"] {
             assert!(json(text.as_bytes()).is_err(), "{text}");
         }
-        for text in ["a: [", "a: b: c", "a: .nan"] {
+        for text in ["a: [", "a: b: c", "a: .nan", "a: 1\n---\nb: 2", "{} {}", " a: 1\nb: 2"] {
             assert!(yaml(text).is_err(), "{text}");
         }
     }

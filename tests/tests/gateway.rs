@@ -49,7 +49,7 @@ async fn requests_go_over_both_versions_of_http() {
         for (method, path, headers, body, code, pointer, expected) in [
             ("POST", CONFIG_MAPS, vec![json], config_map("a", "1").to_string(), 201, "/metadata/name", json!("a")),
             ("POST", CONFIG_MAPS, vec![], config_map("a", "1").to_string(), 409, "/reason", json!("AlreadyExists")),
-            ("POST", CONFIG_MAPS, vec!["content-type: application/yaml"], yaml.into(), 201, "/data/on", json!("yes")),
+            ("POST", CONFIG_MAPS, vec!["content-type: application/yaml"], yaml.into(), 201, "/data/true", json!("yes")),
             ("GET", &one, vec![], String::new(), 200, "/data/key", json!("1")),
             ("GET", CONFIG_MAPS, vec![], String::new(), 200, "/kind", json!("ConfigMapList")),
             ("GET", CONFIG_MAPS, vec![TABLE], String::new(), 200, "/kind", json!("Table")),

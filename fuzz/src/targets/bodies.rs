@@ -10,7 +10,11 @@ use serde_json::Value;
 pub static JSON: Target = Target {
     name: "json-bodies",
     form: Form::Json,
-    parsers: &[("gateway/src/document.rs", "json"), ("gateway/src/body.rs", "decode")],
+    parsers: &[
+        ("gateway/src/document.rs", "json"),
+        ("gateway/src/body.rs", "decode"),
+        ("manifest/src/json.rs", "parse_json"),
+    ],
     words: &["\\u0000", "\\ud800", "{\"a\":", "[", "1e308", "-0", "18446744073709551615"],
     memory_multiple: 300,
     run: |input| {
@@ -27,7 +31,12 @@ pub static JSON: Target = Target {
 pub static YAML: Target = Target {
     name: "yaml-bodies",
     form: Form::Bytes,
-    parsers: &[("gateway/src/document.rs", "yaml")],
+    parsers: &[
+        ("gateway/src/document.rs", "yaml"),
+        ("manifest/src/stream.rs", "parse_body"),
+        ("manifest/src/stream.rs", "parse_file"),
+        ("manifest/src/env_file.rs", "parse_env_file"),
+    ],
     words: &[
         "&a ",
         "*a",
@@ -49,6 +58,8 @@ pub static YAML: Target = Target {
     ],
     memory_multiple: 4_000,
     run: |input| {
+        let _ = kubus_manifest::parse_env_file(input);
+        kubus_manifest::parse_file(input).iter().flat_map(|file| &file.documents).for_each(written_again);
         let Some(read) = std::str::from_utf8(input).ok().and_then(|text| document::yaml(text).ok()) else { return };
         written_again(&read.value);
         assert_msgpack_round_trip(&read.value);
