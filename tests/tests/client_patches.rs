@@ -1,6 +1,6 @@
 //! The patches that `kubus apply` and `kubus edit` compute, applied by the apiserver: what comes out is what was wanted.
 
-use kubus_cli::merge::{three_way, two_way};
+use kubus_cli::merge::{applied, three_way, two_way};
 use kubus_proto::kinds::deployment::ROW;
 use kubus_proto::merge_keys::{MergeType, Rule, of_kind};
 use kubus_schema::patch::PatchKind;
@@ -103,6 +103,16 @@ fn some_deployment() -> impl Strategy<Value = Value> {
     })
 }
 
+/// A Deployment whose variables and ports often share their merge key.
+fn repeated_keys() -> impl Strategy<Value = Value> {
+    let variable = (word(), word()).prop_map(|(name, value)| json!({"name": name, "value": value}));
+    let port = (53..55, prop::sample::select(vec!["TCP", "UDP"]))
+        .prop_map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}));
+    (prop::collection::vec(variable, 0..4), prop::collection::vec(port, 0..4)).prop_map(|(env, ports)| {
+        json!({"spec": {"template": {"spec": {"containers": [{"name": "c", "env": env, "ports": ports}]}}}})
+    })
+}
+
 fn patched(object: &Value, patch: &Value) -> Value {
     apply_patch(PatchKind::Strategic, &ROW, object, patch).unwrap_or_else(|error| panic!("{patch}: {error:?}"))
 }
@@ -134,6 +144,13 @@ proptest! {
     fn what_is_edited_is_there_and_nothing_else(original in some_deployment(), edited in some_deployment()) {
         let patch = two_way(&ROW, &original, &edited);
         prop_assert_eq!(patched(&original, &patch), edited, "{}", patch);
+    }
+
+    #[test]
+    fn repeated_merge_keys_end_up_as_the_file_has_them(original in repeated_keys(), modified in repeated_keys()) {
+        let patch = three_way(&ROW, &original, &modified, &original);
+        prop_assert_eq!(&patched(&original, &patch), &modified, "{}", patch);
+        prop_assert_eq!(applied(&ROW, &original, &patch).ok(), Some(modified), "{}", patch);
     }
 }
 

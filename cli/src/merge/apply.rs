@@ -96,6 +96,13 @@ impl Merger {
                 let old = if let Some(Value::Object(old)) = old { old } else { Map::new() };
                 Value::Object(self.maps(kind, old, new)?)
             }
+            // The API server takes a new or replaced list as it is, even with repeated merge keys.
+            (Rule::List { .. }, Value::Array(new))
+                if self.new_items == NewItems::Last
+                    && (old.is_none() || new.iter().any(|item| item[PATCH] == "replace")) =>
+            {
+                without_directives(&Value::Array(new.clone()))
+            }
             (Rule::List { key, item, .. }, Value::Array(new)) => {
                 let old = if let Some(Value::Array(old)) = old { old } else { Vec::new() };
                 Value::Array(self.lists(key, item, old, new)?)
@@ -131,9 +138,7 @@ impl Merger {
             }
             let at = old.iter().position(|old| self.is_same(key, old, new));
             if new[PATCH] == "delete" {
-                if let Some(at) = at {
-                    old.remove(at);
-                }
+                old.retain(|old| !self.is_same(key, old, new));
                 continue;
             }
             let before = at.and_then(|at| old[at].as_object().cloned()).unwrap_or_default();
@@ -156,6 +161,22 @@ impl Merger {
         let protocol = |item: &Value| item["protocol"].as_str().unwrap_or("TCP").to_owned();
         let looks_closer = self.new_items == NewItems::First && matches!(key, "port" | "containerPort");
         old[key] == new[key] && (!looks_closer || protocol(old) == protocol(new))
+    }
+}
+
+/// A part of a patch that has nothing to merge with, without its directives, deletions and nulls.
+fn without_directives(value: &Value) -> Value {
+    let is_directive = |key: &str| key == PATCH || key == RETAIN || key.starts_with(ORDER) || key.starts_with(REMOVE);
+    match value {
+        Value::Object(fields) => {
+            let kept = fields.iter().filter(|(key, value)| !is_directive(key) && !value.is_null());
+            kept.map(|(key, value)| (key.clone(), without_directives(value))).collect()
+        }
+        Value::Array(items) => {
+            let is_marker = |item: &Value| item.as_object().is_some_and(|item| item.keys().eq([PATCH]));
+            items.iter().filter(|item| item[PATCH] != "delete" && !is_marker(item)).map(without_directives).collect()
+        }
+        other => other.clone(),
     }
 }
 
@@ -226,8 +247,9 @@ mod tests {
             (json!({"a": {"$patch": "join"}}), "unknown patch type: join"),
             (containers(json!([{"image": "x"}])), "does not contain declared merge key: name"),
         ] {
-            let error =
-                apply(of_kind("", "Pod"), &json!({}), &patch, NewItems::Last).expect_err("a misfit").to_string();
+            let error = apply(of_kind("", "Pod"), &containers(json!([])), &patch, NewItems::Last)
+                .expect_err("a misfit")
+                .to_string();
             assert!(error.contains(part), "{patch}: {error}");
         }
     }

@@ -3,11 +3,12 @@
 
 mod apply;
 mod diff;
+mod repeated;
 
 pub use apply::{NewItems, PatchError, apply};
 
 use crate::context::PatchKind;
-use diff::{Direction, diff_maps};
+use diff::{States, diff_maps};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::custom;
 use kubus_proto::merge_keys::{self, MergeType};
@@ -28,16 +29,12 @@ fn merge_type(row: &KindRow) -> &'static MergeType {
 /// The patch that `apply` sends: it sets the fields of `modified` on `current`, and deletes those that are in
 /// `original` but not in `modified`. An empty map means no change.
 pub fn three_way(row: &KindRow, original: &Value, modified: &Value, current: &Value) -> Value {
-    let kind = merge_type(row);
-    let mut patch = diff_maps(kind, current, modified, Direction::Additions);
-    let deletions = diff_maps(kind, original, modified, Direction::Deletions);
-    diff::combine(kind, &mut patch, deletions);
-    Value::Object(patch)
+    Value::Object(diff_maps(merge_type(row), States { original, modified, current }))
 }
 
 /// The patch that turns `original` into `modified`. An empty map means that they are equal.
 pub fn two_way(row: &KindRow, original: &Value, modified: &Value) -> Value {
-    Value::Object(diff_maps(merge_type(row), original, modified, Direction::Both))
+    three_way(row, original, modified, original)
 }
 
 /// Applies a patch from this module to `object`.
@@ -48,6 +45,15 @@ pub fn applied(row: &KindRow, object: &Value, patch: &Value) -> Result<Value, Pa
 /// Whether two patches set one field to different values.
 pub fn contradict(row: &KindRow, one: &Value, other: &Value) -> bool {
     diff::contradict(merge_type(row), one, other)
+}
+
+/// Whether applying `modified` would revert a change that was made to `current` since `original` was applied.
+pub(crate) fn overwrites(row: &KindRow, original: &Value, modified: &Value, current: &Value) -> bool {
+    // A replaced list names all its items, so it would contradict every change to one of them.
+    let mut states = [original, modified, current].map(Value::clone);
+    repeated::make_keys_unique(merge_type(row), states.iter_mut().collect());
+    let [original, modified, current] = &states;
+    contradict(row, &three_way(row, original, modified, current), &two_way(row, original, current))
 }
 
 #[cfg(test)]
@@ -161,6 +167,19 @@ mod tests {
         ]));
         assert_eq!(three_way(&service::ROW, &written, &written, &stored), json!({}));
         assert_eq!(two_way(&service::ROW, &written, &written), json!({}));
+    }
+
+    #[test]
+    fn only_a_change_to_the_same_repeated_item_is_overwritten() {
+        let ports = |udp: u16, tcp: u16| {
+            json!({"spec": {"ports": [
+                {"port": 53, "protocol": "UDP", "targetPort": udp}, {"port": 53, "targetPort": tcp},
+            ]}})
+        };
+        let mut current = ports(1, 2);
+        current["spec"]["ports"][1]["protocol"] = json!("TCP");
+        assert!(overwrites(&service::ROW, &ports(1, 1), &ports(1, 3), &current));
+        assert!(!overwrites(&service::ROW, &ports(1, 2), &ports(3, 4), &current));
     }
 
     #[test]

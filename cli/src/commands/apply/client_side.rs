@@ -88,7 +88,7 @@ async fn patch(
     loop {
         let patch = difference(target.row, modified, &current);
         if !args.overwrite {
-            refuse_conflicts(target.row, &patch, &current)?;
+            refuse_conflicts(target.row, &patch, modified, &current)?;
         }
         if is_empty(&patch) {
             return Ok((patch, Ok(current)));
@@ -116,10 +116,10 @@ fn is_empty(patch: &Value) -> bool {
 }
 
 /// With `--overwrite=false`, fails if the patch would revert changes made since the last apply.
-pub(super) fn refuse_conflicts(row: &KindRow, patch: &Value, current: &Value) -> Result<()> {
+pub(super) fn refuse_conflicts(row: &KindRow, patch: &Value, modified: &Value, current: &Value) -> Result<()> {
     let Some(original) = last_applied(current) else { return Ok(()) };
-    let changed = merge::two_way(row, &original, current);
-    if merge::contradict(row, patch, &changed) {
+    if merge::overwrites(row, &original, modified, current) {
+        let changed = merge::two_way(row, &original, current);
         fail!("patch:\n{patch}\nconflicts with changes made from original to current:\n{changed}\n");
     }
     Ok(())
