@@ -206,7 +206,7 @@ async fn tables_are_the_servers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_prints_rows_as_they_change() {
     let server = FakeServer::with(&[pod("a", json!({}))]);
     let mut changed = pod("a", json!({}));
@@ -214,12 +214,16 @@ async fn a_watch_prints_rows_as_they_change() {
     let change = |change, object| WatchedChange { change, object };
     *server.changes.lock().expect("changes") =
         vec![change(ChangeType::Modified, changed.clone()), change(ChangeType::Added, pod("b", json!({})))];
+    let started = tokio::time::Instant::now();
     let outcome = server.run("get pods -w").await;
     let expected = "NAME   READY   STATUS    RESTARTS   AGE\n\
                     a      1/1     Running   0          24h\n\
                     a      1/1     Terminating   0          24h\n\
                     b      1/1     Running       0          24h\n";
-    assert_eq!(said(&outcome), (expected, "", 0));
+    // Every later watch of the fake server ends at once.
+    let closed = "error: the watch was closed 20 times in a row; check the cluster with `kubus status`\n";
+    assert_eq!(said(&outcome), (expected, closed, 1));
+    assert!(started.elapsed().as_secs() >= 10, "restarts back off on the paused clock");
     assert!(server.requests().iter().any(|r| r.starts_with("WATCH") && r.contains("resourceVersion=7")));
     let reconnect = server.requests().into_iter().filter(|r| r.starts_with("WATCH")).nth(1).expect("a second watch");
     assert!(reconnect.contains("resourceVersion=5"), "it resumes from the last change: {reconnect}");

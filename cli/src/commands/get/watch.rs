@@ -8,12 +8,17 @@ use crate::printer::{Output, TablePrinter};
 use crate::selection::list_all;
 use crate::server::Watched;
 use futures::StreamExt;
+use kubus_client::backoff::WatchBackoff;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{KindRow, Reason};
 use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// Maximum number of times that the watch is restarted.
-const RESTART_LIMIT: usize = 1_000;
+/// Maximum number of watches in a row that end early without a change.
+const RESTART_LIMIT: usize = 20;
+/// A watch that lasts this long has worked, even without a change.
+const HEALTHY_DURATION: Duration = Duration::from_secs(10);
 
 /// Prints the current objects (unless `--watch-only`) and then each change.
 pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, groups: &[Group]) -> Result<()> {
@@ -32,7 +37,9 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
     let mut watcher = ChangePrinter { args, context, output, printer };
     let mut version = watcher.list(group, &query, "ADDED", |_| !args.watch_only).await?;
     let path = ResourcePath::of(group.row, &group.namespace, "", "");
-    for _ in 0..RESTART_LIMIT {
+    let mut delays = WatchBackoff::default().take(RESTART_LIMIT);
+    loop {
+        let (started, from) = (Instant::now(), version.clone());
         let watched = query.clone().with("watch", "true").with("resourceVersion", &version).into_string();
         match watcher.follow(&path, watched, &mut version).await {
             Err(error) if error.is(Reason::Expired) || error.is(Reason::Gone) => {
@@ -45,10 +52,16 @@ pub(super) async fn run(args: &GetArgs, context: &Context, output: &Output, grou
             result => result?,
         }
         if context.console.is_closed() {
-            break;
+            return Ok(());
         }
+        if version != from || started.elapsed() >= HEALTHY_DURATION {
+            delays = WatchBackoff::default().take(RESTART_LIMIT);
+        }
+        let Some(delay) = delays.next() else {
+            fail!("the watch was closed {RESTART_LIMIT} times in a row; check the cluster with `kubus status`");
+        };
+        tokio::time::sleep(delay).await;
     }
-    Ok(())
 }
 
 /// Prints watched objects as table rows or in the chosen output format.
