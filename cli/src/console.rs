@@ -115,6 +115,13 @@ impl Console {
         Ok(text)
     }
 
+    /// Reads stdin to its end, or up to `limit` bytes.
+    pub(crate) fn read_bytes(&self, limit: u64) -> std::io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.input.lock().unwrap_or_else(PoisonError::into_inner).by_ref().take(limit).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
     /// Reads one line of stdin, such as the reply to a prompt.
     pub fn read_line(&self) -> std::io::Result<String> {
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);

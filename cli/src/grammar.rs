@@ -238,26 +238,9 @@ pub enum Command {
     Why(commands::why::WhyArgs),
 }
 
-/// The complete grammar, with examples. As in kubectl, boolean flags accept a value (`--overwrite=true`, `-A=false`).
+/// The complete grammar, with examples. Its flags take values as kubectl's do.
 pub fn command() -> clap::Command {
-    crate::help::with_examples(with_values(<Cli as clap::CommandFactory>::command()))
-}
-
-fn with_values(command: clap::Command) -> clap::Command {
-    let command = command.mut_args(|argument| match argument.get_action() {
-        clap::ArgAction::SetTrue => argument
-            .action(clap::ArgAction::Set)
-            .num_args(0..=1)
-            .require_equals(true)
-            .value_name("BOOL")
-            .hide_possible_values(true)
-            .default_value("false")
-            .hide_default_value(true)
-            .default_missing_value("true")
-            .value_parser(clap::builder::BoolishValueParser::new()),
-        _ => argument,
-    });
-    command.mut_subcommands(with_values)
+    crate::help::with_examples(crate::arguments::adapt(<Cli as clap::CommandFactory>::command()))
 }
 
 #[cfg(test)]

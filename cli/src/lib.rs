@@ -1,5 +1,6 @@
 //! The `kubus` command: kubectl-compatible commands over NATS, and management of this machine's cluster processes.
 
+mod arguments;
 pub mod cluster;
 pub mod commands;
 mod compat;

@@ -1,24 +1,27 @@
 //! Reads manifests from files, directories, URLs and stdin (`-f`) and from kustomizations (`-k`). Errors name the file,
 //! the line and the likely typo.
 
+use crate::console::Console;
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, go_error_text};
 use crate::resource_args::closest_match;
-use crate::yaml::parse_documents;
-use crate::{fail, kustomize};
+use crate::{fail, kustomize, yaml};
 use clap::Args;
 use kubus_client::download;
 use kubus_proto::KindRow;
 use serde_json::Value;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Maximum directory depth for `-R`.
 const DIRECTORY_DEPTH_LIMIT: usize = 32;
+/// Maximum size of a file or of stdin, in bytes.
+const FILE_LIMIT_BYTES: u64 = 256 << 20;
 
 /// The `-f`, `-R` and `-k` flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct FileArgs {
-    /// Manifest file, directory or URL, or - for stdin
+    /// Manifest file, directory, pattern or URL, or - for stdin
     #[arg(short = 'f', long = "filename", value_name = "FILE", value_delimiter = ',')]
     pub filename: Vec<String>,
     /// Read the directories given with -f recursively
@@ -103,22 +106,16 @@ async fn find(files: &FileArgs, context: &Context) -> Result<Vec<Found>> {
     }
     for name in &files.filename {
         if name == "-" {
-            read_text("STDIN", &context.console.read_input()?, &mut found);
-            continue;
-        }
-        if name.starts_with("http://") || name.starts_with("https://") {
-            read_text(name, &download::read(name).await.map_err(|e| CliError::message(e.to_string()))?, &mut found);
-            continue;
-        }
-        let path = Path::new(name);
-        if !path.exists() {
-            fail!("the path {name:?} does not exist");
-        }
-        for file in files_of(path, files.recursive)? {
-            let shown = file.display().to_string();
-            let text =
-                std::fs::read_to_string(&file).map_err(|e| CliError::message(format!("cannot read {shown:?}: {e}")))?;
-            read_text(&shown, &text, &mut found);
+            found.extend(objects_in("STDIN", &read_bytes(name, &context.console)?, &context.console));
+        } else if name.starts_with("http://") || name.starts_with("https://") {
+            let body = download::read(name).await.map_err(|error| CliError::message(error.to_string()))?;
+            found.extend(objects_in(name, body.as_bytes(), &context.console));
+        } else {
+            for path in paths_of(name)? {
+                for file in files_of(&path, files.recursive)? {
+                    found.extend(objects_in(&file.display().to_string(), &read_path(&file)?, &context.console));
+                }
+            }
         }
     }
     if found.is_empty() {
@@ -140,6 +137,47 @@ async fn recognize_all(found: Vec<Found>, context: &Context) -> (Vec<Manifest>, 
         }
     }
     (manifests, errors)
+}
+
+/// The content of a file, or of stdin for `-`.
+pub(crate) fn read_bytes(name: &str, console: &Console) -> Result<Vec<u8>> {
+    if name == "-" {
+        within_limit("STDIN", console.read_bytes(FILE_LIMIT_BYTES + 1))
+    } else {
+        read_path(Path::new(name))
+    }
+}
+
+fn read_path(path: &Path) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_LIMIT_BYTES + 1).read_to_end(&mut bytes));
+    within_limit(&path.display().to_string(), read.map(|_| bytes))
+}
+
+fn within_limit(source: &str, read: std::io::Result<Vec<u8>>) -> Result<Vec<u8>> {
+    match read {
+        Ok(bytes) if bytes.len() as u64 <= FILE_LIMIT_BYTES => Ok(bytes),
+        Ok(_) => fail!("{source} is larger than {} MiB; split it into several files", FILE_LIMIT_BYTES >> 20),
+        Err(error) => fail!("open {source}: {}", go_error_text(&error)),
+    }
+}
+
+/// The path `name` if it exists, or else the paths that match it as a pattern.
+fn paths_of(name: &str) -> Result<Vec<PathBuf>> {
+    if Path::new(name).exists() {
+        return Ok(vec![name.into()]);
+    }
+    // In Go's patterns, `^` negates a class and `**` is the same as `*`.
+    let mut pattern: Vec<char> = name.replace("[^", "[!").chars().collect();
+    pattern.dedup_by(|second, first| (*first, *second) == ('*', '*'));
+    let paths: Vec<PathBuf> = match glob::glob(&String::from_iter(pattern)) {
+        Ok(paths) => paths.collect::<Result<_, _>>().map_err(|error| CliError::message(error.to_string()))?,
+        Err(_) => fail!("pattern {name:?} is not valid: syntax error in pattern"),
+    };
+    if paths.is_empty() {
+        fail!("the path {name:?} does not exist");
+    }
+    Ok(paths)
 }
 
 fn files_of(path: &Path, recursive: bool) -> Result<Vec<PathBuf>> {
@@ -173,21 +211,13 @@ fn walk(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> 
 /// An object and its source, or why it cannot be read.
 type Found = Result<(String, Value)>;
 
-fn read_text(source: &str, text: &str, found: &mut Vec<Found>) {
-    let documents = match parse_documents(text) {
-        Ok(documents) => documents,
-        Err(error) => {
-            found.push(Err(CliError::message(format!("error parsing {source}: {error}"))));
-            return;
+fn objects_in(source: &str, bytes: &[u8], console: &Console) -> Vec<Found> {
+    match yaml::read_file(bytes, source, console) {
+        Ok(documents) => {
+            let objects = documents.into_iter().flat_map(kubus_manifest::objects);
+            objects.map(|object| Ok((source.to_owned(), object))).collect()
         }
-    };
-    for document in documents {
-        // A List is what `get -o yaml` prints for several objects.
-        let objects = match (document["kind"].as_str(), document["items"].as_array()) {
-            (Some(kind), Some(items)) if kind.ends_with("List") => items.clone(),
-            _ => vec![document],
-        };
-        found.extend(objects.into_iter().map(|object| Ok((source.to_owned(), object))));
+        Err(error) => vec![Err(CliError::message(format!("error parsing {source}: {error}")))],
     }
 }
 
@@ -242,8 +272,7 @@ mod tests {
 
     fn read_all(source: &str, text: &str) -> Vec<std::result::Result<Manifest, String>> {
         let context = FakeServer::with(&[]).context();
-        let mut found = Vec::new();
-        read_text(source, text, &mut found);
+        let found = objects_in(source, text.as_bytes(), &context.console);
         let recognized = |found: Found| {
             let (source, object) = found?;
             futures::executor::block_on(recognize(source, object, &context))
@@ -278,13 +307,26 @@ mod tests {
                 ],
             ),
             ("apiVersion: v1\nkind: Deployment\n", vec!["did you mean apiVersion \"apps/v1\"?"]),
-            ("apiVersion: v1\nkind: Pod\nkind: Pod\n", vec!["line 3", "kind"]),
         ] {
             let error = read_one(text).expect_err(text);
             for part in parts {
                 assert!(error.contains(part), "{text:?}: {error}");
             }
         }
+    }
+
+    #[test]
+    fn a_repeated_key_is_a_warning_with_file_and_line() {
+        let (context, printed) = FakeServer::with(&[]).recorded_context();
+        let found = objects_in("f.yml", b"apiVersion: v1\nkind: Job\nkind: Pod\n", &context.console);
+        assert!(matches!(found.as_slice(), [Ok((_, object))] if object["kind"] == "Pod"));
+        assert_eq!(printed(), "Warning: f.yml: line 3: duplicate field \"kind\"; the last value is used\n");
+    }
+
+    #[test]
+    fn endless_input_is_refused() {
+        let error = read_path(Path::new("/dev/zero")).expect_err("too large").to_string();
+        assert!(error.contains("larger than 256 MiB"), "{error}");
     }
 
     #[test]

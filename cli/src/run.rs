@@ -1,5 +1,6 @@
 //! The entry point: parses the command line, dispatches it and returns an exit code.
 
+use crate::arguments::CommandLine;
 use crate::commands;
 use crate::console::Console;
 use crate::context::Context;
@@ -28,7 +29,7 @@ pub fn main() -> i32 {
     let code = runtime.block_on(async {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
-        match parse(&words) {
+        match parse(&words, &console) {
             Ok(cli) => run_with_cluster(cli, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
@@ -72,14 +73,18 @@ async fn run_with_cluster(cli: Cli, console: Arc<Console>) -> i32 {
 #[cfg(test)]
 pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context: Context) -> i32 {
     let words: Vec<OsString> = words.map(Into::into).collect();
-    match parse(&words) {
+    match parse(&words, &context.console) {
         Ok(cli) => run(cli, context).await,
         Err(error) => report_usage(&error, &words, &context.console),
     }
 }
 
-fn parse(words: &[OsString]) -> Result<Cli, clap::Error> {
-    Cli::from_arg_matches(&grammar::command().try_get_matches_from(words)?)
+fn parse(words: &[OsString], console: &Console) -> Result<Cli, clap::Error> {
+    let grammar = grammar::command();
+    let line = CommandLine::new(&grammar, words);
+    let cli = Cli::from_arg_matches(&grammar.try_get_matches_from(line.words())?)?;
+    line.warnings().iter().for_each(|warning| console.error_line(warning));
+    Ok(cli)
 }
 
 /// Formats the missing flags as `"image", "schedule"`, if missing flags are the only error.
@@ -96,8 +101,7 @@ fn missing_flags(error: &clap::Error) -> Option<String> {
 /// Prints a usage error, the help or the version, and returns the exit code.
 fn report_usage(error: &clap::Error, words: &[OsString], console: &Console) -> i32 {
     // `diff` reserves exit code 1 for differences.
-    let mut commands = words.iter().skip(1).filter(|word| !word.to_string_lossy().starts_with('-'));
-    let failure = if commands.next().is_some_and(|command| command == "diff") { 2 } else { 1 };
+    let failure = if CommandLine::new(&grammar::command(), words).is_command("diff") { 2 } else { 1 };
     if let Some(flags) = missing_flags(error) {
         console.error_line(&format!("error: required flag(s) {flags} not set"));
         return failure;

@@ -4,13 +4,15 @@ use crate::context::Context;
 use crate::discovery::{self, Resource};
 use crate::error::Result;
 use crate::fail;
+use crate::printer::Output;
 use crate::printer::tabwriter::TabWriter;
 use clap::Args;
+use serde_json::{Value, json};
 
 /// List the resource types that the API server serves
 #[derive(Args, Clone, Debug)]
 pub struct ApiResourcesArgs {
-    /// Output format: wide, name
+    /// Output format: wide, name, json, yaml or kyaml
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<String>,
     /// Omit the header row
@@ -39,7 +41,7 @@ pub struct ApiResourcesArgs {
 /// Runs the command.
 pub async fn run(args: ApiResourcesArgs, context: &Context) -> Result<()> {
     let output = args.output.as_deref().unwrap_or_default();
-    if !matches!(output, "" | "wide" | "name") {
+    if !matches!(output, "" | "wide" | "name" | "json" | "yaml" | "kyaml") {
         fail!("--output {output} is not available");
     }
     let sort: fn(&Resource) -> &str = match args.sort_by.as_deref() {
@@ -62,8 +64,32 @@ pub async fn run(args: ApiResourcesArgs, context: &Context) -> Result<()> {
         resources.iter().for_each(|resource| context.console.line(&resource.qualified()));
         return Ok(());
     }
-    context.console.print(&table(&resources, output == "wide", !args.no_headers));
+    context.console.print(&match Output::parse(Some(output))? {
+        Output::Table { wide } => table(&resources, wide, !args.no_headers),
+        format => format.render(&resource_list(&resources))?,
+    });
     Ok(())
+}
+
+/// The resources of all groups as one APIResourceList.
+fn resource_list(resources: &[Resource]) -> Value {
+    let entry = |resource: &Resource| {
+        let mut entry = json!({
+            "name": resource.plural, "singularName": resource.singular, "namespaced": resource.namespaced,
+            "version": resource.version, "kind": resource.kind, "verbs": resource.verbs,
+        });
+        if !resource.group.is_empty() {
+            entry["group"] = json!(resource.group);
+        }
+        for (key, names) in [("shortNames", &resource.short_names), ("categories", &resource.categories)] {
+            if !names.is_empty() {
+                entry[key] = json!(names);
+            }
+        }
+        entry
+    };
+    let entries: Vec<Value> = resources.iter().map(entry).collect();
+    json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": "", "resources": entries})
 }
 
 fn table(resources: &[Resource], wide: bool, headers: bool) -> String {

@@ -12,6 +12,7 @@ pub use last_applied::{LAST_APPLIED, keep_last_applied, with_last_applied, witho
 use super::change::ChangeArgs;
 use super::dry_run::DryRun;
 use super::prune::{self, Named};
+use super::record::RecordArgs;
 use super::removal::RemovalArgs;
 use crate::context::{APPLY_MANAGER, Context, Query, Target};
 use crate::error::{CliError, Result};
@@ -61,6 +62,8 @@ pub struct ApplyArgs {
     wait: bool,
     #[command(flatten)]
     removal: RemovalArgs,
+    #[command(flatten)]
+    record: RecordArgs,
     /// Handling of unknown fields: strict, warn or ignore
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
     validate: String,
@@ -98,10 +101,11 @@ pub async fn run(args: ApplyArgs, context: &Context) -> Result<()> {
     let selector = Selector::parse(args.selector.as_deref().unwrap_or_default())
         .map_err(|error| CliError::message(error.to_string()))?;
     let pruned = if args.prune { prune::rows(&args.prune_allowlist, context).await? } else { Vec::new() };
-    let (manifests, mut errors) = match args.atomic {
+    let (mut manifests, mut errors) = match args.atomic {
         true => manifest::read_with_crds(&args.files, context).await?,
         false => manifest::read(&args.files, context).await?,
     };
+    manifests.iter_mut().for_each(|manifest| args.record.annotate(&mut manifest.object));
     let mut named = Named::default();
     named.namespaces.extend(context.explicit_namespace.clone());
     let mut objects = Vec::new();

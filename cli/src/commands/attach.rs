@@ -1,5 +1,6 @@
 //! `kubus attach`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_attach/>.
 
+use super::detach::DetachArgs;
 use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::Result;
@@ -31,18 +32,45 @@ pub struct AttachArgs {
     quiet: bool,
     #[command(flatten)]
     pod_timeout: PodTimeoutArgs,
+    #[command(flatten)]
+    detach: DetachArgs,
 }
 
 impl AttachArgs {
     /// Arguments for attaching to a container of an existing pod; `None` selects the default container.
     pub(super) fn to_container(pod: &str, container: Option<&str>, (stdin, tty): (bool, bool), quiet: bool) -> Self {
         let container = container.map(str::to_owned);
-        Self { pod: pod.to_owned(), container, stdin, tty, quiet, pod_timeout: PodTimeoutArgs::default() }
+        Self {
+            pod: pod.to_owned(),
+            container,
+            stdin,
+            tty,
+            quiet,
+            pod_timeout: PodTimeoutArgs::default(),
+            detach: DetachArgs::default(),
+        }
     }
+
+    pub(super) fn with_detach_keys(self, detach: &DetachArgs) -> Self {
+        Self { detach: detach.clone(), ..self }
+    }
+}
+
+/// Why a session ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ended {
+    /// The container closed it.
+    Closed,
+    /// The user typed the detach keys, and the container keeps running.
+    Detached,
 }
 
 /// Runs the command.
 pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
+    attach(&args, context).await.map(|_| ())
+}
+
+pub(super) async fn attach(args: &AttachArgs, context: &Context) -> Result<Ended> {
     let target = pod_of::one(&args.pod, args.pod_timeout, args.quiet, context).await?;
     let phase = target["status"]["phase"].as_str().unwrap_or_default();
     if matches!(phase, "Succeeded" | "Failed") {
@@ -70,13 +98,15 @@ pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
     if !args.quiet {
         context.console.error_line("If you don't see a command prompt, try pressing enter.");
     }
+    // Only a terminal has keys; piped input passes unchanged.
+    let (duplex, detached) = if tty { args.detach.watch(duplex) } else { (duplex, Default::default()) };
     session::run(args.stdin, tty, duplex, context).await?;
     if args.stdin && tty && target["spec"]["restartPolicy"] == "Always" {
         context.console.print(&format!(
             "Session ended, resume using 'kubus attach {name} -c {container} -i -t' command when the pod is running\n"
         ));
     }
-    Ok(())
+    Ok(if detached.is_cancelled() { Ended::Detached } else { Ended::Closed })
 }
 
 /// The spec of the named regular, init or ephemeral container.

@@ -16,8 +16,9 @@ mod token;
 
 use super::apply::{field_validation, keep_last_applied};
 use super::change::ChangeArgs;
-use super::edit::{Edit, INTRODUCTION, Refusal, read_objects};
+use super::edit::{Edit, Format, INTRODUCTION, Refusal, read_objects};
 use super::raw;
+use super::record::RecordArgs;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -42,6 +43,9 @@ pub struct CreateArgs {
     /// Open each object in your editor before creating it
     #[arg(long)]
     edit: bool,
+    /// Write the file for the editor with CRLF line endings
+    #[arg(long)]
+    windows_line_endings: bool,
     /// POST the file to this API path
     #[arg(long, value_name = "PATH")]
     raw: Option<String>,
@@ -54,6 +58,8 @@ pub struct CreateArgs {
 pub(super) struct CommonArgs {
     #[command(flatten)]
     pub(super) change: ChangeArgs,
+    #[command(flatten)]
+    pub(super) record: RecordArgs,
     /// Record the last-applied-configuration annotation for a later apply
     #[arg(long)]
     save_config: bool,
@@ -343,7 +349,7 @@ async fn from_files(args: &CreateArgs, context: &Context) -> Result<()> {
     let (manifests, mut errors) = manifest::read(files, context).await?;
     for manifest in manifests.iter().filter(|m| selector.matches(&m.row.selectable(&m.object).labels)) {
         let created = if args.edit {
-            edited(manifest, common, context).await
+            edited(manifest, args, context).await
         } else {
             let namespace = manifest.namespace(context.explicit_namespace.as_deref())?;
             create(manifest.row, &namespace, &manifest.object, &manifest.source, common, context).await
@@ -354,8 +360,10 @@ async fn from_files(args: &CreateArgs, context: &Context) -> Result<()> {
 }
 
 /// Opens an object in the editor, and creates the result.
-async fn edited(manifest: &Manifest, common: &CommonArgs, context: &Context) -> Result<()> {
-    let edit = Edit { introduction: INTRODUCTION, is_json: common.change.output.output.as_deref() == Some("json") };
+async fn edited(manifest: &Manifest, args: &CreateArgs, context: &Context) -> Result<()> {
+    let common = &args.common;
+    let format = Format::named(common.change.output.output.as_deref()).unwrap_or(Format::Yaml);
+    let edit = Edit { introduction: INTRODUCTION, format, uses_crlf: args.windows_line_endings };
     let save = async |text: &str| {
         for object in read_objects(text)? {
             let mut manifest = manifest.clone();
@@ -377,7 +385,11 @@ async fn create(
     common: &CommonArgs,
     context: &Context,
 ) -> Result<()> {
-    submit(row, namespace, object, source, common, (MANAGER, "created"), context).await
+    let mut object = object.clone();
+    if row.namespaced {
+        object["metadata"]["namespace"] = json!(namespace);
+    }
+    submit(row, namespace, &object, source, common, (MANAGER, "created"), context).await
 }
 
 /// Creates an object under the field manager, and reports it.
@@ -391,6 +403,7 @@ async fn submit(
     context: &Context,
 ) -> Result<()> {
     let mut object = keep_last_applied(object, namespace, common.save_config);
+    common.record.annotate(&mut object);
     if !common.change.dry_run.is_client() {
         let query = common.change.query(manager).with("fieldValidation", field_validation(&common.validate)?);
         let created = context.create(row, namespace, &object, query).await;

@@ -8,8 +8,10 @@ use clap::{Args, ValueEnum};
 pub enum DryRun {
     /// Make the change.
     #[default]
+    #[value(aliases = ["false", "False", "FALSE", "f", "F", "0"])]
     None,
     /// Send no change to the API server.
+    #[value(aliases = ["true", "True", "TRUE", "t", "T", "1"])]
     Client,
     /// Have the API server validate the change without storing it.
     Server,

@@ -1,14 +1,15 @@
 //! `kubus edit`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_edit/>.
 
 mod editor;
+mod flags;
 mod session;
 
 #[cfg(test)]
 pub(super) use editor::with_editor;
-pub(super) use session::{Edit, INTRODUCTION, Refusal, read_objects};
+pub(super) use flags::EditorArgs;
+pub(super) use session::{Edit, Format, INTRODUCTION, Refusal, read_objects};
 
-use super::apply::{field_validation, with_last_applied};
-use super::change::ChangeArgs;
+use super::apply::with_last_applied;
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -34,33 +35,22 @@ pub struct EditArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// Format to edit in: yaml or json
-    #[arg(short = 'o', long, value_name = "FORMAT", default_value = "yaml")]
-    output: String,
+    #[command(flatten)]
+    editor: EditorArgs,
     /// Print the resulting patch
     #[arg(long)]
     output_patch: bool,
     /// Edit this subresource, e.g. status
     #[arg(long, value_name = "NAME", default_value = "")]
     subresource: String,
-    /// Field manager name to record in managedFields
-    #[arg(long, value_name = "NAME", default_value = MANAGER)]
-    field_manager: String,
     /// Record the last-applied-configuration annotation for a later apply
     #[arg(long)]
     save_config: bool,
-    /// Handling of unknown fields: strict, warn or ignore
-    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "strict", default_missing_value = "strict")]
-    validate: String,
 }
 
 /// Runs the command.
 pub async fn run(args: EditArgs, context: &Context) -> Result<()> {
-    let is_json = match args.output.as_str() {
-        "yaml" => false,
-        "json" => true,
-        other => fail!("the flag 'output' must be one of yaml|json, not {other:?}"),
-    };
+    let edit = args.editor.session(INTRODUCTION)?;
     if !args.subresource.is_empty() && !SUBRESOURCES.contains(&args.subresource.as_str()) {
         fail!("invalid subresource value: {:?}. Must be one of [{}]", args.subresource, SUBRESOURCES.join(" "));
     }
@@ -76,13 +66,11 @@ pub async fn run(args: EditArgs, context: &Context) -> Result<()> {
     if objects.is_empty() {
         fail!("edit cancelled, no objects found");
     }
-    let query = Query::new()
-        .with("fieldManager", &args.field_manager)
-        .with("fieldValidation", field_validation(&args.validate)?);
+    let query = args.editor.query(MANAGER)?;
     let mut saved: Vec<Value> = Vec::new();
     let save = async |text: &str| save(&args, &objects, text, &query, &mut saved, context).await;
     let before: Vec<Value> = objects.iter().map(|selected| selected.object.clone()).collect();
-    Edit { introduction: INTRODUCTION, is_json }.run(&before, context, save).await
+    edit.run(&before, context, save).await
 }
 
 /// Sends the changes. A failure for one object does not stop the others; `saved` tracks those that succeeded.
@@ -148,11 +136,12 @@ async fn save(
 async fn patch(args: &EditArgs, selected: &Selected, edited: &Value, query: &Query, context: &Context) -> Result<()> {
     let mut before = selected.object.clone();
     crate::printer::without_managed_fields(&mut before);
-    let say = |object: &Value, done: &str| ChangeArgs::default().report(selected.row, object, done, context);
+    let say = |object: &Value, done: &str| args.editor.report(selected.row, object, done, context);
     if before == *edited {
         return say(edited, "skipped");
     }
-    let wanted = if args.save_config { with_last_applied(edited, selected.namespace()) } else { edited.clone() };
+    let mut wanted = if args.save_config { with_last_applied(edited, selected.namespace()) } else { edited.clone() };
+    args.editor.record.annotate(&mut wanted);
     let patch = merge::two_way(selected.row, &before, &wanted);
     if args.output_patch {
         context.console.line(&format!("Patch: {patch}"));

@@ -21,7 +21,7 @@ pub struct ExplainArgs {
     #[arg(value_name = "TYPE[.FIELD]…")]
     resource: Vec<String>,
     /// List all nested fields, without descriptions
-    #[arg(long)]
+    #[arg(short = 'R', long)]
     recursive: bool,
     /// API version of the resource type, e.g. apps/v1
     #[arg(long, value_name = "GROUP/VERSION")]

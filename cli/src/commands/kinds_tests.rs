@@ -77,8 +77,8 @@ async fn kinds_and_versions_are_those_of_the_server() {
     }
     let wrong = server.run("api-resources --sort-by=foo").await;
     assert_eq!(said(&wrong), ("", "error: --sort-by accepts only name or kind\n", 1));
-    let wrong = server.run("api-resources -o json").await;
-    assert_eq!(said(&wrong), ("", "error: --output json is not available\n", 1));
+    let wrong = server.run("api-resources -o jsonpath").await;
+    assert_eq!(said(&wrong), ("", "error: --output jsonpath is not available\n", 1));
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn custom_kinds_are_found_by_every_name() {
     assert!(outcome.err.contains("did you mean \"CronTab\"?"), "{outcome:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn custom_kinds_have_the_columns_of_their_definition() {
     let server = server();
     let object = |name: &str, schedule: &str| {
@@ -121,12 +121,14 @@ async fn custom_kinds_have_the_columns_of_their_definition() {
     ]);
     let change = WatchedChange { change: ChangeType::Modified, object: object("a", "3") };
     *server.changes.lock().expect("changes") = vec![change];
-    for (line, expected) in [
-        ("get ct --sort-by=.spec.schedule", "NAME   SCHEDULE   AGE\na      1          24h\nb      2          24h\n"),
-        ("get ct -w", "NAME   SCHEDULE   AGE\nb      2          24h\na      1          24h\na      3          24h\n"),
-    ] {
-        assert_eq!(said(&server.run(line).await), (expected, "", 0), "{line}");
-    }
+    let sorted = "NAME   SCHEDULE   AGE\na      1          24h\nb      2          24h\n";
+    assert_eq!(said(&server.run("get ct --sort-by=.spec.schedule").await), (sorted, "", 0));
+    let watched = server.run("get ct -w").await;
+    assert_eq!(
+        watched.out,
+        "NAME   SCHEDULE   AGE\nb      2          24h\na      1          24h\na      3          24h\n"
+    );
+    assert!(watched.err.starts_with("error: the watch was closed"), "{watched:?}");
 }
 
 #[tokio::test]

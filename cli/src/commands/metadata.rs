@@ -2,6 +2,7 @@
 
 use super::change::ChangeArgs;
 use super::key_values::KeyValues;
+use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -86,6 +87,8 @@ pub(super) struct MetadataArgs {
     #[arg(long)]
     local: bool,
     #[command(flatten)]
+    record: RecordArgs,
+    #[command(flatten)]
     change: ChangeArgs,
 }
 
@@ -133,6 +136,7 @@ impl MetadataArgs {
             context.console.line(&format!("label {key:?} not found."));
         }
         let mut patch = changes.patch(field.key(), &current);
+        self.record.annotate(&mut patch);
         if let Some(version) = &self.resource_version {
             patch["metadata"]["resourceVersion"] = json!(version);
         }

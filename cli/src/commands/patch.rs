@@ -2,13 +2,13 @@
 
 use super::change::ChangeArgs;
 use super::dry_run::DryRun;
+use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
-use crate::fail;
-use crate::manifest::FileArgs;
+use crate::manifest::{self, FileArgs};
 use crate::merge::{self, NewItems};
 use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
-use crate::yaml::parse_documents;
+use crate::{fail, yaml};
 use clap::Args;
 use kubus_proto::kinds::custom;
 use kubus_proto::{Reason, merge_keys};
@@ -44,12 +44,14 @@ pub struct PatchArgs {
     #[arg(long)]
     local: bool,
     #[command(flatten)]
+    record: RecordArgs,
+    #[command(flatten)]
     change: ChangeArgs,
 }
 
 /// Runs the command.
 pub async fn run(args: PatchArgs, context: &Context) -> Result<()> {
-    let (language, patch) = read(&args)?;
+    let (language, patch) = read(&args, context)?;
     let (objects, mut errors) = if args.local {
         from_files(&args.files, context).await?
     } else {
@@ -71,7 +73,7 @@ pub async fn run(args: PatchArgs, context: &Context) -> Result<()> {
 }
 
 /// Validates the flags, and returns the patch type and the patch.
-fn read(args: &PatchArgs) -> Result<(PatchKind, Value)> {
+fn read(args: &PatchArgs, context: &Context) -> Result<(PatchKind, Value)> {
     let dry_run = args.change.dry_run.dry_run;
     for (is_wrong, text) in [
         (!args.patch.is_empty() && !args.patch_file.is_empty(), "cannot specify --patch and --patch-file together"),
@@ -92,13 +94,13 @@ fn read(args: &PatchArgs) -> Result<(PatchKind, Value)> {
     let Some((_, language)) = LANGUAGES.iter().find(|(name, _)| *name == args.language.to_lowercase()) else {
         fail!("--type must be one of [json merge strategic], not {:?}", args.language);
     };
-    let text = if args.patch_file.is_empty() {
-        args.patch.clone()
+    let (text, documents) = if args.patch_file.is_empty() {
+        (&args.patch, yaml::read_text(&args.patch, "--patch", &context.console))
     } else {
-        std::fs::read_to_string(&args.patch_file)
-            .map_err(|error| CliError::message(format!("unable to read patch file: {error}")))?
+        let bytes = manifest::read_bytes(&args.patch_file, &context.console)?;
+        (&args.patch_file, yaml::read_file(&bytes, &args.patch_file, &context.console))
     };
-    match parse_documents(&text) {
+    match documents {
         Ok(mut documents) if documents.len() == 1 => Ok((*language, documents.remove(0))),
         Ok(documents) => fail!("unable to parse {text:?}: expected one patch, but found {}", documents.len()),
         Err(error) => fail!("unable to parse {text:?}: yaml: line {}: {}", error.line, error.reason),
@@ -112,7 +114,7 @@ async fn one(
     selected: &Selected,
     context: &Context,
 ) -> Result<()> {
-    let patched = if args.local || args.change.dry_run.is_client() {
+    let mut patched = if args.local || args.change.dry_run.is_client() {
         patched_here(language, patch, selected)?
     } else {
         let target = Target::object(selected.row, &selected.object).subresource(&args.subresource);
@@ -129,6 +131,10 @@ async fn one(
         })?
     };
     let done = if patched == selected.object { "patched (no change)" } else { "patched" };
+    if !args.local && !args.change.dry_run.is_dry() {
+        args.record.store(selected.row, &selected.object, args.change.query(MANAGER), context).await?;
+    }
+    args.record.annotate(&mut patched);
     args.change.report(selected.row, &patched, done, context)
 }
 

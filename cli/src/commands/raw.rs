@@ -4,9 +4,8 @@ mod streams;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::fail;
-use crate::manifest::FileArgs;
-use crate::yaml::parse_documents;
+use crate::manifest::{self, FileArgs};
+use crate::{fail, yaml};
 use futures::StreamExt;
 use kubus_proto::path::{ResourcePath, asks_to_watch};
 use kubus_proto::proxy::ProxyPath;
@@ -51,12 +50,9 @@ pub async fn send_file(
         }
     }
     checked(address)?;
-    let text = if file == "-" {
-        context.console.read_input()?
-    } else {
-        std::fs::read_to_string(file).map_err(|error| CliError::message(format!("open {file}: {error}")))?
-    };
-    let mut documents = parse_documents(&text).map_err(|error| CliError::message(format!("{file}: {error}")))?;
+    let bytes = manifest::read_bytes(file, &context.console)?;
+    let mut documents = yaml::read_file(&bytes, file, &context.console)
+        .map_err(|error| CliError::message(format!("{file}: {error}")))?;
     if documents.len() > 1 {
         fail!("{file}: --raw needs exactly one object, but found {}", documents.len());
     }
@@ -84,6 +80,10 @@ pub async fn send(method: Method, address: &str, body: Option<Value>, context: &
         context.console.write(&response.body);
         return Ok(());
     }
+    // For these paths the API server only authorizes the request. A gateway adds the metrics.
+    if path.strip_prefix(kubus_gateway::metrics::PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+        fail!("{path} is served only over HTTP; request it through `kubus proxy`, or use `kubectl get --raw {path}`");
+    }
     let value: Value = codec::decode(&response.body)
         .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
     match value {
@@ -104,6 +104,16 @@ fn checked(address: &str) -> Result<(&str, &str)> {
 mod tests {
     use crate::fake::FakeServer;
     use serde_json::json;
+
+    #[tokio::test]
+    async fn the_authorization_of_metrics_is_not_printed_as_metrics() {
+        for path in ["/metrics", "/metrics/apiserver-1"] {
+            let server = FakeServer::with(&[]);
+            server.responses.lock().expect("responses").insert(("GET", path.to_owned()), json!("ok"));
+            let outcome = server.run(&format!("get --raw {path}")).await;
+            assert!(outcome.code == 1 && outcome.out.is_empty() && outcome.err.contains("kubus proxy"), "{outcome:?}");
+        }
+    }
 
     #[tokio::test]
     async fn what_is_only_called_proxy_is_an_object_like_others() {

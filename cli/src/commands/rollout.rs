@@ -52,6 +52,9 @@ enum RolloutCommand {
         /// Timeout, e.g. 30s; 0 waits forever
         #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         timeout: Option<Duration>,
+        /// Fail if the Deployment's latest revision is not N; 0 follows the latest
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        revision: u64,
     },
     /// List the revisions of a workload
     History {
@@ -135,7 +138,9 @@ async fn one(command: &RolloutCommand, selected: &Selected, context: &Context) -
         _ => {}
     }
     match command {
-        RolloutCommand::Status { watch, timeout, .. } => status::run(selected, *watch, *timeout, context).await,
+        RolloutCommand::Status { watch, timeout, revision, .. } => {
+            status::run(selected, *watch, *timeout, *revision, context).await
+        }
         RolloutCommand::History { revision, output, .. } => history::show(selected, *revision, output, context).await,
         RolloutCommand::Undo { to_revision, change, .. } => {
             history::undo(selected, *to_revision, change, context).await

@@ -72,7 +72,7 @@ pub struct RunArgs {
 /// Runs the command.
 pub async fn run(args: RunArgs, context: &Context) -> Result<()> {
     let object = object(&args, context)?;
-    args.attached.check(&args.common.change.dry_run)?;
+    args.attached.check(&args.common.change.dry_run, context)?;
     if args.attached.is_wanted() {
         return args.attached.run(&object, &args.common, context).await;
     }

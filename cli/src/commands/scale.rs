@@ -1,6 +1,7 @@
 //! `kubus scale`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_scale/>.
 
 use super::change::ChangeArgs;
+use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -40,6 +41,8 @@ pub struct ScaleArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
+    #[command(flatten)]
+    record: RecordArgs,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -92,6 +95,7 @@ async fn scale(args: &ScaleArgs, selected: &Selected, context: &Context) -> Resu
     let target = Target::object(row, &selected.object);
     if !args.change.dry_run.is_client() {
         context.patch(&target.subresource(part), PatchKind::Merge, &patch, args.change.query(MANAGER)).await?;
+        args.record.store(row, &selected.object, args.change.query(MANAGER), context).await?;
     }
     let is_stored = !args.change.dry_run.is_dry();
     if let Some(timeout) = args.timeout.filter(|timeout| !timeout.is_zero() && is_stored) {

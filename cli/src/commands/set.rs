@@ -8,6 +8,7 @@ mod service_account;
 mod subject;
 
 use super::dry_run::DryRunArgs;
+use super::record::RecordArgs;
 use crate::context::{Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::manifest::{self, FileArgs};
@@ -51,6 +52,8 @@ struct TargetArgs {
     dry_run: DryRunArgs,
     #[command(flatten)]
     output: OutputArgs,
+    #[command(flatten)]
+    record: RecordArgs,
     /// Change only the manifests, without contacting the API server
     #[arg(long)]
     local: bool,
@@ -116,7 +119,8 @@ impl TargetArgs {
         CliError::all(errors)
     }
 
-    async fn store(&self, selected: &Selected, changed: Value, done: &str, context: &Context) -> Result<()> {
+    async fn store(&self, selected: &Selected, mut changed: Value, done: &str, context: &Context) -> Result<()> {
+        self.record.annotate(&mut changed);
         let output = self.output.parse()?;
         let patch = merge::two_way(selected.row, &selected.object, &changed);
         let is_changed = patch.as_object().is_some_and(|patch| !patch.is_empty());

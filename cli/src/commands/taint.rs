@@ -1,5 +1,6 @@
 //! `kubus taint`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_taint/>.
 
+use super::apply::field_validation;
 use super::change::ChangeArgs;
 use crate::context::{Context, Target};
 use crate::error::{CliError, Result};
@@ -30,6 +31,9 @@ pub struct TaintArgs {
     /// Allow existing taints to be replaced
     #[arg(long)]
     overwrite: bool,
+    /// Handling of unknown fields: strict, warn or ignore
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "strict")]
+    validate: Option<String>,
     #[command(flatten)]
     selectors: SelectorArgs,
     #[command(flatten)]
@@ -75,11 +79,13 @@ pub async fn run(args: TaintArgs, context: &Context) -> Result<()> {
 
 async fn taint(args: &TaintArgs, changes: &Changes, mut object: Value, context: &Context) -> Result<()> {
     let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+    let validation = args.validate.as_deref().map(field_validation).transpose()?.unwrap_or_default();
+    let query = args.change.query(MANAGER).with("fieldValidation", validation);
     for attempt in 1.. {
         let done = apply(&mut object, changes, args.overwrite)?;
         if !args.change.dry_run.is_client() {
             let target = Target::of(&node::ROW, "", &name);
-            match context.replace_with(&target, &object, args.change.query(MANAGER)).await {
+            match context.replace_with(&target, &object, query.clone()).await {
                 Err(error) if error.is(Reason::Conflict) && attempt < ATTEMPT_LIMIT => {
                     object = context.get(&node::ROW, "", &name).await?;
                     continue;

@@ -79,6 +79,9 @@ struct Shape {
     /// Omit the header row
     #[arg(long)]
     no_headers: bool,
+    /// Add the swap usage, where the metrics have it
+    #[arg(long)]
+    show_swap: bool,
 }
 
 impl Shape {
@@ -87,6 +90,11 @@ impl Shape {
             "" | "cpu" | "memory" => Ok(()),
             _ => fail!("--sort-by accepts only cpu or memory"),
         }
+    }
+
+    /// The cells of the swap columns, if they were requested.
+    fn swap(&self, cells: &str) -> String {
+        if self.show_swap { cells.to_owned() } else { String::new() }
     }
 
     /// Sorts by usage, highest first, or else by name.
@@ -103,17 +111,19 @@ impl Shape {
     }
 }
 
-/// CPU and memory.
+/// CPU, memory and swap.
 #[derive(Clone, Copy, Debug, Default)]
 struct Used {
     cpu_milli: i64,
     memory_bytes: i64,
+    swap_bytes: Option<i64>,
 }
 
 impl Used {
     fn read(list: &Value) -> Self {
         let amount = |name: &str| Quantity::parse(list[name].as_str().unwrap_or("0")).unwrap_or(Quantity::ZERO);
-        Self { cpu_milli: amount("cpu").milli_value(), memory_bytes: amount("memory").value() }
+        let swap_bytes = list.get("swap").map(|_| amount("swap").value());
+        Self { cpu_milli: amount("cpu").milli_value(), memory_bytes: amount("memory").value(), swap_bytes }
     }
 
     fn of_containers(pod: &Value) -> Self {
@@ -121,7 +131,11 @@ impl Used {
     }
 
     fn plus(self, other: Self) -> Self {
-        Self { cpu_milli: self.cpu_milli + other.cpu_milli, memory_bytes: self.memory_bytes + other.memory_bytes }
+        Self {
+            cpu_milli: self.cpu_milli + other.cpu_milli,
+            memory_bytes: self.memory_bytes + other.memory_bytes,
+            swap_bytes: self.swap_bytes.into_iter().chain(other.swap_bytes).reduce(i64::saturating_add),
+        }
     }
 
     fn cpu(self) -> String {
@@ -130,6 +144,10 @@ impl Used {
 
     fn memory(self) -> String {
         format!("{}Mi\t", self.memory_bytes / (1 << 20))
+    }
+
+    fn swap(self) -> String {
+        self.swap_bytes.map_or_else(|| format!("{UNKNOWN}\t"), |bytes| format!("{}Mi\t", bytes / (1 << 20)))
     }
 }
 
@@ -181,23 +199,29 @@ async fn nodes(args: NodeArgs, context: &Context) -> Result<()> {
     args.shape.sort(&mut metrics, name, |metrics| Used::read(&metrics["usage"]));
     let mut writer = TabWriter::for_tables();
     if !args.shape.no_headers {
-        writer.write("NAME\tCPU(cores)\tCPU(%)\tMEMORY(bytes)\tMEMORY(%)\t\n");
+        let swap = args.shape.swap("SWAP(bytes)\tSWAP(%)\t");
+        writer.write(&format!("NAME\tCPU(cores)\tCPU(%)\tMEMORY(bytes)\tMEMORY(%)\t{swap}\n"));
     }
     let part = if args.show_capacity { "capacity" } else { "allocatable" };
     for metrics in &metrics {
         let used = Used::read(&metrics["usage"]);
-        let has = nodes.iter().find(|node| name(node) == name(metrics)).map(|node| Used::read(&node["status"][part]));
+        let node = nodes.iter().find(|node| name(node) == name(metrics));
+        let has = node.map(|node| Used::read(&node["status"][part]));
         let share = |used: i64, has: Option<i64>| match has {
             Some(has) if has > 0 => format!("{}%\t", i128::from(used) * 100 / i128::from(has)),
             _ => format!("{UNKNOWN}\t"),
         };
         let cpu = format!("{}{}", used.cpu(), share(used.cpu_milli, has.map(|has| has.cpu_milli)));
         let memory = format!("{}{}", used.memory(), share(used.memory_bytes, has.map(|has| has.memory_bytes)));
-        writer.write(&format!("{}\t{cpu}{memory}\n", name(metrics)));
+        let capacity =
+            used.swap_bytes.and(node).and_then(|node| node["status"]["nodeInfo"]["swap"]["capacity"].as_i64());
+        let swap = args.shape.swap(&format!("{}{}", used.swap(), share(used.swap_bytes.unwrap_or(0), capacity)));
+        writer.write(&format!("{}\t{cpu}{memory}{swap}\n", name(metrics)));
     }
     nodes.retain(|node| !metrics.iter().any(|metrics| name(metrics) == name(node)));
     for silent in nodes {
-        writer.write(&format!("{}\t{}\n", name(&silent), format!("{UNKNOWN}\t").repeat(4)));
+        let columns = if args.shape.show_swap { 6 } else { 4 };
+        writer.write(&format!("{}\t{}\n", name(&silent), format!("{UNKNOWN}\t").repeat(columns)));
     }
     context.console.print(&writer.flush());
     Ok(())
@@ -221,7 +245,8 @@ async fn pods(args: PodArgs, context: &Context) -> Result<()> {
     if !args.shape.no_headers {
         let first = if args.all_namespaces { "NAMESPACE\t" } else { "" };
         let second = if args.containers { "POD\t" } else { "" };
-        writer.write(&format!("{first}{second}NAME\tCPU(cores)\tMEMORY(bytes)\t\n"));
+        let swap = args.shape.swap("SWAP(bytes)\t");
+        writer.write(&format!("{first}{second}NAME\tCPU(cores)\tMEMORY(bytes)\t{swap}\n"));
     }
     for pod in &metrics {
         let mut rows = vec![(name(pod), Used::of_containers(pod))];
@@ -232,13 +257,15 @@ async fn pods(args: PodArgs, context: &Context) -> Result<()> {
             args.shape.sort(&mut rows, |(name, _)| name.clone(), |(_, used)| *used);
         }
         for (name, used) in rows {
-            writer.write(&format!("{}{name}\t{}{}\n", place(pod), used.cpu(), used.memory()));
+            let swap = args.shape.swap(&used.swap());
+            writer.write(&format!("{}{name}\t{}{}{swap}\n", place(pod), used.cpu(), used.memory()));
         }
     }
     if args.sum {
         let total = metrics.iter().map(Used::of_containers).fold(Used::default(), Used::plus);
         let before = "\t".repeat(1 + usize::from(args.all_namespaces) + usize::from(args.containers));
-        writer.write(&format!("{before}________\t________\t\n{before}{}{}\n", total.cpu(), total.memory()));
+        let (rule, swap) = (args.shape.swap("________\t"), args.shape.swap(&total.swap()));
+        writer.write(&format!("{before}________\t________\t{rule}\n{before}{}{}{swap}\n", total.cpu(), total.memory()));
     }
     context.console.print(&writer.flush());
     Ok(())
@@ -298,6 +325,7 @@ mod tests {
             ("top pods --sort-by=cpu --no-headers", "b 250m 5Mi\na 5m 21Mi"),
             ("top po --sort-by memory", "NAME CPU(cores) MEMORY(bytes)\na 5m 21Mi\nb 250m 5Mi"),
             ("top pod a --containers", "POD NAME CPU(cores) MEMORY(bytes)\na log 3m 1Mi\na web 2m 20Mi"),
+            ("top pod b --show-swap", "NAME CPU(cores) MEMORY(bytes) SWAP(bytes)\nb 250m 5Mi <unknown>"),
             ("top pod -A --no-headers", "default a 5m 21Mi\ndefault b 250m 5Mi"),
             ("top pod --no-headers --sum", "a 5m 21Mi\nb 250m 5Mi\n________ ________\n255m 26Mi"),
             (

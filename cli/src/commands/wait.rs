@@ -8,7 +8,7 @@ use crate::jsonpath::{Path, text_of};
 use crate::manifest::FileArgs;
 use crate::printer::OutputArgs;
 use crate::resource_args::{ResourceArg, ResourceArgs};
-use crate::selection::{Selected, Selection, SelectorArgs, select};
+use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
 use crate::watching::{parse_duration, wait_for_any, wait_until};
 use clap::Args;
 use kubus_proto::{KindRow, Reason};
@@ -36,6 +36,9 @@ pub struct WaitArgs {
     /// Select objects from all namespaces
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// Check the manifests of -f once, without contacting the API server
+    #[arg(long)]
+    local: bool,
     #[command(flatten)]
     files: FileArgs,
     #[command(flatten)]
@@ -108,6 +111,9 @@ pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
     // Validate the output format before waiting.
     args.output.parse()?;
     let change = ChangeArgs { output: args.output.clone(), ..ChangeArgs::default() };
+    if args.local {
+        return check_manifests(&args, &conditions, &change, context).await;
+    }
     let deadline = Instant::now() + args.timeout;
     let mut errors = Vec::new();
     for condition in &conditions {
@@ -129,6 +135,35 @@ pub async fn run(args: WaitArgs, context: &Context) -> Result<()> {
         }
         if !errors.is_empty() {
             break;
+        }
+    }
+    CliError::all(errors)
+}
+
+/// `--local`: a manifest does not change, so each is checked once.
+async fn check_manifests(
+    args: &WaitArgs,
+    conditions: &[Condition],
+    change: &ChangeArgs,
+    context: &Context,
+) -> Result<()> {
+    if args.files.is_empty() || !args.resources.is_empty() {
+        fail!("--local checks only manifests; name them with -f");
+    }
+    let (objects, mut errors) = from_files(&args.files, context).await?;
+    for selected in &objects {
+        if !args.selectors.selects(selected.row, &selected.object)? {
+            continue;
+        }
+        let held: Vec<bool> = conditions.iter().map(|one| one.holds(Some(&selected.object))).collect::<Result<_>>()?;
+        if held.contains(&false) {
+            errors.push(CliError::message(format!(
+                "condition not met for {}/{}",
+                selected.row.plural,
+                selected.name()
+            )));
+        } else {
+            change.report(selected.row, &selected.object, "condition met", context)?;
         }
     }
     CliError::all(errors)

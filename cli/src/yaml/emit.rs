@@ -243,14 +243,6 @@ text: |
         assert_eq!(parse_documents(&yaml).expect("yaml"), [json!({"message": text})]);
     }
 
-    /// `nO` is a string in YAML 1.1, and kubectl writes it plain; serde-saphyr reads it as `no` all the same.
-    fn is_oddly_cased(text: &str) -> bool {
-        let lower = text.to_ascii_lowercase();
-        let rest = text.get(1..).unwrap_or_default();
-        let is_usual = text == lower || text == text.to_ascii_uppercase() || rest == rest.to_ascii_lowercase();
-        ["y", "yes", "n", "no", "true", "false", "on", "off", "null"].contains(&lower.as_str()) && !is_usual
-    }
-
     fn any_string() -> impl Strategy<Value = String> {
         let words =
             ["yes", "No", "on", "1", "-1", "0x1", "1e3", ".5", "~", "null", "12:30", "2022-09-06", "- a", "a: b", "#"];
@@ -262,7 +254,6 @@ text: |
             any::<String>(),
             prop::sample::select(words.to_vec()).prop_map(str::to_owned),
         ]
-        .prop_filter("the parser minds no case", |text| !is_oddly_cased(text))
     }
 
     fn any_value() -> impl Strategy<Value = Value> {

@@ -1,5 +1,7 @@
-//! Reads YAML and JSON the way Kubernetes' tools do: YAML 1.1 booleans and octals, several documents, no key twice.
+//! Reads YAML and JSON through `kubus_manifest`, with kubectl's error messages.
 
+use crate::console::Console;
+use kubus_manifest::{Dialect, Warning};
 use serde_json::Value;
 
 /// A YAML syntax error, with its line.
@@ -14,32 +16,48 @@ pub struct YamlError {
     pub reason: String,
 }
 
-/// Every document of `text` that is not empty.
+impl YamlError {
+    fn of(kubus_manifest::Error { line, column, reason }: kubus_manifest::Error) -> Self {
+        Self { line: line as u64, column: column as u64, reason: format!("{reason} (column {column})") }
+    }
+}
+
+/// Every document of a file that is not empty, as `kubectl -f` reads it. Prints warnings under the name `source`.
+pub(crate) fn read_file(bytes: &[u8], source: &str, console: &Console) -> Result<Vec<Value>, YamlError> {
+    let parsed = kubus_manifest::parse_file(bytes).map_err(YamlError::of)?;
+    Ok(with_warnings(parsed, source, console))
+}
+
+/// Like [`read_file`], for the value of a flag.
+pub(crate) fn read_text(text: &str, source: &str, console: &Console) -> Result<Vec<Value>, YamlError> {
+    let parsed = kubus_manifest::parse_text(text, Dialect::Kubernetes).map_err(YamlError::of)?;
+    Ok(with_warnings(parsed, source, console))
+}
+
+fn with_warnings(parsed: kubus_manifest::Parsed, source: &str, console: &Console) -> Vec<Value> {
+    for warning in &parsed.warnings {
+        console.error_line(&format!("Warning: {source}: line {}: {warning}", warning.line()));
+    }
+    parsed.documents
+}
+
+/// Every document of `text` that is not empty. A repeated key is an error, because the caller cannot warn about it.
 pub fn parse_documents(text: &str) -> Result<Vec<Value>, YamlError> {
-    parse(text, false)
+    parse(text, Dialect::Kubernetes)
 }
 
 /// Like [`parse_documents`], but `y`, `yes` and `on` are strings, as in kustomize.
 pub fn parse_documents_1_2(text: &str) -> Result<Vec<Value>, YamlError> {
-    parse(text, true)
+    parse(text, Dialect::Kustomize)
 }
 
-fn parse(text: &str, strict_booleans: bool) -> Result<Vec<Value>, YamlError> {
-    let options = serde_saphyr::options! {
-        duplicate_keys: serde_saphyr::DuplicateKeyPolicy::Error,
-        legacy_octal_numbers: true,
-        strict_booleans: strict_booleans,
-        with_snippet: false,
-    };
-    let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let error = error.without_snippet();
-        let (line, column) = error.location().map_or((1, 1), |l| (l.line(), l.column()));
-        let text = error.to_string();
-        // The parser puts the position at the end of its message, kubectl at the beginning.
-        let reason = text.rsplit_once(" at line ").map_or(text.as_str(), |(reason, _)| reason).trim_end_matches(',');
-        YamlError { line, column, reason: format!("{reason} (column {column})") }
-    })?;
-    Ok(documents.into_iter().filter(|document| !document.is_null()).collect())
+fn parse(text: &str, dialect: Dialect) -> Result<Vec<Value>, YamlError> {
+    let parsed = kubus_manifest::parse_text(text, dialect).map_err(YamlError::of)?;
+    let loses_text = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. } | Warning::IgnoredText { .. });
+    match parsed.warnings.into_iter().find(loses_text) {
+        Some(warning) => Err(YamlError::of(warning.into_error())),
+        None => Ok(parsed.documents),
+    }
 }
 
 #[cfg(test)]

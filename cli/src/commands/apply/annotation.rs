@@ -2,7 +2,7 @@
 
 use super::last_applied::{LAST_APPLIED, last_applied, without_last_applied};
 use crate::commands::change::ChangeArgs;
-use crate::commands::edit::{Edit, Refusal, read_objects};
+use crate::commands::edit::{EditorArgs, Refusal, read_objects};
 use crate::context::{APPLY_MANAGER, Context, PatchKind, Target};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -12,6 +12,13 @@ use crate::selection::{Selected, Selection, SelectorArgs, select};
 use crate::yaml::to_yaml;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+
+/// The comment at the top of the file in `edit-last-applied`.
+const INTRODUCTION: &str = "\
+# Please edit the 'last-applied-configuration' annotations below.
+# Lines beginning with a '#' will be ignored, and an empty file will abort the edit.
+#
+";
 
 #[derive(Subcommand, Clone, Debug)]
 pub(super) enum AnnotationCommand {
@@ -63,9 +70,8 @@ pub(super) struct EditArgs {
     files: FileArgs,
     #[command(flatten)]
     selectors: SelectorArgs,
-    /// Format to edit in: yaml or json
-    #[arg(short = 'o', long, value_name = "FORMAT", default_value = "yaml")]
-    output: String,
+    #[command(flatten)]
+    editor: EditorArgs,
 }
 
 pub(super) async fn run(command: AnnotationCommand, context: &Context) -> Result<()> {
@@ -147,7 +153,7 @@ async fn write(target: &Target<'_>, applied: &Value, query: crate::context::Quer
 }
 
 async fn edit(args: &EditArgs, context: &Context) -> Result<()> {
-    let is_json = is_json(&args.output)?;
+    let (edit, query) = (args.editor.session(INTRODUCTION)?, args.editor.query(APPLY_MANAGER)?);
     let mut objects = find(&args.resources, &args.files, &args.selectors, false, context).await?;
     objects.retain(|selected| last_applied(&selected.object).is_some());
     if objects.is_empty() {
@@ -157,14 +163,6 @@ async fn edit(args: &EditArgs, context: &Context) -> Result<()> {
         );
     }
     let before: Vec<Value> = objects.iter().filter_map(|selected| last_applied(&selected.object)).collect();
-    let edit = Edit {
-        introduction: "\
-# Please edit the 'last-applied-configuration' annotations below.
-# Lines beginning with a '#' will be ignored, and an empty file will abort the edit.
-#
-",
-        is_json,
-    };
     let save = async |text: &str| {
         for applied in read_objects(text)? {
             let is_same = |old: &Value| {
@@ -180,11 +178,11 @@ async fn edit(args: &EditArgs, context: &Context) -> Result<()> {
             let done = if before[at] == applied {
                 "skipped"
             } else {
-                let query = crate::context::Query::new().with("fieldManager", APPLY_MANAGER);
-                write(&Target::object(row, object), &applied, query, context).await.map_err(Refusal::Failed)?;
+                args.editor.record.store(row, object, query.clone(), context).await.map_err(Refusal::Failed)?;
+                write(&Target::object(row, object), &applied, query.clone(), context).await.map_err(Refusal::Failed)?;
                 "edited"
             };
-            ChangeArgs::default().report(row, object, done, context).map_err(Refusal::Failed)?;
+            args.editor.report(row, &applied, done, context).map_err(Refusal::Failed)?;
         }
         Ok(())
     };

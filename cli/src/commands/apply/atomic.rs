@@ -138,7 +138,7 @@ fn client_side_write(args: &ApplyArgs, manifest: &Manifest, namespace: &str, liv
     };
     let mut patch = client_side::difference(row, &modified, live);
     if !args.overwrite {
-        client_side::refuse_conflicts(row, &patch, live)?;
+        client_side::refuse_conflicts(row, &patch, &modified, live)?;
     }
     // Even an empty patch is sent: it is right only for the version that was read.
     if patch["metadata"]["resourceVersion"].is_null() {

@@ -5,6 +5,7 @@ use crate::fail;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use kubus_manifest::Variable;
 use kubus_proto::go_format::json as json_text;
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
@@ -19,10 +20,10 @@ pub(super) struct MapArgs {
     /// Key and literal value to add; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     from_literal: Vec<String>,
-    /// File to add, under its own name or KEY, or a directory whose files are added; may be repeated
+    /// File to add, under its own name or KEY, or a directory whose files are added; may be repeated or comma-separated
     #[arg(long, value_name = "[KEY=]PATH")]
     from_file: Vec<String>,
-    /// File of KEY=VALUE lines to add; may be repeated
+    /// File of KEY=VALUE lines to add; may be repeated or comma-separated
     #[arg(long, value_name = "PATH")]
     from_env_file: Vec<String>,
     /// Append a hash of the content to the name
@@ -57,10 +58,10 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
         // Quotes that the shell has left are part of the value.
         add(key, value.as_bytes().to_vec())?;
     }
-    for source in &args.from_file {
+    for source in paths(&args.from_file) {
         let (key, path) = match source.split_once('=') {
             Some((key, path)) => (Some(key), Path::new(path)),
-            None => (None, Path::new(source.as_str())),
+            None => (None, Path::new(source)),
         };
         let name_of = |path: &Path| path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         if path.is_dir() {
@@ -77,18 +78,24 @@ fn entries(args: &MapArgs, twice: impl Fn(&str) -> String) -> Result<Entries> {
             add(key.unwrap_or(&name_of(path)), read(path)?)?;
         }
     }
-    for path in &args.from_env_file {
-        let text = String::from_utf8_lossy(&read(Path::new(path))?).into_owned();
-        for line in text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            // A name alone takes its value from the environment.
-            let (key, value) = match line.split_once('=') {
-                Some((key, value)) => (key, value.to_owned()),
-                None => (line, std::env::var(line).unwrap_or_default()),
-            };
-            add(key.trim(), value.into_bytes())?;
+    for path in paths(&args.from_env_file) {
+        let bytes = read(Path::new(path))?;
+        let variables = kubus_manifest::parse_env_file(&bytes);
+        for Variable { name, value } in variables.map_err(|error| CliError::message(format!("{path}: {error}")))? {
+            let inherited = || std::env::var_os(name).unwrap_or_default().into_encoded_bytes();
+            add(name, value.map_or_else(inherited, Vec::from))?;
         }
     }
     Ok(entries)
+}
+
+/// Splits the values of a flag at commas, unless the comma is part of an existing file's name.
+fn paths(values: &[String]) -> impl Iterator<Item = &str> {
+    values.iter().flat_map(|value| {
+        let (key, path) = value.split_once('=').unwrap_or(("", value));
+        let is_one = !key.contains(',') && Path::new(path).exists();
+        value.splitn(if is_one { 1 } else { usize::MAX }, ',')
+    })
 }
 
 /// The ConfigMap; what is not UTF-8 goes to `binaryData`.

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::printer::{to_json, without_managed_fields};
-use crate::yaml::{parse_documents, to_yaml};
+use crate::yaml::{parse_documents, to_kyaml, to_yaml};
 use serde_json::{Value, json};
 
 /// Maximum number of times that an invalid file is reopened.
@@ -23,8 +23,31 @@ pub(in crate::commands) const INTRODUCTION: &str = "\
 pub(in crate::commands) struct Edit {
     /// Comment on top of it.
     pub introduction: &'static str,
-    /// JSON instead of YAML, which has no comments.
-    pub is_json: bool,
+    /// Its format.
+    pub format: Format,
+    /// Windows line endings.
+    pub uses_crlf: bool,
+}
+
+/// The formats that can be edited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::commands) enum Format {
+    Yaml,
+    Kyaml,
+    /// JSON has no comments, so it gets no introduction.
+    Json,
+}
+
+impl Format {
+    /// The format that `-o` names, if it can be edited.
+    pub fn named(output: Option<&str>) -> Option<Self> {
+        match output.unwrap_or_default() {
+            "" | "yaml" => Some(Self::Yaml),
+            "kyaml" => Some(Self::Kyaml),
+            "json" => Some(Self::Json),
+            _ => None,
+        }
+    }
 }
 
 /// Why an edit was not accepted.
@@ -43,11 +66,7 @@ pub(in crate::commands) enum Refusal {
 pub(in crate::commands) fn read_objects(text: &str) -> Result<Vec<Value>, Refusal> {
     let documents = parse_documents(text)
         .map_err(|error| Refusal::Wrong(vec![format!("The edited file had a syntax error: {error}")]))?;
-    let spread = |document: Value| match (document["kind"] == "List", document["items"].as_array()) {
-        (true, Some(items)) => items.clone(),
-        _ => vec![document],
-    };
-    Ok(documents.into_iter().flat_map(spread).collect())
+    Ok(documents.into_iter().flat_map(kubus_manifest::objects).collect())
 }
 
 impl Edit {
@@ -62,7 +81,11 @@ impl Edit {
         let mut text = original.clone();
         let mut reasons: Vec<String> = Vec::new();
         for _ in 0..REOPEN_LIMIT {
-            let file = editor::write(&format!("{}{text}", self.comment(&reasons)), self.is_json)?;
+            let shown = format!("{}{text}", self.comment(&reasons));
+            let file = editor::write(
+                &if self.uses_crlf { shown.replace('\n', "\r\n") } else { shown },
+                self.format == Format::Json,
+            )?;
             let keep = || {
                 context.console.error_line(&format!("A copy of your changes has been stored to {:?}", file.display()));
             };
@@ -115,12 +138,16 @@ impl Edit {
             [one] => one.clone(),
             _ => json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": all}),
         };
-        if self.is_json { to_json(&document) } else { to_yaml(&document) }
+        match self.format {
+            Format::Yaml => to_yaml(&document),
+            Format::Kyaml => to_kyaml(&document),
+            Format::Json => to_json(&document),
+        }
     }
 
     /// The header: the introduction and errors in YAML, and only the errors in JSON, which has no comments.
     fn comment(&self, reasons: &[String]) -> String {
-        let mut comment = if self.is_json { String::new() } else { self.introduction.to_owned() };
+        let mut comment = if self.format == Format::Json { String::new() } else { self.introduction.to_owned() };
         for reason in reasons {
             reason.lines().for_each(|line| comment.push_str(&format!("# {line}\n")));
             comment.push_str("#\n");
@@ -142,7 +169,7 @@ mod tests {
 
     #[test]
     fn only_the_comments_in_front_are_taken_out() {
-        let edit = Edit { introduction: INTRODUCTION, is_json: false };
+        let edit = Edit { introduction: INTRODUCTION, format: Format::Yaml, uses_crlf: false };
         let comment = edit.comment(&["pods \"a\" was not valid:\n* x: Required value".to_owned()]);
         assert!(comment.ends_with("#\n# pods \"a\" was not valid:\n# * x: Required value\n#\n"), "{comment}");
         let text = format!("{comment}a: |\n  # text\nb: 1\n");

@@ -10,7 +10,18 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// Prints each new state of the rollout until it finishes.
-pub(super) async fn run(selected: &Selected, watch: bool, timeout: Option<Duration>, context: &Context) -> Result<()> {
+pub(super) async fn run(
+    selected: &Selected,
+    watch: bool,
+    timeout: Option<Duration>,
+    revision: u64,
+    context: &Context,
+) -> Result<()> {
+    if revision > 0 && selected.row.kind != "Deployment" {
+        context.console.error_line("Warning: --revision has no effect: only a Deployment's revision can be pinned");
+    }
+    let progress =
+        |row: &KindRow, object: &Value| check_revision(row, object, revision).and_then(|()| progress(row, object));
     if !watch {
         context.console.line(&progress(selected.row, &selected.object)?.0);
         return Ok(());
@@ -29,6 +40,15 @@ pub(super) async fn run(selected: &Selected, watch: bool, timeout: Option<Durati
         Ok(done)
     })
     .await?;
+    Ok(())
+}
+
+/// Fails if a Deployment's latest revision is not the `pinned` one.
+fn check_revision(row: &KindRow, object: &Value, pinned: u64) -> Result<()> {
+    let running = object["metadata"]["annotations"]["deployment.kubernetes.io/revision"].as_str().unwrap_or("0");
+    if pinned > 0 && row.kind == "Deployment" && running != pinned.to_string() {
+        fail!("desired revision ({pinned}) is different from the running revision ({running})");
+    }
     Ok(())
 }
 

@@ -1,11 +1,12 @@
 //! `kubus run -it`: attaches to the new pod, and optionally deletes it afterwards.
 
 use super::MANAGER;
-use crate::commands::attach::{self, AttachArgs};
+use crate::commands::attach::{self, AttachArgs, Ended};
 use crate::commands::create::CommonArgs;
+use crate::commands::detach::DetachArgs;
 use crate::commands::dry_run::DryRunArgs;
 use crate::commands::logs;
-use crate::commands::removal::report_deletion;
+use crate::commands::removal::{RemovalArgs, report_deletion, wait_until_gone};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
 use crate::watching::{parse_duration, wait_until};
@@ -34,6 +35,13 @@ pub(super) struct AttachedArgs {
     /// Delete the pod when the session ends
     #[arg(long)]
     rm: bool,
+    #[command(flatten)]
+    removal: RemovalArgs,
+    /// With --rm: wait until the pod is gone
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    detach: DetachArgs,
     /// Print only the container's output
     #[arg(short = 'q', long)]
     quiet: bool,
@@ -49,7 +57,13 @@ impl AttachedArgs {
     }
 
     /// Refuses flags that contradict each other.
-    pub(super) fn check(&self, dry_run: &DryRunArgs) -> Result<()> {
+    pub(super) fn check(&self, dry_run: &DryRunArgs, context: &Context) -> Result<()> {
+        let RemovalArgs { grace_period, force, cascade, timeout } = &self.removal;
+        if !self.rm && (self.wait || *force || *grace_period >= 0 || cascade != "background" || timeout.is_some()) {
+            context.console.error_line(
+                "Warning: --cascade, --force, --grace-period, --timeout and --wait have no effect without --rm",
+            );
+        }
         for (is_wrong, text) in [
             (self.tty && !self.stdin, "-i/--stdin is required for containers with -t/--tty=true"),
             (self.rm && !self.is_wanted(), "--rm should only be used for attached containers"),
@@ -80,15 +94,23 @@ impl AttachedArgs {
     pub(super) async fn run(&self, object: &Value, common: &CommonArgs, context: &Context) -> Result<()> {
         let namespace = context.namespace_of(&pod::ROW);
         let query = common.change.query(MANAGER);
-        let created = context.create(&pod::ROW, &namespace, object, query).await?;
+        let options = self.removal.options(context)?;
+        let mut object = object.clone();
+        common.record.annotate(&mut object);
+        let created = context.create(&pod::ROW, &namespace, &object, query).await?;
         let name = created["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let ended = self.work(&name, &namespace, context).await;
         if self.rm {
             let target = Target::of(&pod::ROW, &namespace, &name);
-            match context.delete(&target, &json!({"propagationPolicy": "Background"}), Query::new()).await {
+            match context.delete(&target, &options, Query::new()).await {
                 Err(error) if !error.is(Reason::NotFound) => return ended.and(Err(error)),
                 _ if self.quiet => {}
-                _ => report_deletion(&target, false, &DryRunArgs::default(), None, context),
+                _ => report_deletion(&target, self.removal.force, &DryRunArgs::default(), None, context),
+            }
+            if self.wait {
+                let (pod, uid) = ((&pod::ROW, namespace.as_str(), name.as_str()), created["metadata"]["uid"].as_str());
+                return ended
+                    .and(session::interruptible(wait_until_gone(context, pod, uid, self.removal.limit())).await);
             }
         }
         ended
@@ -116,7 +138,10 @@ impl AttachedArgs {
             session::interruptible(logs::of_container(name, container, context)).await?;
         } else {
             // An interrupt returns here, without waiting for an exit code.
-            attach::run(AttachArgs::to_container(name, None, (self.stdin, self.tty), self.quiet), context).await?;
+            let attach = AttachArgs::to_container(name, None, (self.stdin, self.tty), self.quiet);
+            if attach::attach(&attach.with_detach_keys(&self.detach), context).await? == Ended::Detached {
+                return Ok(());
+            }
         }
         if self.leave_stdin_open || pod["spec"]["restartPolicy"] == "Always" {
             return Ok(());
