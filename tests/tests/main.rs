@@ -21,6 +21,7 @@ mod hosts;
 mod in_cluster;
 mod ingress;
 mod jobs;
+mod kubectl;
 mod kubernetes;
 mod leftovers;
 mod network;
