@@ -35,6 +35,7 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
         "reads a row of the store, which `damage_tests` corrupts",
     ),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
+    ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
     ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),

@@ -23,8 +23,9 @@ pub use env_file::{Variable, parse_env_file};
 pub use json::parse_json;
 pub use list::objects;
 pub use report::{Error, Warning};
-pub use stream::{Parsed, parse_body, parse_file, parse_text};
+pub use stream::{Parsed, parse_body, parse_file, parse_spelled, parse_text};
 pub use yaml::Dialect;
+pub use yaml::spelling::Spelled;
 
 #[cfg(test)]
 mod tests;

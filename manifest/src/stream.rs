@@ -31,6 +31,17 @@ pub fn parse_text(text: &str, dialect: Dialect) -> Result<Parsed, Error> {
     parse(text, dialect, Budget::of_text(text), Warnings::default())
 }
 
+/// Parses a resource or patch of a kustomization, and keeps its spelling. As in kustomize, a repeated key is an error.
+pub fn parse_spelled(text: &str) -> Result<Vec<crate::Spelled>, Error> {
+    let (mut budget, mut warnings) = (Budget::of_text(text), Warnings::default());
+    let mut documents = Vec::new();
+    for (line, source) in split(text, 1) {
+        documents.push(yaml::spelling::document(source.trim_start_matches(BOM), line, &mut budget, &mut warnings)?);
+    }
+    let loses_text = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. } | Warning::IgnoredText { .. });
+    warnings.0.into_iter().find(loses_text).map_or(Ok(documents), |warning| Err(warning.into_error()))
+}
+
 /// Parses a YAML request body, under a tighter memory limit.
 pub fn parse_body(text: &str) -> Result<Parsed, Error> {
     let parsed = parse(text, Dialect::Kubernetes, Budget::of_body(text), Warnings::default())?;

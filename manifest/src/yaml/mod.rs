@@ -10,6 +10,7 @@ mod cursor;
 mod resolve;
 mod scalar;
 mod scanner;
+pub(crate) mod spelling;
 mod tree;
 mod value;
 

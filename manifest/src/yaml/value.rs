@@ -12,6 +12,16 @@ pub(super) fn expand(root: &Node<'_>, dialect: Dialect, warnings: &mut Warnings)
     Expander { dialect, path: Path::default(), warnings }.value(root)
 }
 
+/// The node of each key of a map, after its merges.
+pub(super) fn fields<'n>(
+    pairs: &'n [Pair<'n>],
+    dialect: Dialect,
+    warnings: &mut Warnings,
+) -> Result<Vec<(String, &'n Node<'n>)>, Error> {
+    let fields = Expander { dialect, path: Path::default(), warnings }.fields(pairs)?;
+    Ok(fields.into_iter().map(|(key, field)| (key, field.value)).collect())
+}
+
 struct Expander<'w> {
     dialect: Dialect,
     path: Path,
