@@ -1,22 +1,29 @@
 //! The hash suffix of generated names. It changes with the content, so that pods that use the object are replaced.
 
-use super::names;
+use super::Outcome;
+use super::node::embedded::go_json;
 use super::resource::Resource;
-use crate::printer::sorted;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// Characters of the hash that are kept.
 const LENGTH: usize = 10;
 
-/// Appends hashes to the names of generated objects, and updates references to them.
-pub(super) fn add_to_names(resources: &mut [Resource]) {
-    names::begin(resources);
-    for resource in resources.iter_mut().filter(|resource| resource.is_hashed) {
-        let name = format!("{}-{}", resource.id().name, of(&resource.object));
-        resource.set_name(name);
+/// Appends hashes to the names of generated objects.
+pub(super) fn add_to_names(resources: &mut [Resource]) -> Outcome {
+    for resource in resources.iter_mut().filter(|resource| resource.history.needs_hash) {
+        if !matches!(resource.kind(), "ConfigMap" | "Secret") {
+            return Err(format!("kubus adds a hash suffix only to ConfigMaps and Secrets, not to {}", resource.id()));
+        }
+        let mut object = resource.object.to_json().map_err(|reason| format!("{}: {reason}", resource.id()))?;
+        if let Some(null) = resource.object.get("data").filter(|data| data.is_null()) {
+            object["data"] = json!(null.spelling());
+        }
+        let name = format!("{}-{}", resource.name(), of(&object));
+        resource.record_id();
+        resource.set_metadata("name", &name);
     }
-    names::follow(resources);
+    Ok(())
 }
 
 /// kustomize's hash of a ConfigMap or Secret, so that both tools generate the same name.
@@ -30,7 +37,7 @@ fn of(object: &Value) -> String {
     if object["kind"] == "Secret" {
         content["type"] = or_empty("type");
     }
-    let hash = format!("{:x}", Sha256::digest(as_go_writes(&content)));
+    let hash = format!("{:x}", Sha256::digest(go_json(&content, false)));
     // No vowels and no digits that look like them: the hash must not read as a word.
     let spoken = |character| match character {
         '0' => 'g',
@@ -41,15 +48,6 @@ fn of(object: &Value) -> String {
         other => other,
     };
     hash.chars().take(LENGTH).map(spoken).collect()
-}
-
-/// JSON with sorted keys, where characters that mean something in HTML are escaped.
-fn as_go_writes(value: &Value) -> String {
-    let mut text = sorted(value).to_string();
-    for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
-        text = text.replace(character, &format!("\\u{:04x}", character as u32));
-    }
-    text
 }
 
 #[cfg(test)]

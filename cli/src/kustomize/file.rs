@@ -1,224 +1,156 @@
 //! The schema of `kustomization.yaml`.
 
-use super::KustomizeError;
-use crate::resource_args::closest_match;
-use crate::yaml::parse_documents;
+use super::field_spec::FieldSpec;
+use super::order::SortOptions;
+use super::transform::images::Image;
+use super::transform::patches::Patch;
+use super::transform::replacements::Replacement;
+use super::transform::values::Replicas;
+use super::vars::Var;
+use super::{KustomizeError, Warnings, decode};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Texts by their names.
-pub(super) type Texts = BTreeMap<String, String>;
+/// Labels or annotations.
+pub(super) type Strings = BTreeMap<String, String>;
 
 /// A kustomization.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(super) struct Kustomization {
-    #[serde(rename = "apiVersion")]
-    _api_version: String,
-    pub(super) kind: String,
+    api_version: String,
+    kind: String,
     #[serde(rename = "metadata")]
     _metadata: Value,
     pub(super) resources: Vec<String>,
-    /// Deprecated form of directories in `resources`.
-    pub(super) bases: Vec<String>,
+    bases: Vec<String>,
     pub(super) components: Vec<String>,
     pub(super) namespace: String,
     pub(super) name_prefix: String,
     pub(super) name_suffix: String,
     pub(super) labels: Vec<Labels>,
-    pub(super) common_labels: Texts,
-    pub(super) common_annotations: Texts,
+    pub(super) common_labels: Strings,
+    pub(super) common_annotations: Strings,
     pub(super) images: Vec<Image>,
+    image_tags: Vec<Image>,
     pub(super) replicas: Vec<Replicas>,
     pub(super) patches: Vec<Patch>,
     pub(super) patches_strategic_merge: Vec<String>,
-    #[serde(rename = "patchesJson6902")]
     pub(super) patches_json6902: Vec<Patch>,
+    pub(super) replacements: Vec<Replacement>,
+    pub(super) vars: Vec<Var>,
     pub(super) config_map_generator: Vec<Generator>,
     pub(super) secret_generator: Vec<Generator>,
     pub(super) generator_options: GeneratorOptions,
+    pub(super) generators: Vec<String>,
+    pub(super) transformers: Vec<String>,
+    pub(super) validators: Vec<String>,
+    pub(super) configurations: Vec<String>,
+    pub(super) crds: Vec<String>,
+    pub(super) openapi: OpenApi,
+    pub(super) sort_options: Option<SortOptions>,
+    pub(super) build_metadata: Vec<String>,
+    helm_charts: Vec<Value>,
+    helm_chart_inflation_generator: Vec<Value>,
+    /// Applies only to charts.
+    #[serde(rename = "helmGlobals")]
+    _helm_globals: Value,
 }
 
 /// Labels, and where they go besides an object's own.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub(super) struct Labels {
-    pub(super) pairs: Texts,
+    pub(super) pairs: Strings,
     pub(super) include_selectors: bool,
     pub(super) include_templates: bool,
-    pub(super) fields: Vec<FieldPath>,
+    pub(super) fields: Vec<FieldSpec>,
 }
 
-/// A field of some kinds.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct FieldPath {
-    pub(super) group: String,
+/// The schema that patches merge by.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct OpenApi {
+    pub(super) path: Option<String>,
     pub(super) version: String,
-    pub(super) kind: String,
-    pub(super) path: String,
-    pub(super) create: bool,
-}
-
-/// An image override.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct Image {
-    pub(super) name: String,
-    pub(super) new_name: String,
-    pub(super) new_tag: String,
-    pub(super) tag_suffix: String,
-    pub(super) digest: String,
-}
-
-/// A replica count override.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct Replicas {
-    pub(super) name: String,
-    pub(super) count: i64,
-}
-
-/// A strategic merge patch or a JSON patch.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct Patch {
-    /// File it stands in.
-    pub(super) path: String,
-    /// Or the patch itself.
-    pub(super) patch: String,
-    pub(super) target: Option<Target>,
-    pub(super) options: PatchOptions,
-}
-
-/// What a patch may change besides fields.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct PatchOptions {
-    pub(super) allow_name_change: bool,
-    pub(super) allow_kind_change: bool,
-}
-
-/// The target of a patch; each field is an anchored regular expression.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(super) struct Target {
-    pub(super) group: String,
-    pub(super) version: String,
-    pub(super) kind: String,
-    pub(super) name: String,
-    pub(super) namespace: String,
-    pub(super) label_selector: String,
-    pub(super) annotation_selector: String,
 }
 
 /// A ConfigMap or Secret generator.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[serde(default)]
 pub(super) struct Generator {
     pub(super) name: String,
     pub(super) namespace: String,
-    pub(super) behavior: Behavior,
+    pub(super) behavior: String,
     pub(super) files: Vec<String>,
     pub(super) literals: Vec<String>,
     pub(super) envs: Vec<String>,
-    /// Deprecated single-value form of `envs`.
-    pub(super) env: Option<String>,
-    /// Of a secret.
+    /// Deprecated form of `envs`.
+    pub(super) env: String,
     #[serde(rename = "type")]
-    pub(super) secret_type: Option<String>,
+    pub(super) secret_type: String,
     pub(super) options: GeneratorOptions,
-}
-
-/// What a generator does if its object already exists.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Behavior {
-    /// There must be none.
-    #[default]
-    #[serde(alias = "")]
-    Create,
-    /// Its data goes.
-    Replace,
-    /// Merges the new keys into the existing data.
-    Merge,
 }
 
 /// What generated objects have in common.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[serde(rename_all = "camelCase", default)]
 pub(super) struct GeneratorOptions {
-    pub(super) labels: Texts,
-    pub(super) annotations: Texts,
+    pub(super) labels: Strings,
+    pub(super) annotations: Strings,
     pub(super) disable_name_suffix_hash: bool,
     pub(super) immutable: bool,
 }
 
-/// Unsupported kustomize fields. They are errors, because ignoring them would silently change the output.
-const NOT_SUPPORTED: [&str; 14] = [
-    "buildMetadata",
-    "configurations",
-    "crds",
-    "generators",
-    "helmChartInflationGenerator",
-    "helmCharts",
-    "helmGlobals",
-    "inventory",
-    "openapi",
-    "replacements",
-    "sortOptions",
-    "transformers",
-    "validators",
-    "vars",
+/// What to do instead of using a feature that runs other programs.
+pub(super) const USE_KUSTOMIZE: &str = "build with kustomize and pipe its output to `kubus apply -f -`";
+
+/// Deprecated fields and their successors.
+const DEPRECATED: [(&str, &str); 6] = [
+    ("bases", "resources"),
+    ("commonLabels", "labels"),
+    ("imageTags", "images"),
+    ("patchesJson6902", "patches"),
+    ("patchesStrategicMerge", "patches"),
+    ("vars", "replacements"),
 ];
 
-/// Reads the text of the file that is `shown` to users.
-pub(super) fn read(text: &str, shown: &str) -> Result<Kustomization, KustomizeError> {
-    let invalid = |reason: String| KustomizeError::Invalid(format!("{reason} (in {shown})"));
-    let mut documents = parse_documents(text).map_err(|error| invalid(error.to_string()))?;
-    let mut document = match documents.len() {
-        0 => return Err(KustomizeError::Empty(shown.to_owned())),
-        1 => documents.remove(0),
-        several => return Err(invalid(format!("{several} documents where one was expected"))),
-    };
-    if let Some(field) = NOT_SUPPORTED.iter().find(|field| !document[**field].is_null()) {
-        return Err(invalid(format!(
-            "kubus does not support the field {field:?}; use: kustomize build DIR | kubus apply \
-             -f -"
-        )));
-    }
-    without_nulls(&mut document);
-    let file: Kustomization =
-        serde_json::from_value(document).map_err(|error| invalid(explained(&error.to_string())))?;
-    match file.kind.as_str() {
-        "" | "Kustomization" | "Component" => Ok(file),
-        other => Err(invalid(format!("kind {other:?} should be Kustomization or Component"))),
-    }
-}
-
-/// A field without a value is as good as none.
-fn without_nulls(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(without_nulls);
+impl Kustomization {
+    /// Reads the text of the file at the path `shown`.
+    pub(super) fn read(text: &str, shown: &str, warnings: &Warnings) -> Result<Self, KustomizeError> {
+        let invalid = |reason: String| KustomizeError::Invalid(format!("{reason} (in {shown})"));
+        let document = &decode::document(text, shown, warnings).map_err(invalid)?;
+        let mut file: Self = decode::strictly(document).map_err(invalid)?;
+        let version = match file.kind.as_str() {
+            "" | "Kustomization" => "kustomize.config.k8s.io/v1beta1",
+            "Component" => "kustomize.config.k8s.io/v1alpha1",
+            other => return Err(invalid(format!("kind {other:?} should be Kustomization or Component"))),
+        };
+        let is_set = |(key, value): (&String, &Value)| key != "apiVersion" && key != "kind" && !value.is_null();
+        if !document.as_object().into_iter().flatten().any(is_set) {
+            return Err(KustomizeError::Empty(shown.to_owned()));
         }
-        Value::Array(items) => items.iter_mut().for_each(without_nulls),
-        _ => {}
-    }
-}
-
-/// An unknown field in kubectl's words, with the one that was likely meant.
-fn explained(error: &str) -> String {
-    let mut quoted = error.split('`').skip(1).step_by(2);
-    match (error.starts_with("unknown field "), quoted.next()) {
-        (true, Some(field)) => {
-            let hint =
-                closest_match(field, quoted).map(|other| format!("; did you mean {other:?}?")).unwrap_or_default();
-            format!("json: unknown field {field:?}{hint}")
+        if !file.api_version.is_empty() && file.api_version != version {
+            warnings.kubectl_refuses(&format!("the apiVersion of {shown}, which should be {version}"));
         }
-        _ => error.to_owned(),
+        for (field, charts) in
+            [("helmCharts", &file.helm_charts), ("helmChartInflationGenerator", &file.helm_chart_inflation_generator)]
+        {
+            if !charts.is_empty() {
+                return Err(invalid(format!("kubus does not support the field {field:?}; {USE_KUSTOMIZE}")));
+            }
+        }
+        for (old, new) in DEPRECATED.into_iter().filter(|(old, _)| !document[*old].is_null()) {
+            warnings.add(format!("'{old}' is deprecated. Please use '{new}' instead."));
+        }
+        file.resources.append(&mut file.bases);
+        file.images.append(&mut file.image_tags);
+        Ok(file)
+    }
+
+    pub(super) fn is_component(&self) -> bool {
+        self.kind == "Component"
     }
 }
 
@@ -226,23 +158,29 @@ fn explained(error: &str) -> String {
 mod tests {
     use super::*;
 
+    fn read(text: &str) -> Result<Kustomization, KustomizeError> {
+        Kustomization::read(text, "k.yaml", &Warnings::default())
+    }
+
     #[test]
     fn wrong_kustomizations_are_explained() {
         for (text, part) in [
             ("", "k.yaml is empty"),
             ("namPrefix: x", "invalid Kustomization: json: unknown field \"namPrefix\"; did you mean \"namePrefix\"?"),
-            ("images: [{name: a, newtag: b}]", "unknown field \"newtag\"; did you mean \"newTag\"?"),
+            ("images: [{name: a, newTg: b}]", "unknown field \"newTg\"; did you mean \"newTag\"?"),
             ("commonLabels: {a: 1}", "expected a string"),
             ("kind: Pod", "kind \"Pod\" should be Kustomization or Component"),
             ("helmCharts: [{name: x}]", "does not support the field \"helmCharts\""),
             ("a: b: c", "line 1"),
-            ("configMapGenerator: [{name: a, behavior: join}]", "unknown variant `join`"),
         ] {
-            let error = read(text, "k.yaml").expect_err(text).to_string();
+            let error = read(text).expect_err(text).to_string();
             assert!(error.contains(part) && error.contains("k.yaml"), "{text}: {error}");
         }
-        let read =
-            read("resources:\nnamespace: x\nconfigMapGenerator: [{name: a, files: }]", "k.yaml").expect("a file");
-        assert_eq!((read.resources.len(), read.namespace.as_str()), (0, "x"));
+    }
+
+    #[test]
+    fn field_names_ignore_case_and_null_is_a_missing_field() {
+        let file = read("resources:\nnameSpace: x\nconfigMapGenerator: [{name: a, files: }]").expect("a file");
+        assert_eq!((file.resources.len(), file.namespace.as_str()), (0, "x"));
     }
 }

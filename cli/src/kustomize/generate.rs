@@ -1,90 +1,139 @@
 //! The ConfigMap and Secret generators.
 
 use super::directory::Directory;
-use super::file::{Behavior, Generator, GeneratorOptions, Kustomization, Texts};
-use super::resource::Resource;
-use super::{KustomizeError, layer, path};
+use super::file::{Generator, GeneratorOptions};
+use super::node::Node;
+use super::resource::{Resource, or};
+use super::{KustomizeError, Outcome};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 /// Longest line of a secret's value.
 const BASE64_LINE: usize = 70;
+/// kubectl silently stops reading an env file at a line of this many bytes.
+const KUBECTL_ENV_LINE_BYTES: usize = 64 << 10;
 
-/// Runs the generators, which create objects or change existing ones.
-pub(super) fn add(
-    file: &Kustomization,
-    directory: &Directory,
-    resources: &mut Vec<Resource>,
-) -> Result<(), KustomizeError> {
-    let maps = file.config_map_generator.iter().map(|generator| ("ConfigMap", generator));
-    let secrets = file.secret_generator.iter().map(|generator| ("Secret", generator));
-    for (kind, generator) in maps.chain(secrets) {
-        let wrong = |reason: String| KustomizeError::Generator { kind, name: generator.name.clone(), reason };
-        if generator.name.is_empty() {
-            return Err(wrong("name is required".to_owned()));
-        }
-        if kind == "ConfigMap" && generator.secret_type.is_some() {
-            return Err(wrong("a ConfigMap has no type".to_owned()));
-        }
-        let made = object(kind, generator, &file.generator_options, pairs(generator, directory, &wrong)?);
-        let is_hashed =
-            !(generator.options.disable_name_suffix_hash || file.generator_options.disable_name_suffix_hash);
-        let there = resources.iter_mut().find(|resource| resource.is_meant_by(&made));
-        match (generator.behavior, there) {
-            (Behavior::Create, _) => {
-                let mut resource = Resource::new(made);
-                resource.is_hashed = is_hashed;
-                layer::put(resources, resource)?;
-            }
-            (_, None) => return Err(wrong("it does not exist; cannot merge or replace".to_owned())),
-            (behavior, Some(resource)) => {
-                resource.is_hashed |= is_hashed;
-                join(&mut resource.object, &made, behavior);
-            }
-        }
-    }
-    Ok(())
+/// What a generator does if its object already exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Behavior {
+    Create,
+    Replace,
+    Merge,
 }
 
-/// Keys and their values, from files, environments and texts.
-type Pairs = Vec<(String, Vec<u8>)>;
+/// The output of a generator.
+pub(super) struct Generated {
+    pub(super) resource: Resource,
+    kind: &'static str,
+    behavior: Behavior,
+}
 
+/// Runs a generator of `kind`, with the `generatorOptions` of its kustomization.
+pub(super) fn run(
+    kind: &'static str,
+    generator: &Generator,
+    common: &GeneratorOptions,
+    directory: &Directory<'_>,
+) -> Result<Generated, KustomizeError> {
+    let error = |reason: String| KustomizeError::Generator { kind, name: generator.name.clone(), reason };
+    if generator.name.is_empty() {
+        return Err(error("name is required".to_owned()));
+    }
+    if kind == "ConfigMap" && !generator.secret_type.is_empty() {
+        return Err(error("a ConfigMap has no type".to_owned()));
+    }
+    let mut generated = Generated::new(kind, &generator.name, &generator.namespace, directory);
+    generated.behavior = match generator.behavior.as_str() {
+        "" | "create" => Behavior::Create,
+        "replace" => Behavior::Replace,
+        "merge" => Behavior::Merge,
+        other => {
+            directory
+                .warnings()
+                .add(format!("behavior {other:?} is not create, replace or merge, and counts as create"));
+            Behavior::Create
+        }
+    };
+    let (resource, own) = (&mut generated.resource, &generator.options);
+    for (field, common, own) in
+        [("labels", &common.labels, &own.labels), ("annotations", &common.annotations, &own.annotations)]
+    {
+        resource.set_strings(field, &common.clone().into_iter().chain(own.clone()).collect());
+    }
+    resource.record().needs_hash = !(common.disable_name_suffix_hash || own.disable_name_suffix_hash);
+    let object = &mut resource.object;
+    if kind == "Secret" {
+        object.set("type", Node::string(or(&generator.secret_type, "Opaque")));
+        object.set("data", Node::map());
+    }
+    for (key, bytes) in pairs(generator, directory, &error)? {
+        let (field, text) = match (kind, std::str::from_utf8(&bytes)) {
+            ("ConfigMap", Ok(text)) => ("data", text.to_owned()),
+            ("ConfigMap", Err(_)) => ("binaryData", encoded(&bytes)),
+            _ => ("data", encoded(&bytes)),
+        };
+        object.entry(field, Node::map).set(&key, Node::string(&text));
+    }
+    if common.immutable || own.immutable {
+        object.set("immutable", Node::from_json(&true.into()));
+    }
+    Ok(generated)
+}
+
+/// The keys and values from env files, literals and files.
 fn pairs(
     generator: &Generator,
-    directory: &Directory,
-    wrong: &dyn Fn(String) -> KustomizeError,
-) -> Result<Pairs, KustomizeError> {
-    let mut pairs = Pairs::new();
-    for name in generator.envs.iter().chain(&generator.env) {
-        for line in directory.text("env source", name)?.lines().map(str::trim_start) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            // A bare key has an empty value, so that the build does not depend on the environment.
-            let (key, value) = line.split_once('=').unwrap_or((line, ""));
-            pairs.push((key.to_owned(), value.as_bytes().to_vec()));
+    directory: &Directory<'_>,
+    error: &dyn Fn(String) -> KustomizeError,
+) -> Result<BTreeMap<String, Vec<u8>>, KustomizeError> {
+    let mut pairs = BTreeMap::new();
+    let mut add = |key: &str, value: &[u8]| match pairs.insert(key.to_owned(), value.to_vec()) {
+        Some(_) => Err(error(format!("duplicate key {key:?}"))),
+        None => Ok(()),
+    };
+    for name in generator.envs.iter().chain(Some(&generator.env).filter(|name| !name.is_empty())) {
+        let bytes = directory.bytes("env source", name)?;
+        if bytes.split(|byte| *byte == b'\n').any(|line| line.len() >= KUBECTL_ENV_LINE_BYTES) {
+            directory
+                .warnings()
+                .add(format!("{name:?} has a line of 64 KiB or more, where kubectl would stop reading"));
         }
-    }
-    for source in &generator.files {
-        let (key, file) = match source.split_once('=') {
-            Some((key, file)) => (key, file),
-            None => (source.rsplit('/').next().unwrap_or(source), source.as_str()),
-        };
-        pairs.push((key.to_owned(), directory.bytes("file source", file)?));
+        for (key, value) in variables(&bytes).map_err(|reason| error(format!("env source {name:?}: {reason}")))? {
+            add(key, value.as_bytes())?;
+        }
     }
     for source in &generator.literals {
         let Some((key, value)) = source.split_once('=').filter(|(key, _)| !key.is_empty()) else {
-            return Err(wrong(format!("invalid literal source {source}, expected key=value")));
+            return Err(error(format!("invalid literal source {source}, expected key=value")));
         };
-        pairs.push((key.to_owned(), unquoted(value).as_bytes().to_vec()));
+        add(key, unquoted(value).as_bytes())?;
     }
-    for (at, (key, _)) in pairs.iter().enumerate() {
-        if pairs[..at].iter().any(|(other, _)| other == key) {
-            return Err(wrong(format!("duplicate key {key:?}")));
+    for source in &generator.files {
+        let (key, file) = source.split_once('=').unwrap_or((source.rsplit('/').next().unwrap_or(source), source));
+        if key.is_empty() || file.is_empty() || file.contains('=') {
+            return Err(error(format!("invalid file source {source}, expected path or key=path")));
         }
+        add(key, &directory.bytes("file source", file)?)?;
     }
     Ok(pairs)
+}
+
+/// The variables of an env file. A value is every byte between `=` and the line ending.
+fn variables(bytes: &[u8]) -> Outcome<Vec<(&str, &str)>> {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let mut variables = Vec::new();
+    for (index, line) in bytes.split(|byte| *byte == b'\n').enumerate() {
+        let line = std::str::from_utf8(line.strip_suffix(b"\r").unwrap_or(line))
+            .map_err(|_| format!("line {} is not valid UTF-8; list such a value under `files`", index + 1))?
+            .trim_start();
+        // A bare key has an empty value, so that the build does not depend on the environment.
+        let (key, value) = line.split_once('=').unwrap_or((line, ""));
+        if !key.is_empty() && !key.starts_with('#') {
+            variables.push((key, value));
+        }
+    }
+    Ok(variables)
 }
 
 /// A text without the quotes around it.
@@ -93,79 +142,64 @@ fn unquoted(text: &str) -> &str {
     within('"').or_else(|| within('\'')).unwrap_or(text)
 }
 
-fn object(kind: &str, generator: &Generator, common: &GeneratorOptions, pairs: Pairs) -> Value {
-    let mut object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": generator.name}});
-    if !generator.namespace.is_empty() {
-        object["metadata"]["namespace"] = json!(generator.namespace);
-    }
-    let own = &generator.options;
-    for (key, common, own) in
-        [("labels", &common.labels, &own.labels), ("annotations", &common.annotations, &own.annotations)]
-    {
-        let texts: Texts = common.iter().chain(own).map(|(key, text)| (key.clone(), text.clone())).collect();
-        if !texts.is_empty() {
-            object["metadata"][key] = json!(texts);
-        }
-    }
-    if kind == "Secret" {
-        object["type"] = json!(generator.secret_type.as_deref().filter(|text| !text.is_empty()).unwrap_or("Opaque"));
-        object["data"] = json!({});
-    }
-    for (key, bytes) in pairs {
-        let (field, text) = match String::from_utf8(bytes) {
-            Ok(text) if kind == "ConfigMap" => ("data", text),
-            Ok(text) => ("data", encoded(text.as_bytes())),
-            Err(error) if kind == "ConfigMap" => ("binaryData", encoded(error.as_bytes())),
-            Err(error) => ("data", encoded(error.as_bytes())),
-        };
-        object[field][key] = json!(text);
-    }
-    if common.immutable || own.immutable {
-        object["immutable"] = json!(true);
-    }
-    object
-}
-
 /// Base64 in lines, as kustomize writes it; the line feeds are part of what is hashed.
 fn encoded(bytes: &[u8]) -> String {
     let text = STANDARD.encode(bytes);
     if text.len() <= BASE64_LINE {
         return text;
     }
-    let mut lines = String::with_capacity(text.len() + text.len() / BASE64_LINE + 1);
-    for (at, character) in text.chars().enumerate() {
-        lines.push(character);
-        if (at + 1) % BASE64_LINE == 0 || at + 1 == text.len() {
-            lines.push('\n');
-        }
-    }
-    lines
+    text.as_bytes().chunks(BASE64_LINE).map(|line| String::from_utf8_lossy(line).into_owned() + "\n").collect()
 }
 
-/// Merges generated data, labels and annotations into an existing object.
-fn join(object: &mut Value, made: &Value, behavior: Behavior) {
-    for field in ["data", "binaryData"] {
-        let mut values = match behavior {
-            Behavior::Merge => object[field].as_object().cloned().unwrap_or_default(),
-            _ => Map::new(),
-        };
-        values.extend(made[field].as_object().cloned().unwrap_or_default());
-        if values.is_empty() && made[field].is_null() {
-            if let Some(map) = object.as_object_mut() {
-                map.remove(field);
+impl Generated {
+    /// An object of the core group that has only a name.
+    pub(super) fn new(kind: &'static str, name: &str, namespace: &str, directory: &Directory<'_>) -> Self {
+        let object =
+            Node::from_json(&serde_json::json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}}));
+        let mut resource = Resource::new(object, directory.schema());
+        if !namespace.is_empty() {
+            resource.set_metadata("namespace", namespace);
+        }
+        Self { resource, kind, behavior: Behavior::Create }
+    }
+
+    /// Adds the object, or puts it in the place of the one that has or had its ID.
+    pub(super) fn add_to(self, resources: &mut Vec<Resource>) -> Result<(), KustomizeError> {
+        let Self { resource: mut new, kind, behavior } = self;
+        let id = new.id();
+        let error = |reason: &str| KustomizeError::Generator { kind, name: id.name.clone(), reason: reason.to_owned() };
+        let mut found = resources.iter_mut().filter(|resource| resource.has_had(&id));
+        let old = match (found.next(), found.next(), behavior) {
+            (None, _, Behavior::Create) => {
+                resources.push(new);
+                return Ok(());
             }
-        } else {
-            path::set(object, field, &Value::Object(values));
+            (None, ..) => return Err(error("it does not exist; cannot merge or replace")),
+            (Some(_), Some(_), _) => return Err(error("several objects have had this name")),
+            (Some(_), None, Behavior::Create) => return Err(error("it exists; behavior must be merge or replace")),
+            (Some(old), None, _) => old,
+        };
+        for field in ["labels", "annotations"] {
+            new.set_strings(field, &old.strings(field).into_iter().chain(new.strings(field)).collect());
         }
-    }
-    for field in ["labels", "annotations"] {
-        if let Some(new) = made["metadata"][field].as_object() {
-            let mut texts = object["metadata"][field].as_object().cloned().unwrap_or_default();
-            texts.extend(new.clone());
-            path::set(object, &format!("metadata/{field}"), &Value::Object(texts));
+        new.set_metadata("name", old.name());
+        new.object.entry("metadata", Node::map).remove("namespace");
+        if !old.namespace().is_empty() {
+            new.set_metadata("namespace", old.namespace());
         }
-    }
-    if made["immutable"] == true {
-        path::set(object, "immutable", &json!(true));
+        if behavior == Behavior::Merge {
+            for field in ["data", "binaryData"] {
+                let own = new.object.remove(field);
+                for (key, value) in old.object.get(field).into_iter().chain(&own).flat_map(Node::entries) {
+                    new.object.entry(field, Node::map).set(key, Node::string(value.text()));
+                }
+            }
+            if let Some(origin) = &old.origin {
+                origin.assign_to(&mut new);
+            }
+        }
+        old.history.needs_hash &= new.history.needs_hash;
+        (old.object, old.origin) = (new.object, new.origin);
+        Ok(())
     }
 }

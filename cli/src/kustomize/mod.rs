@@ -1,29 +1,44 @@
 //! Builds a directory with a `kustomization.yaml`, as `kubectl kustomize` does.
 //! <https://kubernetes.io/docs/tasks/manage-kubernetes-objects/kustomization/>
 //!
-//! Each kustomization is a layer: it loads its resources (files and other kustomizations), runs its generators, then
-//! its transformers. References to a renamed object are updated. Only `directory` performs I/O.
+//! Each kustomization is a layer: it loads its resources (files, URLs and other kustomizations), runs its generators,
+//! its components and then its transformers. After the top layer, generated names get their hashes, and references and
+//! vars are resolved. Only `directory` and `remote` perform I/O.
+//!
+//! The output must equal that of kustomize 5.8, including its oddities; `tests/tests/kustomize/` compares the two.
 
+mod configuration;
+mod decode;
 mod digest;
 mod directory;
+mod field_spec;
 mod file;
 mod generate;
-mod images;
-mod labels;
 mod layer;
-mod names;
+mod merge;
+mod node;
 mod order;
-mod patches;
+mod origin;
 mod path;
 mod references;
-mod replicas;
+mod remote;
 mod resource;
+mod schema;
+mod select;
 #[cfg(test)]
 mod tests;
+mod transform;
+mod vars;
 
-use directory::Directory;
+use directory::{Directory, Shared};
+use resource::Resource;
 use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::Path;
+
+/// The result of a step. Its error is a reason, to which the caller adds the location.
+type Outcome<T = ()> = Result<T, String>;
 
 /// Why a kustomization cannot be built.
 #[derive(Debug, thiserror::Error)]
@@ -43,13 +58,11 @@ pub enum KustomizeError {
     /// The kustomization file is invalid.
     #[error("invalid Kustomization: {0}")]
     Invalid(String),
-    /// A resource is remote.
-    #[error(
-        "accumulating resources: {0:?} is remote; kubus builds from local files only: fetch it (git clone) and reference \
-         the directory"
-    )]
+    /// No longer returned: remote resources are fetched.
+    #[doc(hidden)]
+    #[error("accumulating resources: {0:?} is remote")]
     Remote(String),
-    /// A file cannot be read.
+    /// A step failed on a file, URL or kustomization.
     #[error("{doing}: {file:?}: {reason}")]
     File {
         /// What it was wanted for.
@@ -83,7 +96,8 @@ pub enum KustomizeError {
         /// What is wrong.
         reason: String,
     },
-    /// Replicas of nothing.
+    /// No longer returned: the kinds that have replicas are configurable.
+    #[doc(hidden)]
     #[error(
         "resource with name {0} does not match a config with the following GVK [Deployment StatefulSet ReplicaSet \
          ReplicationController]"
@@ -96,26 +110,61 @@ pub enum KustomizeError {
 pub struct Built {
     /// The objects in the order in which they are created.
     pub objects: Vec<Value>,
-    /// Deprecation warnings.
+    /// Deprecated fields, and settings that have no effect.
     pub warnings: Vec<String>,
 }
 
-/// Builds the kustomization in a directory.
+/// The warnings of one build, each once.
+#[derive(Default)]
+struct Warnings(RefCell<BTreeSet<String>>);
+
+impl Warnings {
+    fn add(&self, warning: String) {
+        self.0.borrow_mut().insert(warning);
+    }
+
+    /// Warns of something that builds here but not with kubectl.
+    fn kubectl_refuses(&self, what: &str) {
+        self.add(format!("kubectl refuses {what}"));
+    }
+}
+
+/// Builds the kustomization in a directory, or at a git URL.
 pub fn build(directory: &Path) -> Result<Built, KustomizeError> {
-    build_in(&Directory::at(directory, false)?)
+    build_with_file_names(directory, false).map(|(built, _)| built)
 }
 
 /// Like [`build`], but allows files outside the directory. Use it only for trusted kustomizations.
 pub fn build_unrestricted(directory: &Path) -> Result<Built, KustomizeError> {
-    build_in(&Directory::at(directory, true)?)
+    build_with_file_names(directory, true).map(|(built, _)| built)
 }
 
-fn build_in(directory: &Directory) -> Result<Built, KustomizeError> {
-    let mut warnings = Vec::new();
-    let mut resources = layer::build(directory, &mut warnings)?;
-    digest::add_to_names(&mut resources);
-    order::sort(&mut resources);
-    warnings.sort();
-    warnings.dedup();
-    Ok(Built { objects: resources.into_iter().map(|resource| resource.object).collect(), warnings })
+/// Builds a kustomization, and also returns the name of each object's file in an output directory.
+pub(crate) fn build_with_file_names(
+    target: &Path,
+    is_unrestricted: bool,
+) -> Result<(Built, Vec<String>), KustomizeError> {
+    let shared = Shared::default();
+    let directory = Directory::top(target, is_unrestricted, &shared)?;
+    let resources = layer::build(directory.clone())?;
+    let to_json = |it: &Resource| it.object.to_json().map_err(|reason| format!("{}: {reason}", it.id()));
+    let objects = resources.iter().map(to_json).collect::<Outcome<_>>();
+    let objects = objects.map_err(|reason| directory.error("checking the output", reason))?;
+    Ok((Built { objects, warnings: shared.warnings.0.take().into_iter().collect() }, file_names(&resources)))
+}
+
+/// `apps_v1_deployment_web.yaml`, after the namespace if the objects are in several.
+fn file_names(resources: &[Resource]) -> Vec<String> {
+    let ids: Vec<_> = resources.iter().map(Resource::id).collect();
+    let namespaces: BTreeSet<&str> =
+        ids.iter().map(|id| &*id.scope).filter(|it| *it != resource::CLUSTER_SCOPE).collect();
+    let name = |id: &resource::Id| {
+        let namespace = if namespaces.len() > 1 && namespaces.contains(&*id.scope) { &*id.scope } else { "" };
+        let parts = [namespace, &id.gvk.group, &id.gvk.version, &id.gvk.kind, &id.name];
+        format!(
+            "{}.yaml",
+            parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_").to_lowercase()
+        )
+    };
+    ids.iter().map(name).collect()
 }

@@ -1,6 +1,8 @@
 //! The order in which objects are created: dependencies first.
 
-use super::resource::Resource;
+use super::Outcome;
+use super::resource::{Gvk, Resource, or};
+use serde::Deserialize;
 
 /// Kinds that others need, in their order.
 const FIRST: [&str; 22] = [
@@ -30,48 +32,49 @@ const FIRST: [&str; 22] = [
 /// Webhook configurations come last, because they would reject other objects while their backend is not running.
 const LAST: [&str; 2] = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
 
-/// Sorts by kind, then by group, version, namespace and name; what has none of one comes after those that have.
-pub(super) fn sort(resources: &mut [Resource]) {
-    resources.sort_by_cached_key(|resource| {
-        let kind = resource.kind();
-        let rank = match (FIRST.iter().position(|k| *k == kind), LAST.iter().position(|k| *k == kind)) {
-            (Some(rank), _) => rank,
-            (None, None) => FIRST.len(),
-            (None, Some(rank)) => FIRST.len() + 1 + rank,
-        };
-        let or_last = |text: &str| (text.is_empty(), text.to_owned());
-        let id = resource.id();
-        let (group, version) = (or_last(resource.group()), resource.version().to_owned());
-        (rank, group, version, kind.to_owned(), or_last(&id.namespace), id.name)
-    });
+/// The `sortOptions` field.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct SortOptions {
+    order: String,
+    legacy_sort_options: Option<KindOrder>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
+/// The kinds that go before and after all others.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct KindOrder {
+    order_first: Vec<String>,
+    order_last: Vec<String>,
+}
 
-    #[test]
-    fn what_others_need_comes_first() {
-        let sorted = [
-            ("v1", "Namespace", ""),
-            ("v1", "ServiceAccount", ""),
-            ("v1", "ConfigMap", "a"),
-            ("v1", "ConfigMap", ""),
-            ("v1", "Service", ""),
-            ("a/v1", "Deployment", ""),
-            ("apps/v1", "Deployment", ""),
-            ("batch/v1", "Job", ""),
-            ("networking.k8s.io/v1", "Ingress", ""),
-            ("v1", "Pod", ""),
-            ("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", ""),
-        ];
-        let object = |(api_version, kind, namespace): (&str, &str, &str)| {
-            Resource::new(json!({"apiVersion": api_version, "kind": kind, "metadata": {"namespace": namespace}}))
-        };
-        let mut resources: Vec<Resource> = sorted.into_iter().rev().map(object).collect();
-        sort(&mut resources);
-        let shown: Vec<String> = resources.iter().map(Resource::shown).collect();
-        assert_eq!(shown, sorted.map(|row| object(row).shown()));
-    }
+/// Sorts the output: by kind, then by group, version, namespace and name, unless the order is `fifo`.
+pub(super) fn sort(resources: &mut [Resource], options: Option<&SortOptions>) -> Outcome {
+    let kinds = match options.map(|options| (options.order.as_str(), options.legacy_sort_options.as_ref())) {
+        None => None,
+        Some(("legacy", kinds)) => kinds,
+        Some(("fifo", None)) => return Ok(()),
+        Some(("fifo", Some(_))) => return Err("legacySortOptions is set, but the order is not 'legacy'".to_owned()),
+        Some(_) => return Err("the field 'sortOptions.order' must be one of [fifo, legacy]".to_owned()),
+    };
+    resources.sort_by_cached_key(|resource| {
+        let gvk = resource.gvk();
+        let (default_rank, name) = kind_key(&gvk);
+        let rank = kinds.map_or(default_rank, |kinds| rank(&kinds.order_first, &kinds.order_last, &gvk.kind));
+        // Namespaces precede custom kinds of that name. An object without a namespace follows those that have one.
+        let is_custom_namespace = gvk.kind == "Namespace" && !gvk.group.is_empty() && rank.0 != 1;
+        (rank, is_custom_namespace, name, format!("{}|{}", or(resource.namespace(), "~X"), or(resource.name(), "~N")))
+    });
+    Ok(())
+}
+
+/// The position of a kind in the default order.
+pub(super) fn kind_key(gvk: &Gvk) -> ((u8, usize), String) {
+    let name = format!("{}_{}_{}", or(&gvk.group, "~G"), or(&gvk.version, "~V"), or(&gvk.kind, "~K"));
+    (rank(&FIRST, &LAST, &gvk.kind), name)
+}
+
+fn rank(first: &[impl AsRef<str>], last: &[impl AsRef<str>], kind: &str) -> (u8, usize) {
+    let in_last = last.iter().rposition(|other| other.as_ref() == kind).map(|index| (2, index));
+    in_last.or_else(|| first.iter().rposition(|other| other.as_ref() == kind).map(|index| (0, index))).unwrap_or((1, 0))
 }

@@ -194,8 +194,14 @@ fn what_cannot_be_built_is_explained() {
     let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}}";
     for (text, part) in [
         ("resources: [missing.yaml]", "accumulating resources: \"missing.yaml\": No such file"),
-        ("resources: [github.com/a/b?ref=x]", "\"github.com/a/b?ref=x\" is remote; kubus builds from local files only"),
-        ("resources: ['https://example.com/a.yaml']", "is remote"),
+        ("resources: ['file:///no/such/repository?ref=--all']", "the ref \"--all\" is not a branch, tag or commit"),
+        ("resources: ['file:///no/such/repository?ref=a:b']", "is not a branch, tag or commit"),
+        ("resources: ['file:///no/such/repository?timeout=2h']", "the timeout can be at most 3600 seconds"),
+        ("helmCharts: [{name: a}]", "does not support the field \"helmCharts\""),
+        (
+            "generators: ['{apiVersion: example.com/v1, kind: Vault, metadata: {name: keys}}']",
+            "Vault \"keys\": kubus does not run Helm, exec or container plugins",
+        ),
         ("resources: [../outside.yaml]", "security; the file is not in or below"),
         (
             "resources: [pod.yaml, pod.yaml]",
@@ -227,4 +233,67 @@ fn files_outside_are_read_for_who_trusts_them() {
     write(directory.path(), &[("outside.yaml", pod), ("top/kustomization.yaml", "resources: [../outside.yaml]")]);
     let built = build_unrestricted(&directory.path().join("top")).expect("a pod");
     assert_eq!(built.objects[0]["metadata"]["name"], "a");
+}
+
+#[test]
+fn settings_without_effect_are_reported() {
+    let plugin = "{apiVersion: builtin, kind: LabelTransformer, metadata: {name: l}, lables: {a: b}}";
+    for (text, part) in [
+        (format!("transformers: ['{plugin}']"), "LabelTransformer \"l\": ignored unknown field \"lables\""),
+        ("buildMetadata: [origins]".to_owned(), "buildMetadata \"origins\" has no effect"),
+        ("configMapGenerator: [{name: a, behavior: add}]".to_owned(), "behavior \"add\" is not create"),
+        ("namespace: a\nnamespace: b".to_owned(), "duplicate field \"namespace\""),
+        ("namespace: a\n---\nnamespace: b".to_owned(), "only the first document is read"),
+        ("apiVersion: v1\nnamespace: a".to_owned(), "kubectl refuses the apiVersion"),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        write(directory.path(), &[("kustomization.yaml", &text)]);
+        let warnings = build(directory.path()).expect(&text).warnings;
+        assert!(matches!(&warnings[..], [warning] if warning.contains(part)), "{text}: {warnings:?}");
+    }
+}
+
+#[test]
+fn an_env_file_that_is_not_utf_8_is_refused_without_showing_its_value() {
+    let directory = tempfile::tempdir().expect("a directory");
+    write(directory.path(), &[("kustomization.yaml", "secretGenerator: [{name: s, envs: [e.env]}]")]);
+    std::fs::write(directory.path().join("e.env"), b"A=1\nB=hidden\xe9\n").expect("a file");
+    let error = build(directory.path()).expect_err("Latin-1").to_string();
+    assert!(error.contains("line 2 is not valid UTF-8") && !error.contains("hidden"), "{error}");
+}
+
+#[test]
+fn what_would_differ_from_kubectl_is_refused() {
+    let settings = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {file: \"# note\\nkey: old\"}";
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: one}]}}";
+    for (text, part) in [
+        (
+            "replacements: [{sourceValue: new, targets: [{select: {kind: ConfigMap}, fieldPaths: [data.file.key]}]}]",
+            "has comments",
+        ),
+        (
+            "patches: [{patch: '{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{image: x}]}}'}]",
+            "lacks the merge key \"name\"",
+        ),
+        (
+            "patches: [{patch: '{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {volumes: [$patch: replace]}}'}]",
+            "volumes: the object has no such list",
+        ),
+    ] {
+        let text = format!("resources: [settings.yaml, pod.yaml]\n{text}");
+        let files = [("top/settings.yaml", settings), ("top/pod.yaml", pod), ("top/kustomization.yaml", &text)];
+        let error = built(&files).expect_err(&text);
+        assert!(error.contains(part), "{text}: {error}");
+    }
+}
+
+#[test]
+fn nesting_is_limited() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for level in 0..100 {
+        let text = format!("resources: [../{}]", level + 1);
+        write(directory.path(), &[(&format!("{level}/kustomization.yaml"), &text)]);
+    }
+    let error = build(&directory.path().join("0")).expect_err("too deep").to_string();
+    assert!(error.contains("nested 64 deep"), "{error}");
 }
