@@ -23,6 +23,7 @@ mod ingress;
 mod jobs;
 mod kubectl;
 mod kubernetes;
+mod kustomize;
 mod leftovers;
 mod network;
 mod network_policies;

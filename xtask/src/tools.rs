@@ -150,6 +150,12 @@ pub const MMDEBSTRAP: Tool = Tool {
     present: || in_path("mmdebstrap").is_some(),
     install: || apt("mmdebstrap"),
 };
+const GIT: Tool = Tool {
+    name: "git",
+    why: "fetches and serves the remote bases of kustomizations",
+    present: || in_path("git").is_some(),
+    install: || apt("git"),
+};
 const UFW: Tool = Tool {
     name: "ufw",
     why: "a firewall that nodes are tested behind, enabled only inside a sandbox",
@@ -227,6 +233,7 @@ pub const FULL_SUITE: &[&Tool] = &[
     &WIREFILTER,
     &FAKETIME,
     &OPENSSL,
+    &GIT,
     &SHELLCHECK,
     &SYSTEMD,
     &QEMU_USER,

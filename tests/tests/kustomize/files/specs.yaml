@@ -1,0 +1,8 @@
+images: [{kind: Backup, path: spec/image}]
+commonLabels: [{kind: Backup, path: spec/selector, create: true}]
+commonAnnotations: [{kind: Backup, path: "spec/steps[]/annotations", create: true}]
+templateLabels: [{kind: Backup, path: spec/pod/labels, create: true}]
+namespace: [{kind: Backup, path: spec/target/namespace, create: true}]
+namePrefix: [{kind: Backup, path: spec/steps/name}]
+nameSuffix: [{kind: Deployment, path: metadata/labels/app}]
+replicas: [{kind: Backup, path: spec/copies, create: true}]
