@@ -7,12 +7,17 @@ use serde_json::Value;
 /// Spaces per level of YAML.
 const INDENT: usize = 2;
 
+/// Whether kustomize writes an edited text as JSON.
+pub(in crate::kustomize) fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
 /// Edits the document in `text` and returns it as kustomize writes it.
 pub(in crate::kustomize) fn edit(text: &str, change: impl FnOnce(&mut Node) -> Outcome) -> Outcome<String> {
     let Ok([mut document]) = <[Node; 1]>::try_from(documents(text)?) else {
         return Err("the field does not contain exactly one JSON or YAML document".to_owned());
     };
-    if text.trim_start().starts_with(['{', '[']) {
+    if is_json(text) {
         change(&mut document)?;
         return Ok(go_json(&document.to_json()?, text.contains('\n') && text.contains("  ")));
     }
@@ -85,7 +90,9 @@ fn write_scalar(scalar: &Scalar, indent: usize, out: &mut String) {
     let needed = Scalar::string(text).style;
     let style = match (scalar.style, needed) {
         (Style::Plain, _) if resolved != Tag::String && scalar.tag == Tag::String => Style::Double,
-        (Style::Plain, _) if resolved != Tag::String || text.chars().all(char::is_alphabetic) => Style::Plain,
+        (Style::Plain, _) if resolved != Tag::String => Style::Plain,
+        // Only YAML 1.1 needs quotes around `yes` or `12:30`.
+        (Style::Plain, Style::Double) if text.chars().all(|it| it.is_ascii_graphic()) => Style::Plain,
         (Style::Plain, _) => needed,
         (Style::Single | Style::Block, Style::Double) if text.chars().any(char::is_control) => Style::Double,
         (own, _) => own,

@@ -178,6 +178,9 @@ fn write(object: &mut Node, field_path: &str, value: &Node, options: &Options) -
     let path = path::split(field_path);
     match path::enclosing_scalar(object, &path) {
         Some((Node::Scalar(scalar), rest)) if !scalar.text.is_empty() => {
+            if !matches!(value, Node::Scalar(_)) && !embedded::is_json(&scalar.text) {
+                return Err("kubus does not support copying a list or map into embedded YAML".to_owned());
+            }
             // kustomize ignores the delimiter inside embedded JSON and YAML.
             let options = Options { create: options.create, ..Options::default() };
             scalar.write(embedded::edit(&scalar.text, |document| write_at(document, rest, &options))?);
