@@ -70,9 +70,9 @@ fn bearer(headers: &HeaderMap) -> Option<String> {
 
 /// Parses the `Impersonate-*` headers. The API server rejects a missing user name.
 fn impersonate(headers: &HeaderMap) -> Option<UserInfo> {
-    let texts = |name: &str| -> Vec<String> {
-        headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()
-    };
+    // Skipping a value that is not ASCII would run the request with the caller's own permissions.
+    let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    let texts = |name: &str| -> Vec<String> { headers.get_all(name).iter().map(text).collect() };
     let first = |name: &str| texts(name).into_iter().next().unwrap_or_default();
     let mut user = UserInfo {
         name: first("impersonate-user"),
@@ -81,8 +81,8 @@ fn impersonate(headers: &HeaderMap) -> Option<UserInfo> {
         ..UserInfo::default()
     };
     for (name, value) in headers {
-        if let (Some(key), Ok(value)) = (name.as_str().strip_prefix(EXTRA_PREFIX), value.to_str()) {
-            user.extra.entry(kubus_proto::path::decode(key)).or_default().push(value.to_owned());
+        if let Some(key) = name.as_str().strip_prefix(EXTRA_PREFIX) {
+            user.extra.entry(kubus_proto::path::decode(key)).or_default().push(text(value));
         }
     }
     (user != UserInfo::default()).then_some(user)
