@@ -32,6 +32,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 #[doc(hidden)]
 pub use crate::compat::upgrade::*;
 
+/// Request header with a port that a SPDY port-forward connects to before it is upgraded, for its first streams.
+/// SPDY itself never confirms a connection, and `kubus` needs to know whether a port is open.
+pub const CONNECT_FIRST: &str = "x-kubus-connect-first";
+
 /// Maximum number of concurrent upgraded connections.
 const UPGRADED_LIMIT: usize = 4_096;
 

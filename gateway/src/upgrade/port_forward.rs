@@ -4,7 +4,7 @@
 use super::handshake::{self, UpgradeRequest};
 use super::spdy::{Connection, Stream};
 use super::tunnel::Tunnel;
-use super::{StreamOpener, channel_ports, spawn, web_socket};
+use super::{CONNECT_FIRST, StreamOpener, channel_ports, failure, spawn, web_socket};
 use crate::Gateway;
 use crate::gateway::{api_request, bus_error};
 use http::{Request, Response};
@@ -41,11 +41,18 @@ pub async fn handle(
     match wanted {
         UpgradeRequest::Spdy { offered } => {
             let protocol = handshake::negotiate(&offered, &[PROTOCOL], |name| name)?;
-            opener.check().await.map_err(bus_error)?;
+            let port = request.headers().get(CONNECT_FIRST).and_then(|port| port.to_str().ok()?.parse::<u16>().ok());
+            let first = match port {
+                Some(port) => match opener.port(port).await {
+                    Ok(bus) => Some((port, bus)),
+                    Err(error) => return failure(error),
+                },
+                None => opener.check().await.map(|()| None).map_err(bus_error)?,
+            };
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                serve(Connection::new(TokioIo::new(upgraded)), opener).await;
+                serve(Connection::new(TokioIo::new(upgraded)), opener, first).await;
             });
             Ok(handshake::spdy(Some(*protocol).filter(|_| !offered.is_empty())))
         }
@@ -54,7 +61,7 @@ pub async fn handle(
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                serve(Connection::new(Tunnel::new(web_socket::socket(upgraded).await)), opener).await;
+                serve(Connection::new(Tunnel::new(web_socket::socket(upgraded).await)), opener, None).await;
             });
             Ok(handshake::web_socket(&key, Some(TUNNEL)))
         }
@@ -104,8 +111,11 @@ impl PairMember {
     }
 }
 
-/// Forwards each pair of streams until the client disconnects.
-async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
+/// A connection to a port of the pod.
+type PodConnection = (StreamSender, StreamReceiver);
+
+/// Forwards each pair of streams until the client disconnects. `first` is a connection that is already open.
+async fn serve(mut connection: Connection, opener: Arc<StreamOpener>, mut first: Option<(u16, PodConnection)>) {
     let mut waiting: HashMap<String, Half> = HashMap::new();
     let mut forwards = JoinSet::new();
     loop {
@@ -137,16 +147,27 @@ async fn serve(mut connection: Connection, opener: Arc<StreamOpener>) {
             }
             Some(other) => {
                 let (data, error) = if member.is_data { (stream, other.stream) } else { (other.stream, stream) };
-                forwards.spawn(forward(opener.clone(), member.port, data, error));
+                let open = first.take_if(|(port, _)| *port == member.port).map(|(_, bus)| bus);
+                forwards.spawn(forward(opener.clone(), member.port, open, data, error));
             }
         }
     }
 }
 
 /// Forwards one connection.
-async fn forward(opener: Arc<StreamOpener>, port: u16, mut data: Stream, mut error: Stream) {
+async fn forward(
+    opener: Arc<StreamOpener>,
+    port: u16,
+    open: Option<PodConnection>,
+    mut data: Stream,
+    mut error: Stream,
+) {
+    let opened = match open {
+        Some(bus) => Ok(bus),
+        None => opener.port(port).await,
+    };
     // Write errors mean that the client has disconnected, and are ignored.
-    match opener.port(port).await {
+    match opened {
         Ok(bus) => {
             if relay(bus, &mut data).await {
                 let _ = data.writer.finish().await;
