@@ -89,6 +89,11 @@ fn is_readable_by_components(path: &str) -> bool {
     !path.starts_with(KUBUS_PATHS) || [STATUS_PATH, IDENTITY_PATH].contains(&path) || path.starts_with(DEFINITIONS_PATH)
 }
 
+/// Whether a path is `/GROUP/VERSION/RESOURCE`.
+fn is_group_version_resource(path: &str) -> bool {
+    path.strip_prefix('/').is_some_and(|path| path.split('/').filter(|segment| !segment.is_empty()).count() == 3)
+}
+
 /// Authorizes a non-resource request such as `/version`. `verb` is the HTTP method in lower case.
 pub fn decide_path(
     component: Option<Role>,
@@ -104,6 +109,9 @@ pub fn decide_path(
     if component.is_some() {
         return Decision { allowed: false, reason: String::new() };
     }
+    // The names and printer columns of one custom resource are part of discovery. `kubus get --watch` needs them.
+    let is_definition = verb == "get" && path.strip_prefix(DEFINITIONS_PATH).is_some_and(is_group_version_resource);
+    let path = if is_definition { "/apis" } else { path };
     match rbac::path(&(context.rules)(), user, verb, path) {
         Outcome::Allowed(reason) => Decision { allowed: true, reason },
         Outcome::NoOpinion(reason) => Decision { allowed: false, reason },
