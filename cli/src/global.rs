@@ -1,13 +1,14 @@
 //! Resolves the global flags to a home directory, credentials and a user.
 
 use crate::cluster::Home;
+use crate::connection::{ConnectionFlags, Environment, Selector, Transport};
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{ADMIN, Kubeconfig};
 use crate::server::Caller;
 use kubus_client::Credentials;
-use kubus_proto::user::{Credential, OnBehalf, UserInfo};
+use kubus_proto::user::UserInfo;
 use std::path::PathBuf;
 
 impl GlobalArgs {
@@ -61,28 +62,19 @@ impl GlobalArgs {
         (!namespace.is_empty()).then(|| namespace.to_owned())
     }
 
-    /// The NATS credentials to connect with, and the user to authenticate as or impersonate.
+    /// The NATS credentials to connect with, and the user to authenticate as or impersonate. Fails if the selected
+    /// context needs HTTPS. Commands use their context's server instead, which also knows `--kubeconfig` and `--user`.
     pub fn caller(&self) -> Result<Caller> {
-        let mut on_behalf = OnBehalf::default();
-        if !self.targets_other_cluster() {
-            let config = self.kubeconfig()?;
-            if let Some(context) = config.context(self.context.as_deref())? {
-                // `--token` overrides the context's user.
-                on_behalf = if self.token.is_some() { on_behalf } else { config.identity_of(context)? };
+        match Selector::new(self, &ConnectionFlags::default(), &Environment::of_process()).select()?.transport {
+            Transport::Nats(caller) => Ok(caller),
+            Transport::Https(endpoint) => {
+                fail!("the selected user can reach {} only over HTTPS, not over NATS", endpoint.cluster.server)
             }
         }
-        if let Some(token) = &self.token {
-            on_behalf.credential = Credential::Bearer(token.clone());
-        }
-        if let Some(user) = self.impersonated_user()? {
-            on_behalf.impersonate = Some(user);
-        }
-        let on_behalf = (on_behalf != OnBehalf::default()).then_some(on_behalf);
-        Ok(Caller { credentials: self.credentials()?, on_behalf })
     }
 
     /// The user to impersonate, from `--as` and the `--as-*` flags.
-    fn impersonated_user(&self) -> Result<Option<UserInfo>> {
+    pub(crate) fn impersonated_user(&self) -> Result<Option<UserInfo>> {
         let mut user = UserInfo {
             name: self.as_user.clone().unwrap_or_default(),
             uid: self.as_uid.clone().unwrap_or_default(),

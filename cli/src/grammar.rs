@@ -94,6 +94,7 @@ Use \"kubus <command> --help\" for the flags and examples of a command.
 /// Kubus: a Kubernetes whose components communicate over NATS. Its resource commands are compatible with kubectl
 #[derive(Parser, Debug)]
 #[command(name = "kubus", version = kubus_proto::VERSION, help_template = HELP, max_term_width = 110)]
+#[command(args = crate::connection::definitions())]
 pub struct Cli {
     /// The global flags.
     #[command(flatten)]
@@ -103,7 +104,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Flags that every command accepts.
+/// Flags that every command accepts. The rest of kubectl's are in `connection/flags.rs`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
@@ -113,7 +114,7 @@ pub struct GlobalArgs {
     /// Home directory of the cluster [default: ~/.kubus]
     #[arg(long, global = true, env = "KUBUS_HOME", hide_env_values = true, value_name = "DIR")]
     pub home: Option<PathBuf>,
-    /// NATS server URLs, overriding those in the credentials file
+    /// https:// URL of the API server, or NATS server URLs that override those in the credentials file
     #[arg(
         short = 's',
         long,
@@ -145,7 +146,7 @@ pub struct GlobalArgs {
     /// Bearer token to authenticate with
     #[arg(long, global = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// Timeout for a single request, e.g. 10s [default: 4.5s]
+    /// Timeout for a single request, e.g. 10s [default: 4.5s over NATS, 70s over HTTPS]
     #[arg(long, global = true, value_parser = crate::watching::parse_duration, value_name = "DURATION")]
     pub request_timeout: Option<Duration>,
     /// Exit with an error if the API server returns a warning

@@ -1,4 +1,4 @@
-//! The kubeconfig in the home directory. kubectl reads it too, so both use the same namespace.
+//! One kubeconfig file. kubectl reads the same files, so both use the same cluster, user and namespace.
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
 use crate::cluster::write_private;
@@ -59,9 +59,15 @@ impl Kubeconfig {
         Ok(Self { path: path.to_owned(), value })
     }
 
-    /// Writes the file, readable by its owner only.
+    /// Replaces the file, or the target of its symbolic link, with one that only its owner can read.
     pub fn save(&self) -> Result<()> {
-        let written = write_private(&self.path, to_yaml(&self.value).as_bytes());
+        let path = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
+        // `KUBECONFIG=/dev/null` is common.
+        if path.exists() && !path.is_file() {
+            fail!("cannot write {}: it is not a regular file", self.path.display());
+        }
+        let written = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        let written = written.and_then(|()| write_private(&path, to_yaml(&self.value).as_bytes()));
         written.map_err(|error| CliError::message(format!("cannot write {}: {error}", self.path.display())))
     }
 

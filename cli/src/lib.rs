@@ -1,9 +1,10 @@
-//! The `kubus` command: kubectl-compatible commands over NATS, and management of this machine's cluster processes.
+//! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and management of this machine's cluster.
 
 mod arguments;
 pub mod cluster;
 pub mod commands;
 mod compat;
+mod connection;
 pub mod console;
 pub mod context;
 pub mod describe;
@@ -15,6 +16,7 @@ mod global;
 pub mod go_template;
 pub mod grammar;
 mod help;
+mod https;
 pub mod known_kinds;
 pub mod kubeconfig;
 pub mod kustomize;

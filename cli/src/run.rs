@@ -2,16 +2,14 @@
 
 use crate::arguments::CommandLine;
 use crate::commands;
+use crate::connection::{self, ConnectionFlags};
 use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::{Cli, Command};
-use crate::known_kinds::KnownKinds;
-use crate::server::BusServer;
 use crate::{cluster, grammar};
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use jiff::{Timestamp, tz::TimeZone};
 use std::ffi::OsString;
 use std::sync::Arc;
 
@@ -30,7 +28,7 @@ pub fn main() -> i32 {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
         match parse(&words, &console) {
-            Ok(cli) => run_with_cluster(cli, console).await,
+            Ok((cli, flags)) => run_with_cluster(cli, &flags, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
                 match commands::plugin::replace(&words[1..]) {
@@ -47,25 +45,11 @@ pub fn main() -> i32 {
 }
 
 /// Runs a command against the cluster that the global flags select.
-async fn run_with_cluster(cli: Cli, console: Arc<Console>) -> i32 {
-    let global = cli.global.clone();
-    let timeout = global.request_timeout.filter(|timeout| !timeout.is_zero());
-    let kinds = match global.home() {
-        Ok(home) if !global.targets_other_cluster() => KnownKinds::cached_in(home.join("cache").join("kinds.json")),
-        _ => KnownKinds::default(),
-    };
-    let configured_namespace = global.configured_namespace();
-    let server = BusServer::new(move || global.caller(), timeout);
-    let context = Context {
-        server: Arc::new(server),
-        console,
-        kinds: Arc::new(kinds),
-        verbosity: 0,
-        explicit_namespace: None,
-        configured_namespace,
-        clock: Timestamp::now,
-        zone: TimeZone::system(),
-    };
+async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, console: Arc<Console>) -> i32 {
+    if let Err(error) = flags.check(&cli) {
+        return fail_with(&error, &console);
+    }
+    let context = connection::context(&cli, flags, console);
     run(cli, context).await
 }
 
@@ -74,17 +58,18 @@ async fn run_with_cluster(cli: Cli, console: Arc<Console>) -> i32 {
 pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context: Context) -> i32 {
     let words: Vec<OsString> = words.map(Into::into).collect();
     match parse(&words, &context.console) {
-        Ok(cli) => run(cli, context).await,
+        Ok((cli, _)) => run(cli, context).await,
         Err(error) => report_usage(&error, &words, &context.console),
     }
 }
 
-fn parse(words: &[OsString], console: &Console) -> Result<Cli, clap::Error> {
+fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags), clap::Error> {
     let grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
-    let cli = Cli::from_arg_matches(&grammar.try_get_matches_from(line.words())?)?;
+    let matches = grammar.try_get_matches_from(line.words())?;
+    let parsed = (Cli::from_arg_matches(&matches)?, ConnectionFlags::of(&matches)?);
     line.warnings().iter().for_each(|warning| console.error_line(warning));
-    Ok(cli)
+    Ok(parsed)
 }
 
 /// Formats the missing flags as `"image", "schedule"`, if missing flags are the only error.

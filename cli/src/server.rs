@@ -1,5 +1,6 @@
-//! The API server as commands see it: reached over NATS, or faked in tests.
+//! The API server as commands see it: reached over NATS or HTTPS, or faked in tests.
 
+use crate::connection::Connection;
 use crate::error::{CliError, Result};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -69,6 +70,11 @@ pub trait Server: Send + Sync {
     fn watch(&self, path: String, query: String) -> BoxFuture<'_, Result<Watched>>;
     /// Connects to the stream that a ticket identifies.
     fn stream(&self, ticket: StreamTicket) -> BoxFuture<'_, Result<Duplex>>;
+    /// The selected cluster and transport; `None` for a server that the command line did not select.
+    #[doc(hidden)]
+    fn connection(&self) -> Result<Option<&Connection>> {
+        Ok(None)
+    }
 }
 
 /// The identity that requests are sent with.

@@ -57,7 +57,9 @@ pub fn program(name: &str) -> PathBuf {
 
 fn command(home: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(program("kubus"));
-    command.args(arguments).env("KUBUS_HOME", home).env_remove("KUBUS_SERVER").stdin(Stdio::null());
+    command.args(arguments).env("KUBUS_HOME", home).stdin(Stdio::null());
+    // They may name the developer's own cluster.
+    command.env_remove("KUBUS_SERVER").env_remove("KUBUS_CREDENTIALS").env_remove("KUBECONFIG");
     command
 }
 

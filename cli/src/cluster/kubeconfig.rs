@@ -1,4 +1,5 @@
-//! Writes the cluster's self-contained kubeconfig for kubectl, helm and client libraries.
+//! Writes the cluster's self-contained kubeconfig for kubectl, helm and client libraries, and lists the addresses
+//! by which any kubeconfig can name the cluster.
 
 use super::Home;
 use super::spec::ClusterSpec;
@@ -8,14 +9,46 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
+/// The addresses at which a home's cluster serves HTTPS.
+#[derive(Debug, Default)]
+pub(crate) struct ApiAddresses {
+    /// The URL in the home's kubeconfig.
+    pub url: String,
+    hosts: Vec<String>,
+    ports: Vec<u16>,
+    /// Names of load balancers, whose ports are unknown.
+    aliases: Vec<String>,
+}
+
+impl ApiAddresses {
+    /// No address matches if the home has no readable configuration.
+    pub(crate) fn of(home: &Home) -> Self {
+        let Ok(Some(spec)) = ClusterSpec::load(home) else { return Self::default() };
+        let mut hosts: Vec<String> = spec.control_planes.iter().map(|one| one.address.to_string()).collect();
+        hosts.extend(spec.is_on_one_machine().then(|| "localhost".to_owned()));
+        let aliases = spec.network.tls_sans.iter().map(|name| name.to_ascii_lowercase());
+        let aliases = aliases.filter(|name| !hosts.contains(name)).collect();
+        Self { url: url(&spec).unwrap_or_default(), hosts, ports: spec.gateways, aliases }
+    }
+
+    /// Whether the cluster is at this address.
+    pub(crate) fn contains(&self, host: &str, port: u16) -> bool {
+        let has_host = |hosts: &[String]| hosts.iter().any(|known| known == host);
+        has_host(&self.aliases) || (has_host(&self.hosts) && self.ports.contains(&port))
+    }
+}
+
+fn url(spec: &ClusterSpec) -> Option<String> {
+    Some(format!("https://{}", std::net::SocketAddr::new(spec.address, *spec.gateways.first()?)))
+}
+
 /// Writes the cluster, admin user and context entries. User additions, such as a default namespace, are kept.
 pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let encoded = |file: &str| -> anyhow::Result<String> {
         let path = home.pki(file);
         Ok(STANDARD.encode(std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?))
     };
-    let port = spec.gateways.first().context("the cluster has no gateway")?;
-    let server = format!("https://{}", std::net::SocketAddr::new(spec.address, *port));
+    let server = url(spec).context("the cluster has no gateway")?;
     let mut config = Kubeconfig::load(&home.kubeconfig())?;
     let before = config.value().clone();
     fill(&mut config, &spec.name, &server, [&encoded("ca.crt")?, &encoded("admin.crt")?, &encoded("admin.key")?]);

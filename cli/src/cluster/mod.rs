@@ -42,6 +42,7 @@ mod up;
 
 pub use home::Home;
 pub(crate) use home::write_private;
+pub(crate) use kubeconfig::ApiAddresses;
 pub use network::{Backend, NetworkArgs};
 pub use recover::RecoverArgs;
 pub use rotate::RotateArgs;

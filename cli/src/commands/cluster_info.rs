@@ -1,13 +1,14 @@
-//! `kubus cluster-info`: prints the NATS server addresses and the Raft leader.
+//! `kubus cluster-info`: prints the control plane's addresses and the Raft leader.
 
 mod dump;
 
+use crate::connection::{self, Client};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::grammar::GlobalArgs;
 use clap::{Args, Subcommand};
-use kubus_proto::codec;
 use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
+use kubus_proto::{Reason, codec};
 
 /// Show the control plane's addresses and its current leader
 #[derive(Args, Clone, Debug)]
@@ -26,10 +27,26 @@ pub async fn run(args: ClusterInfoArgs, global: &GlobalArgs, context: &Context) 
     if let Some(ClusterInfoCommand::Dump(args)) = args.what {
         return dump::run(&args, context).await;
     }
-    let answer = context.get_path(STATUS_PATH, Query::new(), codec::JSON).await?;
-    let status: ServerStatus = serde_json::from_value(answer)
+    let servers = match connection::client(context)? {
+        Some(Client::Https(server)) => server.url().to_owned(),
+        Some(Client::Nats { caller, .. }) => caller.credentials.servers.join(", "),
+        None => global.credentials()?.servers.join(", "),
+    };
+    match context.get_path(STATUS_PATH, Query::new(), codec::JSON).await {
+        Ok(status) => print_status(status, &servers, context)?,
+        // The status is for administrators, and only Kubus has it.
+        Err(error) if error.is(Reason::Forbidden) || error.is(Reason::NotFound) => {
+            context.console.line(&format!("Kubernetes control plane is running at {servers}"));
+        }
+        Err(error) => return Err(error),
+    }
+    context.console.line("\nTo further debug and diagnose cluster problems, use 'kubus cluster-info dump'.");
+    Ok(())
+}
+
+fn print_status(status: serde_json::Value, servers: &str, context: &Context) -> Result<()> {
+    let status: ServerStatus = serde_json::from_value(status)
         .map_err(|error| CliError::message(format!("cannot decode the API server's status: {error}")))?;
-    let servers = global.credentials()?.servers.join(", ");
     let leader = match status.leader {
         Some(leader) => format!("API server {leader} of {} is the leader", status.members.len()),
         None => "no leader elected".to_owned(),
@@ -40,6 +57,5 @@ pub async fn run(args: ClusterInfoArgs, global: &GlobalArgs, context: &Context) 
     if !status.read_only.is_empty() {
         context.console.line(&format!("It is rejecting writes: {}", status.read_only));
     }
-    context.console.line("\nTo further debug and diagnose cluster problems, use 'kubus cluster-info dump'.");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `kubus config`: edits the kubeconfig in the home directory, which kubectl reads too.
+//! `kubus config`: edits the kubeconfig files that the other commands read.
 //! <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_config/>
 
 mod clusters;
@@ -8,6 +8,7 @@ mod property;
 mod users;
 mod view;
 
+use crate::connection::{ConnectionFlags, Environment, Selector};
 use crate::context::Context;
 use crate::error::Result;
 use crate::fail;
@@ -15,11 +16,13 @@ use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{Kubeconfig, Section};
 use clap::{Args, Subcommand};
 
-/// View and modify the kubeconfig in the cluster's home directory
+/// View and modify the kubeconfig: the file of --kubeconfig, those in $KUBECONFIG, or the one in the home directory
 #[derive(Args, Clone, Debug)]
 pub struct ConfigArgs {
     #[command(subcommand)]
     what: ConfigCommand,
+    #[command(flatten)]
+    flags: ConnectionFlags,
 }
 
 #[derive(Subcommand, Clone, Debug)]
@@ -57,7 +60,7 @@ enum ConfigCommand {
     },
     /// List the user entries in the kubeconfig
     GetUsers,
-    SetCredentials(users::SetCredentialsArgs),
+    SetCredentials(Box<users::SetCredentialsArgs>),
     /// Delete a user entry from the kubeconfig
     DeleteUser {
         /// Name of the user entry
@@ -74,10 +77,16 @@ enum ConfigCommand {
 
 /// Runs the command.
 pub fn run(args: ConfigArgs, global: &GlobalArgs, context: &Context) -> Result<()> {
-    let mut config = global.kubeconfig()?;
+    let files = Selector::new(global, &args.flags, &Environment::of_process()).files()?;
+    let mut config = files.merged();
     let path = config.path().display().to_string();
     let done = match args.what {
-        ConfigCommand::View(args) => return view::run(&args, &config, global, context),
+        ConfigCommand::View(view) => {
+            if view.merge == Some(false) && args.flags.kubectl.kubeconfig.is_none() {
+                fail!("if merge==false a precise file must be specified");
+            }
+            return view::run(&view, &files, global, context);
+        }
         ConfigCommand::CurrentContext => {
             if config.current().is_empty() {
                 fail!("current-context is not set");
@@ -127,7 +136,7 @@ pub fn run(args: ConfigArgs, global: &GlobalArgs, context: &Context) -> Result<(
         ConfigCommand::Set(args) => property::set(&args, &mut config)?,
         ConfigCommand::Unset { property } => property::unset(&property, &mut config)?,
     };
-    config.save()?;
+    files.save(&config)?;
     context.console.line(&done);
     Ok(())
 }

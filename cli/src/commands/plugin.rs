@@ -1,7 +1,7 @@
 //! Plugins: `kubus foo bar` runs `kubus-foo-bar` or `kubectl-foo-bar` from `PATH`.
 //! <https://kubernetes.io/docs/tasks/extend-kubectl/kubectl-plugins/>
 
-use crate::cluster::Home;
+use crate::connection::{ConnectionFlags, Environment, Selector};
 use crate::context::Context;
 use crate::error::{CliError, Result, go_error_text};
 use crate::fail;
@@ -45,9 +45,10 @@ pub fn replace(words: &[OsString]) -> Option<CliError> {
     command.args(&words[taken..]);
     let global = GlobalArgs { home: std::env::var_os("KUBUS_HOME").map(PathBuf::from), ..GlobalArgs::default() };
     // Point the plugin's kubectl or client library at the same cluster.
-    if let Some(config) = global.home().ok().map(|home| Home::at(home).kubeconfig()).filter(|file| file.exists()) {
-        command.env("KUBECONFIG", config);
-    }
+    match Selector::new(&global, &ConnectionFlags::default(), &Environment::of_process()).for_plugin(&words[taken..]) {
+        Ok(config) => command.envs(config.map(|config| ("KUBECONFIG", config))),
+        Err(error) => return Some(error),
+    };
     let error = command.exec();
     Some(CliError::message(format!("{}: {}", program.display(), go_error_text(&error))))
 }

@@ -182,24 +182,29 @@ async fn connection(local: TcpStream, end: End, lost: tokio::sync::mpsc::Sender<
     let path = ResourcePath::of(&pod::ROW, end.context.namespace(), &end.pod, "portforward");
     let mut request = ApiRequest::new(Method::Post, path);
     request.query = Query::new().with("ports", remote).into_string();
-    match session::open(request, &end.context).await {
+    let carried = match session::open(request, &end.context).await {
         Ok(duplex) => carry(local, duplex, end.stopping).await,
-        Err(error) => {
-            let text = match &error {
-                CliError::Message(text) => text.clone(),
-                other => other.to_string(),
-            };
-            end.context.console.error_line(&format!("an error occurred forwarding {from} -> {remote}: {text}"));
-            if error.is(Reason::NotFound) {
-                // Another connection may have signalled it already.
-                let _ = lost.try_send(());
-            }
+        Err(error) => Err(error),
+    };
+    if let Err(error) = carried {
+        let text = match &error {
+            CliError::Message(text) => text.clone(),
+            other => other.to_string(),
+        };
+        end.context.console.error_line(&format!("an error occurred forwarding {from} -> {remote}: {text}"));
+        if error.is(Reason::NotFound) {
+            // Another connection may have signalled it already.
+            let _ = lost.try_send(());
         }
     }
 }
 
 /// Relays bytes in both directions until both sides close or one fails.
-async fn carry(mut local: TcpStream, (mut writer, mut reader): Duplex, mut stopping: watch::Receiver<bool>) {
+async fn carry(
+    mut local: TcpStream,
+    (mut writer, mut reader): Duplex,
+    mut stopping: watch::Receiver<bool>,
+) -> Result<()> {
     let (mut read, mut write) = local.split();
     let up = async {
         let mut buffer = BytesMut::new();
@@ -221,21 +226,22 @@ async fn carry(mut local: TcpStream, (mut writer, mut reader): Duplex, mut stopp
     };
     let down = async {
         loop {
-            let written = match reader.next().await {
-                Ok(Received::Data { data, .. }) => write.write_all(&data).await,
-                Ok(Received::Close { .. }) => write.shutdown().await,
-                Ok(Received::End { .. }) | Err(_) => return,
+            let written = match reader.next().await? {
+                Received::Data { data, .. } => write.write_all(&data).await,
+                Received::Close { .. } => write.shutdown().await,
+                Received::End { .. } => return Ok(()),
             };
             if written.is_err() {
-                return;
+                return Ok(());
             }
         }
     };
-    tokio::select! {
-        () = down => {}
-        () = up => {}
-        _ = stopping.wait_for(|stop| *stop) => {}
-    }
+    let carried = tokio::select! {
+        carried = down => carried,
+        () = up => Ok(()),
+        _ = stopping.wait_for(|stop| *stop) => Ok(()),
+    };
     // This fails harmlessly if the node has already ended the stream.
     let _ = writer.end().await;
+    carried
 }

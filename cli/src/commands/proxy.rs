@@ -4,14 +4,16 @@
 mod files;
 mod filter;
 
+use crate::connection::{self, Client};
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::fail;
 use crate::grammar::GlobalArgs;
+use crate::https::{self, HttpsServer};
+use crate::server::Caller;
 use clap::Args;
 use files::{Files, FilesArgs};
 use filter::{Filter, FilterArgs, Prefix};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, StatusCode, header};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -52,14 +54,27 @@ pub struct ProxyArgs {
 
 /// State shared by all connections.
 struct Proxy {
-    gateway: Gateway,
+    upstream: Upstream,
     /// `None` if filtering is disabled.
     filter: Option<Filter>,
     prefix: Prefix,
     /// Static files, if any.
     files: Option<Files>,
-    /// Authentication and impersonation headers for requests that have none.
-    headers: HeaderMap,
+}
+
+/// Where requests go.
+enum Upstream {
+    /// A gateway in this process, and the authentication and impersonation headers for requests that have none.
+    Nats(Gateway, HeaderMap),
+    Https(HttpsServer),
+}
+
+impl Upstream {
+    async fn over_nats(caller: &Caller) -> Result<Self> {
+        let gateway = Gateway::new(CancellationToken::new());
+        gateway.connected(Bus::connect(&caller.credentials).await?);
+        Ok(Self::Nats(gateway, caller.on_behalf.as_ref().map(headers_of).transpose()?.unwrap_or_default()))
+    }
 }
 
 /// Runs the command until it is interrupted.
@@ -70,12 +85,13 @@ pub async fn run(args: ProxyArgs, global: &GlobalArgs, context: &Context) -> Res
             .console
             .error_line("Request filter disabled, your proxy is vulnerable to XSRF attacks, please be cautious");
     }
-    let caller = global.caller()?;
-    let gateway = Gateway::new(CancellationToken::new());
-    gateway.connected(Bus::connect(&caller.credentials).await?);
-    let headers = caller.on_behalf.as_ref().map(headers_of).transpose()?.unwrap_or_default();
+    let upstream = match connection::client(context)? {
+        Some(Client::Https(server)) => Upstream::Https(server.clone()),
+        Some(Client::Nats { caller, .. }) => Upstream::over_nats(caller).await?,
+        None => Upstream::over_nats(&global.caller()?).await?,
+    };
     let (prefix, files) = (Prefix::new(&args.api_prefix), Files::new(&args.files));
-    let proxy = Arc::new(Proxy { gateway, filter, prefix, files, headers });
+    let proxy = Arc::new(Proxy { upstream, filter, prefix, files });
     let interrupted = tokio::signal::ctrl_c();
     if let Some(path) = &args.unix_socket {
         // Remove a stale socket file.
@@ -110,33 +126,11 @@ fn cannot_listen(address: &dyn std::fmt::Display, error: &std::io::Error) -> Cli
 
 /// The HTTP headers that identify the user.
 fn headers_of(on_behalf: &OnBehalf) -> Result<HeaderMap> {
-    let mut pairs: Vec<(String, &str)> = Vec::new();
     let authorization = match &on_behalf.credential {
-        Credential::Bearer(token) => format!("Bearer {token}"),
-        _ => String::new(),
+        Credential::Bearer(token) => Some(format!("Bearer {token}")),
+        _ => None,
     };
-    if !authorization.is_empty() {
-        pairs.push((header::AUTHORIZATION.to_string(), &authorization));
-    }
-    if let Some(user) = &on_behalf.impersonate {
-        pairs.push(("impersonate-user".to_owned(), &user.name));
-        pairs.extend(user.groups.iter().map(|group| ("impersonate-group".to_owned(), group.as_str())));
-        pairs.extend(
-            Some(&user.uid).filter(|uid| !uid.is_empty()).map(|uid| ("impersonate-uid".to_owned(), uid.as_str())),
-        );
-        for (key, values) in &user.extra {
-            let name = format!("impersonate-extra-{}", kubus_proto::path::encode(key));
-            pairs.extend(values.iter().map(|value| (name.clone(), value.as_str())));
-        }
-    }
-    let mut headers = HeaderMap::new();
-    for (name, value) in pairs {
-        let (Ok(name), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::from_str(value)) else {
-            fail!("invalid value for the HTTP header {name}: {value:?}");
-        };
-        headers.append(name, value);
-    }
-    Ok(headers)
+    https::identity_headers(authorization.as_deref(), on_behalf.impersonate.as_ref())
 }
 
 impl Proxy {
@@ -176,14 +170,13 @@ impl Proxy {
         if !self.filter.as_ref().is_none_or(passes) {
             return text(StatusCode::FORBIDDEN, "Forbidden\n");
         }
-        for name in
-            self.headers.keys().filter(|name| !request.headers().contains_key(*name)).cloned().collect::<Vec<_>>()
-        {
-            for value in self.headers.get_all(&name) {
-                request.headers_mut().append(name.clone(), value.clone());
+        match &self.upstream {
+            Upstream::Https(server) => server.forward(request).await,
+            Upstream::Nats(gateway, headers) => {
+                https::add_missing(request.headers_mut(), headers);
+                gateway.handle(peer, request).await
             }
         }
-        self.gateway.handle(peer, request).await
     }
 }
 

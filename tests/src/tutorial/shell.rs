@@ -48,6 +48,7 @@ impl Shell {
             .args(["--foreground", &COMMAND_LIMIT_S.to_string(), "bash", "-c", &script])
             .current_dir(&self.folder)
             .env("KUBUS_HOME", &self.home)
+            .env_remove("KUBECONFIG")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())

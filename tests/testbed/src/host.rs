@@ -60,7 +60,7 @@ impl Host {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path = std::iter::once(self.programs.clone()).chain(std::env::split_paths(&path));
         command.env("PATH", std::env::join_paths(path).unwrap_or_default());
-        command.env("KUBUS_HOME", self.home()).env("KUBUS_PROGRAMS", &self.programs);
+        command.env("KUBUS_HOME", self.home()).env("KUBUS_PROGRAMS", &self.programs).env_remove("KUBECONFIG");
         // A systemd unit would run on the real machine instead of this host.
         command.env("KUBUS_SYSTEMD", "no");
         // All hosts share one disk, which may be nearly full. Disk pressure must not evict their pods.
@@ -80,7 +80,7 @@ impl Host {
     /// Runs `kubus` outside the hosts with this host's credentials, so that it can reach any live control plane.
     pub fn kubus_beside(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(self.programs.join("kubus"));
-        output(command.args(arguments).env("KUBUS_HOME", self.home()))
+        output(command.args(arguments).env("KUBUS_HOME", self.home()).env_remove("KUBECONFIG"))
     }
 
     /// The deployment script for real hosts, run with this host's clock. Uses a release's own copy if it has one.

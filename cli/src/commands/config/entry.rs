@@ -62,16 +62,16 @@ pub(super) fn put_file(fields: &mut Fields, key: &str, path: &Path, embed: bool)
     Ok(())
 }
 
-/// Replaces an entry's file references with the files' content. Relative paths are resolved against `directory`.
-pub(super) fn embed_files(entry: &mut Value, directory: &Path) -> Result<()> {
+/// Replaces an entry's file references with the files' content.
+pub(super) fn embed_files(entry: &mut Value) -> Result<()> {
     let Some(fields) = entry.as_object_mut() else { return Ok(()) };
     for key in FILES {
         let Some(Value::String(name)) = fields.remove(key) else { continue };
         if name.is_empty() {
             continue;
         }
-        let path = directory.join(name);
-        let content = std::fs::read(&path)
+        let path = Path::new(&name);
+        let content = std::fs::read(path)
             .map_err(|error| CliError::message(format!("open {}: {}", path.display(), go_error_text(&error))))?;
         fields.insert(format!("{key}-data"), json!(STANDARD.encode(content)));
     }

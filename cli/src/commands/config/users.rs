@@ -6,10 +6,10 @@ use crate::fail;
 use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{Kubeconfig, Section};
 use clap::Args;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 
-/// Create or update a user entry in the kubeconfig; --token sets its bearer token. Only kubectl uses the other
-/// credentials
+/// Create or update a user entry in the kubeconfig; --token sets its bearer token
 #[derive(Args, Clone, Debug)]
 pub(super) struct SetCredentialsArgs {
     /// Name of the user entry
@@ -29,6 +29,67 @@ pub(super) struct SetCredentialsArgs {
     /// Password for basic authentication
     #[arg(long, value_name = "PASSWORD")]
     password: Option<String>,
+    #[command(flatten)]
+    exec: PluginArgs,
+}
+
+/// The flags of a credential plugin.
+#[derive(Args, Clone, Debug, Default, PartialEq)]
+struct PluginArgs {
+    /// Command of the credential plugin; a new command drops the old arguments
+    #[arg(long, value_name = "COMMAND")]
+    exec_command: Option<String>,
+    /// API version of the plugin, e.g. client.authentication.k8s.io/v1
+    #[arg(long, value_name = "VERSION")]
+    exec_api_version: Option<String>,
+    /// Argument of the plugin; may be repeated
+    #[arg(long, value_name = "ARGUMENT", value_delimiter = ',', allow_hyphen_values = true)]
+    exec_arg: Vec<String>,
+    /// Environment variable of the plugin, or KEY- to remove one; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    exec_env: Vec<String>,
+    /// Whether the plugin may use the terminal
+    #[arg(long, value_name = "MODE", value_parser = ["Never", "IfAvailable", "Always"])]
+    exec_interactive_mode: Option<String>,
+    /// Pass the cluster entry to the plugin
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    exec_provide_cluster_info: Option<bool>,
+}
+
+impl PluginArgs {
+    /// Applies the flags to a user's `exec` field.
+    fn apply(&self, old: Option<Value>) -> Result<Value> {
+        let empty = || json!({"command": "", "args": null, "env": null, "provideClusterInfo": false});
+        let mut exec = old.filter(Value::is_object).unwrap_or_else(empty);
+        if let Some(command) = &self.exec_command {
+            // A path must be valid from any working directory.
+            let path = command.contains('/').then(|| std::path::absolute(command)).transpose()?;
+            exec["command"] = json!(path.map_or_else(|| command.clone(), |path| path.display().to_string()));
+            exec["args"] = Value::Null;
+        }
+        for (key, value) in [
+            ("apiVersion", json!(self.exec_api_version)),
+            ("args", json!(Some(&self.exec_arg).filter(|arguments| !arguments.is_empty()))),
+            ("interactiveMode", json!(self.exec_interactive_mode)),
+            ("provideClusterInfo", json!(self.exec_provide_cluster_info)),
+        ] {
+            if !value.is_null() {
+                exec[key] = value;
+            }
+        }
+        for pair in &self.exec_env {
+            let (name, value) = match (pair.split_once('='), pair.strip_suffix('-')) {
+                (Some((name, value)), _) => (name, Some(value)),
+                (None, Some(name)) => (name, None),
+                (None, None) => fail!("invalid --exec-env {pair:?}: it must be KEY=VALUE or KEY-"),
+            };
+            let mut variables = exec["env"].as_array().cloned().unwrap_or_default();
+            variables.retain(|variable| variable["name"] != name);
+            variables.extend(value.map(|value| json!({"name": name, "value": value})));
+            exec["env"] = json!(Some(variables).filter(|variables| !variables.is_empty()));
+        }
+        Ok(exec)
+    }
 }
 
 /// Updates a user entry and returns the message to print.
@@ -68,6 +129,10 @@ pub(super) fn set(args: &SetCredentialsArgs, global: &GlobalArgs, config: &mut K
     }
     for (key, text) in [("token", &global.token), ("username", &args.username), ("password", &args.password)] {
         entry::put_text(&mut fields, key, text.as_deref());
+    }
+    if args.exec != PluginArgs::default() {
+        let exec = args.exec.apply(fields.remove("exec"))?;
+        fields.insert("exec".to_owned(), exec);
     }
     entry::write(config, Section::Users, name, fields);
     Ok(format!("User {name:?} set."))

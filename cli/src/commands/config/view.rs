@@ -1,6 +1,7 @@
 //! `kubus config view`.
 
 use super::entry;
+use crate::connection::KubeconfigFiles;
 use crate::context::Context;
 use crate::error::Result;
 use crate::fail;
@@ -9,7 +10,6 @@ use crate::kubeconfig::{Kubeconfig, Section};
 use crate::printer::OutputArgs;
 use clap::Args;
 use serde_json::{Value, json};
-use std::path::Path;
 
 /// Print the kubeconfig, with credentials redacted
 #[derive(Args, Clone, Debug)]
@@ -25,16 +25,24 @@ pub(super) struct ViewArgs {
     /// Print a self-contained kubeconfig: embed referenced files and redact nothing
     #[arg(long)]
     flatten: bool,
-    /// Accepted for kubectl compatibility; there is only one file to read
-    #[arg(long, hide = true)]
-    merge: bool,
+    /// Merge the files in $KUBECONFIG; false requires --kubeconfig
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(super) merge: Option<bool>,
 }
 
 /// Prints the kubeconfig.
-pub(super) fn run(args: &ViewArgs, config: &Kubeconfig, global: &GlobalArgs, context: &Context) -> Result<()> {
+pub(super) fn run(args: &ViewArgs, files: &KubeconfigFiles, global: &GlobalArgs, context: &Context) -> Result<()> {
+    let config = &if args.flatten { files.resolved() } else { files.merged() };
     let mut value = if args.minify { minified(config, global)? } else { config.value().clone() };
+    for section in [Section::Clusters, Section::Contexts, Section::Users] {
+        // kubectl prints an empty section as null.
+        let entries = &mut value[section.keys().0];
+        if entries.as_array().is_some_and(Vec::is_empty) {
+            *entries = Value::Null;
+        }
+    }
     if args.flatten {
-        flatten(&mut value, config.path().parent().unwrap_or(Path::new("")))?;
+        flatten(&mut value)?;
     } else if !args.raw {
         hide_secrets(&mut value);
     }
@@ -61,19 +69,20 @@ fn minified(config: &Kubeconfig, global: &GlobalArgs) -> Result<Value> {
     };
     let mut value = config.value().clone();
     value["clusters"] = json!([{"name": cluster, "cluster": found(Section::Clusters, cluster)?}]);
-    value["users"] = json!([{"name": user, "user": found(Section::Users, user)?}]);
+    value["users"] =
+        if user.is_empty() { Value::Null } else { json!([{"name": user, "user": found(Section::Users, user)?}]) };
     value["contexts"] = json!([{"name": name, "context": context}]);
     value["current-context"] = json!(name);
     Ok(value)
 }
 
 /// Embeds all referenced files.
-fn flatten(value: &mut Value, directory: &Path) -> Result<()> {
+fn flatten(value: &mut Value) -> Result<()> {
     for section in [Section::Clusters, Section::Users] {
         let (list, inner) = section.keys();
         let entries = value.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
         for content in entries.filter_map(|entry| entry.get_mut(inner)) {
-            entry::embed_files(content, directory)?;
+            entry::embed_files(content)?;
         }
     }
     Ok(())

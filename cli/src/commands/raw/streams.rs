@@ -1,13 +1,14 @@
 //! `--raw` for paths that a node streams: container logs and the proxy subresource. As in `kubus proxy`, the API server
 //! only authorizes the request; the data comes from the pod's node.
 
+use crate::connection::{self, Client};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::server::{StreamReader, StreamWriter, user_agent};
 use crate::{fail, session};
 use bytes::BytesMut;
-use http::{Request, StatusCode, header};
-use hyper::body::Body;
+use http::{Request, Response, StatusCode, header};
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::insecure_tls;
@@ -46,12 +47,19 @@ pub(super) async fn proxy(
     body: Option<&Value>,
     context: &Context,
 ) -> Result<()> {
+    if let Some(Client::Https(server)) = connection::client(context)? {
+        let request = build_request(method, cut.resource, cut, query, body)?;
+        return print(server.send(request.map(kubus_http::full)).await?, context).await;
+    }
     let is_node = cut.resource.starts_with("/api/v1/nodes/");
     if is_node && !USAGE_PATHS.contains(&cut.rest) {
         fail!("--raw reads only {} of a node; for other paths use: kubus proxy", USAGE_PATHS.join(", "));
     }
     let Some(target) = ProxyTarget::parse(&cut.name) else { fail!("invalid proxy request {:?}", cut.name) };
-    let request = build_request(method, cut, &target, query, body)?;
+    let mut request = build_request(method, "", cut, query, body)?;
+    let host = if target.port.is_empty() { target.name.to_owned() } else { format!("{}:{}", target.name, target.port) };
+    let host = host.parse().map_err(|_| CliError::message(format!("invalid proxy request {:?}", cut.name)))?;
+    request.headers_mut().insert(header::HOST, host);
     let query = if is_node { format!("ports={KUBELET_PORT}") } else { String::new() };
     let opened = session::open(ApiRequest { query, ..ApiRequest::new(method, cut.resource) }, context).await;
     let (mut writer, mut reader) = opened.map_err(stream_error)?;
@@ -72,22 +80,20 @@ pub(super) async fn proxy(
     done
 }
 
-/// Builds the HTTP request that the pod receives.
+/// Builds the HTTP request for the pod, with `prefix` before its path.
 fn build_request(
     method: Method,
+    prefix: &str,
     cut: &ProxyPath<'_>,
-    target: &ProxyTarget<'_>,
     query: &str,
     body: Option<&Value>,
 ) -> Result<Request<String>> {
     // A proxy path without a trailing slash means `/`. Only browsers need the redirect.
     let path = if cut.rest.is_empty() { "/" } else { cut.rest };
-    let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-    let host = if target.port.is_empty() { target.name.to_owned() } else { format!("{}:{}", target.name, target.port) };
+    let uri = if query.is_empty() { format!("{prefix}{path}") } else { format!("{prefix}{path}?{query}") };
     let mut request = Request::builder()
         .method(method.verb().to_uppercase().as_str())
         .uri(uri)
-        .header(header::HOST, host)
         .header(header::USER_AGENT, user_agent())
         .header(header::ACCEPT, "application/json, */*");
     if body.is_some() {
@@ -120,7 +126,11 @@ where
     tokio::spawn(async move {
         let _ = driver.await;
     });
-    let response = sender.send_request(request).await.map_err(|error| unreachable_error(&error))?;
+    print(sender.send_request(request).await.map_err(|error| unreachable_error(&error))?, context).await
+}
+
+/// Prints a successful response's body as it arrives.
+async fn print(response: Response<Incoming>, context: &Context) -> Result<()> {
     let (head, mut body) = response.into_parts();
     let mut error_body = Vec::new();
     while let Some(frame) = poll_fn(|task| Pin::new(&mut body).poll_frame(task)).await {
@@ -137,6 +147,9 @@ where
     }
     if head.status.is_success() {
         return Ok(());
+    }
+    if let Some(status) = serde_json::from_slice::<Value>(&error_body).ok().filter(|body| body["kind"] == "Status") {
+        return Err(CliError::Api(ApiError::from_status(&status)));
     }
     Err(CliError::Api(status_error(head.status, String::from_utf8_lossy(&error_body).trim())))
 }

@@ -1,0 +1,104 @@
+//! The user's current credentials. Token files and credential plugins are read again when their result expires, so that
+//! long commands outlive short tokens.
+
+use super::connect::{self, Client};
+use super::exec_plugin;
+use crate::connection::Endpoint;
+use crate::error::{Result, go_error_text};
+use crate::fail;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use jiff::{SignedDuration, Timestamp};
+use kubus_proto::user::UserInfo;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// How long the content of a `tokenFile` is used before the file is read again.
+const TOKEN_FILE_TTL: SignedDuration = SignedDuration::from_secs(60);
+
+/// A client with its certificate, and the headers that identify the user.
+pub(super) struct Session {
+    pub client: Client,
+    pub headers: HeaderMap,
+    expires: Option<Timestamp>,
+}
+
+/// Creates sessions for an endpoint.
+pub(super) struct Credentials {
+    pub endpoint: Endpoint,
+    /// Locked while a plugin runs, so that concurrent requests run it once.
+    current: Mutex<Option<Arc<Session>>>,
+}
+
+impl Credentials {
+    pub(super) fn new(endpoint: Endpoint) -> Self {
+        Self { endpoint, current: Mutex::default() }
+    }
+
+    /// The current session, or a new one if that has expired.
+    pub(super) async fn session(&self) -> Result<Arc<Session>> {
+        let mut current = self.current.lock().await;
+        let is_valid = |session: &Arc<Session>| session.expires.is_none_or(|expires| Timestamp::now() < expires);
+        if let Some(session) = current.clone().filter(is_valid) {
+            return Ok(session);
+        }
+        Ok(current.insert(Arc::new(self.create().await?)).clone())
+    }
+
+    /// Drops credentials that the server rejected.
+    pub(super) async fn forget(&self) {
+        *self.current.lock().await = None;
+    }
+
+    async fn create(&self) -> Result<Session> {
+        let Endpoint { cluster, user } = &self.endpoint;
+        let (mut user, mut expires) = (user.clone(), None);
+        if cluster.is_plain() {
+            // As in kubectl, credentials are never sent without TLS.
+            user = crate::connection::User { impersonate: user.impersonate, ..Default::default() };
+        }
+        if let Some(path) = &user.token_file {
+            match std::fs::read_to_string(path) {
+                Ok(text) if !text.trim().is_empty() => user.token = text.trim().to_owned(),
+                _ if !user.token.is_empty() => {}
+                Ok(_) => fail!("the tokenFile {} is empty", path.display()),
+                Err(error) => fail!("cannot read the tokenFile {}: {}", path.display(), go_error_text(&error)),
+            }
+            expires = Some(Timestamp::now() + TOKEN_FILE_TTL);
+        }
+        let has_own = !user.token.is_empty() || !user.certificate.is_empty() || user.basic.is_some();
+        if let Some(exec) = user.exec.as_ref().filter(|_| !has_own) {
+            let issued = exec_plugin::run(exec, cluster).await?;
+            (user.certificate, user.key) = (issued.client_certificate_data.into(), issued.client_key_data.into());
+            (user.token, expires) = (issued.token, issued.expiration_timestamp);
+        }
+        let authorization = match &user.basic {
+            Some((name, password)) => Some(connect::basic(name, password)),
+            None => (!user.token.is_empty()).then(|| format!("Bearer {}", user.token)),
+        };
+        let headers = identity_headers(authorization.as_deref(), user.impersonate.as_ref())?;
+        Ok(Session { client: connect::client(cluster, &user.certificate, &user.key)?, headers, expires })
+    }
+}
+
+/// The `Authorization` and `Impersonate-*` headers.
+pub(crate) fn identity_headers(authorization: Option<&str>, impersonate: Option<&UserInfo>) -> Result<HeaderMap> {
+    let mut pairs = Vec::from_iter(authorization.map(|value| (header::AUTHORIZATION.to_string(), value)));
+    if let Some(user) = impersonate {
+        pairs.push(("impersonate-user".to_owned(), &user.name));
+        pairs.extend(user.groups.iter().map(|group| ("impersonate-group".to_owned(), group.as_str())));
+        pairs.extend((!user.uid.is_empty()).then(|| ("impersonate-uid".to_owned(), user.uid.as_str())));
+        for (key, values) in &user.extra {
+            let name = format!("impersonate-extra-{}", kubus_proto::path::encode(key));
+            pairs.extend(values.iter().map(|value| (name.clone(), value.as_str())));
+        }
+    }
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs {
+        // The value may be a secret, so it is not shown.
+        let (Ok(name), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::from_bytes(value.as_bytes())) else {
+            fail!("invalid value for the HTTP header {name}: it contains a control character");
+        };
+        headers.append(name, value);
+    }
+    Ok(headers)
+}
