@@ -5,6 +5,7 @@ mod deployment;
 mod disruption_budget;
 mod ingress;
 mod job;
+mod kubeconfig;
 mod map;
 mod priority_class;
 mod quota;
@@ -179,6 +180,8 @@ enum CreateCommand {
     },
     /// Request a token for a ServiceAccount
     Token(token::TokenArgs),
+    /// Issue an expiring kubeconfig that gives a user a role
+    Kubeconfig(kubeconfig::KubeconfigArgs),
     /// Create a Secret
     Secret {
         #[command(subcommand)]
@@ -277,6 +280,7 @@ pub async fn run(args: CreateArgs, context: &Context) -> Result<()> {
             (json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name}}), common)
         }
         Some(CreateCommand::Token(args)) => return token::run(&args, context).await,
+        Some(CreateCommand::Kubeconfig(args)) => return kubeconfig::run(&args, context).await,
         Some(CreateCommand::Secret { kind }) => match kind {
             SecretCommand::Generic { args, secret_type, common } => {
                 (map::secret(&args, secret_type.as_deref())?, common)
