@@ -4,6 +4,7 @@ use crate::aggregation::Aggregation;
 use crate::audit::policy::Policy;
 use crate::audit::{Auditor, FileLimits};
 use crate::authenticate::jws::SigningKey;
+use crate::authenticate::oidc::{Oidc, OidcArguments};
 use crate::authenticate::tokens::Tokens;
 use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
@@ -82,6 +83,8 @@ struct Arguments {
     event_ttl: u64,
     #[command(flatten)]
     audit: AuditArguments,
+    #[command(flatten)]
+    oidc: OidcArguments,
     #[command(flatten)]
     safeguards: Safeguards,
     #[command(flatten)]
@@ -177,6 +180,10 @@ async fn run() -> anyhow::Result<()> {
         api = api.with_join_handler(join_handler);
     }
     let mut tasks = tokio::task::JoinSet::new();
+    if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
+        api = api.with_oidc(oidc.clone());
+        tasks.spawn(async move { oidc.refresh_keys().await });
+    }
     let usage_cache = Arc::new(UsageCache::default());
     api = api.with_usage(usage_cache.clone());
     tasks.spawn(usage::listen(bus.clone(), usage_cache));

@@ -4,6 +4,7 @@
 pub mod bootstrap_tokens;
 pub mod impersonation;
 pub mod jws;
+pub(crate) mod oidc;
 pub mod service_accounts;
 pub mod tokens;
 

@@ -2,8 +2,9 @@
 //! after a read barrier.
 
 use super::{Api, store_error};
+use crate::authenticate::oidc::OidcError;
 use crate::authenticate::{AuthenticationError, Caller, authenticate, impersonation, unauthorized};
-use kubus_proto::user::OnBehalf;
+use kubus_proto::user::{Credential, OnBehalf, UserInfo};
 use kubus_proto::{ApiError, clock};
 use kubus_storage::state::State;
 
@@ -11,16 +12,30 @@ impl Api {
     /// Authenticates a request and applies impersonation.
     pub(super) async fn authenticate(&self, identity: &str, on_behalf: Option<&OnBehalf>) -> Result<Caller, ApiError> {
         let Some(on_behalf) = on_behalf else { return Ok(Caller::of_identity(identity)) };
-        match self.authenticate_on_current_state(identity, on_behalf) {
+        let oidc_user = match &on_behalf.credential {
+            Credential::Bearer(token) => self.oidc_user(token).await.transpose().map_err(|error| {
+                tracing::info!(identity, %error, "rejected an OIDC token");
+                unauthorized()
+            })?,
+            _ => None,
+        };
+        let attempt = || self.authenticate_on_current_state(identity, on_behalf, oidc_user.as_ref());
+        match attempt() {
             Ok(caller) => Ok(caller),
             Err(error) => {
                 if matches!(&error, AuthenticationError::Token(cause) if !cause.may_be_stale()) {
                     return Err(client_error(identity, error));
                 }
                 self.store.barrier().await.map_err(store_error)?;
-                self.authenticate_on_current_state(identity, on_behalf).map_err(|error| client_error(identity, error))
+                attempt().map_err(|error| client_error(identity, error))
             }
         }
+    }
+
+    /// The user of an ID token; `None` if the token does not claim to be from the configured issuer.
+    pub(super) async fn oidc_user(&self, token: &str) -> Option<Result<UserInfo, OidcError>> {
+        // Boxed, because every request's future would otherwise have room for it.
+        Box::pin(self.oidc.as_ref()?.authenticate(token)).await
     }
 
     /// Runs an authorization check, and repeats it on the latest state if it fails.
@@ -39,9 +54,13 @@ impl Api {
         &self,
         identity: &str,
         on_behalf: &OnBehalf,
+        oidc_user: Option<&UserInfo>,
     ) -> Result<Caller, AuthenticationError> {
         let state = self.store.state();
-        let check = |token: &str| self.tokens.check(token, &[], &state, clock::now()).map(|(user, _)| user);
+        let check = |token: &str| match oidc_user {
+            Some(user) => Ok(user.clone()),
+            None => self.tokens.check(token, &[], &state, clock::now()).map(|(user, _)| user),
+        };
         let caller = authenticate(identity, Some(on_behalf), check)?;
         let Some(wanted) = &on_behalf.impersonate else { return Ok(caller) };
         let user = self

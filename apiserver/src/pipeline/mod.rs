@@ -51,6 +51,7 @@ pub use join::{JoinHandler, JoinHandlerError};
 use crate::aggregation::Aggregation;
 use crate::audit::{Auditor, Trail};
 use crate::authenticate::Caller;
+use crate::authenticate::oidc::Oidc;
 use crate::authenticate::tokens::Tokens;
 use crate::authorize::Access;
 use crate::error::internal;
@@ -89,6 +90,7 @@ pub struct Api {
     openapi: OpenApi,
     access: Arc<Access>,
     tokens: Arc<Tokens>,
+    oidc: Option<Arc<Oidc>>,
     auditor: Option<Arc<Auditor>>,
     join_handler: Option<Arc<JoinHandler>>,
     usage: Arc<UsageCache>,
@@ -111,6 +113,7 @@ impl Api {
             openapi: OpenApi::default(),
             access,
             tokens,
+            oidc: None,
             auditor: None,
             join_handler: None,
             usage: Arc::default(),
@@ -143,6 +146,11 @@ impl Api {
     /// Sets the token signing key that all API servers of the cluster share.
     pub fn with_tokens(self, tokens: Tokens) -> Self {
         Self { tokens: Arc::new(tokens), ..self }
+    }
+
+    /// Accepts the ID tokens of an OpenID Connect provider.
+    pub(crate) fn with_oidc(self, oidc: Arc<Oidc>) -> Self {
+        Self { oidc: Some(oidc), ..self }
     }
 
     /// Sets the client for aggregated API servers.

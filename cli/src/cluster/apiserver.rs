@@ -61,7 +61,8 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let size = spec.settings.history_bytes.map(|bytes| ("--history-size", bytes.to_string()));
     let arguments =
         arguments.into_iter().chain(age).chain(size).chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
-    let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
+    let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
+    let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home))).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }
 }
 

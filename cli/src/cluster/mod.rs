@@ -24,6 +24,7 @@ mod members;
 mod nats;
 mod network;
 mod node;
+mod oidc;
 mod pki;
 mod preflight;
 mod process;

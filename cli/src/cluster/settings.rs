@@ -1,5 +1,6 @@
 //! Operational settings of one host. They are saved with the cluster, so every later command uses them.
 
+use super::oidc::{OidcArgs, OidcSettings};
 use crate::commands::history::with_days;
 use kubus_proto::credentials::LIFETIME_S;
 use kubus_proto::quantity::Quantity;
@@ -35,7 +36,7 @@ const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 /// Sizes of history in bytes. A snapshot and a backup contain all of it, and must stay below 2 GiB.
 const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 
-/// Flags for backups, history, credentials and restarts.
+/// Flags for backups, history, credentials, restarts and OIDC.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct SettingsArgs {
     /// Time between scheduled backups, such as 30m; 0 turns them off [default: 1h]
@@ -56,6 +57,8 @@ pub struct SettingsArgs {
     /// Whether to restart components that exit [default: true]
     #[arg(long, value_name = "BOOL", conflicts_with = "supervise")]
     auto_restart: Option<bool>,
+    #[command(flatten)]
+    oidc: OidcArgs,
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
@@ -88,6 +91,7 @@ pub struct Settings {
     pub history_bytes: Option<u64>,
     pub credential_lifetime_s: u64,
     pub auto_restart: bool,
+    pub oidc: Option<OidcSettings>,
     pub variables: BTreeMap<String, String>,
 }
 
@@ -100,6 +104,7 @@ impl Default for Settings {
             history_bytes: None,
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
+            oidc: None,
             variables: BTreeMap::new(),
         }
     }
@@ -123,6 +128,7 @@ impl Settings {
         self.backup_retention = args.backup_retention.map_or(self.backup_retention, NonZeroU16::get);
         self.credential_lifetime_s = args.credential_lifetime.unwrap_or(self.credential_lifetime_s);
         self.auto_restart = args.auto_restart.unwrap_or(self.auto_restart);
+        self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
         Ok(())
     }
 

@@ -8,6 +8,7 @@ mod rules;
 use super::call::Call;
 use super::options::Freshness;
 use super::{Api, metadata, response};
+use crate::authenticate::oidc::OidcError;
 use jiff::Timestamp;
 use kubus_proto::kinds::review;
 use kubus_proto::user::UserInfo;
@@ -23,6 +24,8 @@ struct Review<'a> {
     state: &'a State,
     body: &'a Value,
     now: Timestamp,
+    /// For a TokenReview of an ID token, its user.
+    oidc_user: Option<Result<UserInfo, OidcError>>,
 }
 
 /// Computes the status of a review.
@@ -49,7 +52,11 @@ impl Api {
         let row = call.row();
         let handler = HANDLERS.iter().find(|(kind, _)| std::ptr::eq(*kind, row)).map(|(_, handler)| handler);
         let handler = handler.ok_or_else(|| super::internal("no handler for this review kind", &row.kind))?;
-        let review = Review { api: self, call, state: &state, body: &body, now: clock::now() };
+        let oidc_user = match body["spec"]["token"].as_str() {
+            Some(token) if std::ptr::eq(row, &review::TOKEN) => self.oidc_user(token).await,
+            _ => None,
+        };
+        let review = Review { api: self, call, state: &state, body: &body, now: clock::now(), oidc_user };
         let status = handler(&review)?;
         body["apiVersion"] = json!(row.api_version());
         body["kind"] = json!(row.kind);
