@@ -71,6 +71,9 @@ fn steps(text: &str) -> Vec<String> {
     steps
 }
 
+/// The suffix of a client that has only the kubeconfig and not the cluster's home, so that `kubus` must use HTTPS.
+pub const OVER_HTTPS: &str = "-https";
+
 /// A program with kubectl's grammar.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -110,14 +113,7 @@ impl Client {
             return folder;
         }
         std::fs::create_dir_all(&folder).expect("a folder for the client");
-        if self.name == "kubus" {
-            // It knows the cluster by its home, and no kubeconfig that would name the namespace.
-            let script = format!("#!/bin/sh\nexec {} --namespace \"$NAMESPACE\" \"$@\"\n", self.program.display());
-            std::fs::write(&file, script).expect("the client's script");
-            std::fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("it may run");
-        } else {
-            std::os::unix::fs::symlink(&self.program, &file).expect("a link to the client");
-        }
+        std::os::unix::fs::symlink(&self.program, &file).expect("a link to the client");
         folder
     }
 }
@@ -145,7 +141,7 @@ pub fn tell(cluster: &Cluster, story: &Story, client: &Client, number: usize) ->
             .env("HOME", &home)
             .env("NAMESPACE", &namespace)
             .env("KUBECONFIG", &kubeconfig)
-            .env("KUBUS_HOME", cluster.home())
+            .env("KUBUS_HOME", if client.name.ends_with(OVER_HTTPS) { &home } else { cluster.home() })
             .stdin(Stdio::null())
             .output()
             .expect("a shell");

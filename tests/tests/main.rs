@@ -45,6 +45,7 @@ mod sim_nodes;
 mod slow_link;
 mod stock_hosts;
 mod systemd;
+mod team;
 mod traces;
 mod tutorials;
 mod unprivileged;

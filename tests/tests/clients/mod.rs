@@ -5,7 +5,7 @@ mod helm;
 
 use differences::{OF_COMMANDS, OF_CONTAINERS};
 use kubus_tests::cluster::{program, text};
-use kubus_tests::story::{Client, Difference, Said, Story, compare, tell};
+use kubus_tests::story::{Client, Difference, OVER_HTTPS, Said, Story, compare, tell};
 use kubus_tests::{Cluster, images, tools};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ fn file(name: &str) -> PathBuf {
 /// The newest kubectl, which the others are compared with, and the others.
 fn clients() -> Vec<Client> {
     let kubectls = tools::versions("kubectl").into_iter().map(|(name, program)| Client { name, program });
-    kubectls.chain([Client { name: "kubus".into(), program: program("kubus") }]).collect()
+    let ours = ["", OVER_HTTPS].map(|suffix| Client { name: format!("kubus{suffix}"), program: program("kubus") });
+    kubectls.chain(ours).collect()
 }
 
 /// Tells every story of a folder with every client; fails with all that they say otherwise than the first without a row
@@ -41,7 +42,7 @@ fn tell_all(cluster: &Cluster, folder: &str, right: &[Difference]) {
     let (mut wrong, mut needed) = (Vec::new(), BTreeSet::new());
     for (client, said) in clients[1..].iter().zip(others) {
         for (story, (said, expected)) in stories.iter().zip(said.iter().zip(newest)) {
-            for difference in compare(&client.name, said, expected, right, &mut needed) {
+            for difference in compare(client.name.trim_end_matches(OVER_HTTPS), said, expected, right, &mut needed) {
                 wrong.push(format!("{} says in {}.story: {difference}", client.name, story.name));
             }
         }
