@@ -87,7 +87,7 @@ struct Arguments {
     ingress_ports: Vec<u16>,
     /// Address to publish in the status of Ingresses, instead of the addresses of the control planes
     #[arg(long, value_name = "IP")]
-    ingress_address: Option<std::net::Ipv4Addr>,
+    ingress_address: Option<std::net::IpAddr>,
     /// Duration of the leader election Lease, in milliseconds
     #[arg(long, default_value_t = LEASE_MS)]
     lease_ms: u64,

@@ -13,7 +13,7 @@ use kubus_proto::ingress_annotations::{Effect, unsupported};
 use kubus_proto::kinds::{ingress, ingress_class, node};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 const COMPONENT: &str = "ingress-controller";
 /// Label of nodes beside which a control plane runs.
@@ -51,15 +51,16 @@ fn is_control_plane(node: &Node) -> bool {
 
 /// The addresses of control plane hosts with a ready node. A host may have several nodes, and the labelled one may be
 /// down.
-fn control_plane_addresses(caches: &Caches) -> BTreeSet<Ipv4Addr> {
+fn control_plane_addresses(caches: &Caches) -> BTreeSet<IpAddr> {
     let nodes = caches.nodes.all();
     let marked: BTreeSet<Ipv4Addr> =
         nodes.iter().filter(|node| is_control_plane(node)).filter_map(|node| address(node)).collect();
-    nodes.iter().filter_map(|node| external_address(node)).filter(|address| marked.contains(address)).collect()
+    let ready = nodes.iter().filter_map(|node| external_address(node));
+    ready.filter(|address| marked.contains(address)).map(IpAddr::V4).collect()
 }
 
 /// The addresses that an Ingress names.
-fn named(ingress: &Ingress) -> BTreeSet<Ipv4Addr> {
+fn named(ingress: &Ingress) -> BTreeSet<IpAddr> {
     let balancer = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     let ingress = balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten());
     ingress.filter_map(|ingress| ingress.ip.as_ref()?.parse().ok()).collect()
@@ -79,15 +80,15 @@ pub fn first_served(caches: &Caches, ingress_ports: &[u16], ports: &BTreeSet<i32
 fn in_the_way(
     services: &[std::sync::Arc<Service>],
     ports: &[u16],
-    control_plane_addresses: &BTreeSet<Ipv4Addr>,
+    control_plane_addresses: &BTreeSet<IpAddr>,
 ) -> Option<Key> {
     let has_port = |service: &Service| {
         let mut own = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
         own.any(|own| ports.iter().any(|port| i32::from(*port) == own.port))
     };
-    let found = services
-        .iter()
-        .find(|service| has_port(service) && given(service).iter().any(|at| control_plane_addresses.contains(at)));
+    let found = services.iter().find(|service| {
+        has_port(service) && given(service).iter().any(|at| control_plane_addresses.contains(&IpAddr::V4(*at)))
+    });
     found.map(|service| Key::of(&service.metadata))
 }
 

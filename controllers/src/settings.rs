@@ -40,7 +40,7 @@ pub struct Settings {
     /// The ports of the built-in Ingress controllers on the control plane hosts; empty if there are none.
     pub ingress_ports: Vec<u16>,
     /// The one address that the Ingress controller listens on; `None` for all.
-    pub ingress_address: Option<std::net::Ipv4Addr>,
+    pub ingress_address: Option<std::net::IpAddr>,
 }
 
 impl Default for Settings {

@@ -41,9 +41,9 @@ pub struct NetworkArgs {
     /// How pod traffic crosses between hosts; must be the same on every host [default: vxlan]
     #[arg(long, value_enum)]
     pub network_backend: Option<Backend>,
-    /// Address that the Ingress controller listens on; 0.0.0.0 for all [default: all with --address, else 127.0.0.1]
+    /// Address that the Ingress controller listens on; 0.0.0.0 or :: for all of both families [default: all with --address, else 127.0.0.1]
     #[arg(long, value_name = "IP")]
-    pub ingress_address: Option<Ipv4Addr>,
+    pub ingress_address: Option<IpAddr>,
 }
 
 fn cidr(text: &str, prefixes: RangeInclusive<u8>) -> anyhow::Result<Ipv4Net> {
@@ -76,7 +76,7 @@ pub struct NetworkSpec {
     pub service_cidr: Option<Ipv4Net>,
     pub backend: Option<Backend>,
     /// `None` for all addresses.
-    pub ingress_address: Option<Ipv4Addr>,
+    pub ingress_address: Option<IpAddr>,
 }
 
 impl NetworkSpec {
@@ -85,7 +85,7 @@ impl NetworkSpec {
         if !exists {
             (self.pod_cidr, self.service_cidr) = (args.pod_cidr, args.service_cidr);
             self.backend = Some(Backend::Vxlan);
-            self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST);
+            self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST.into());
         }
         let (pods, services) = (self.pods(address), self.services());
         for (flag, asked, current) in
@@ -173,7 +173,10 @@ mod tests {
     #[test]
     fn only_new_clusters_get_the_new_defaults() {
         assert_eq!(changed("", true, [127, 0, 0, 1]).expect("valid"), NetworkSpec::default());
-        assert_eq!(changed("", false, [127, 0, 0, 1]).expect("valid").ingress_address, Some(Ipv4Addr::LOCALHOST));
+        assert_eq!(
+            changed("", false, [127, 0, 0, 1]).expect("valid").ingress_address,
+            Some(Ipv4Addr::LOCALHOST.into())
+        );
         let spec = changed("", false, [10, 0, 0, 1]).expect("valid");
         assert_eq!((spec.backend, spec.ingress_address), (Some(Backend::Vxlan), None));
     }

@@ -47,7 +47,7 @@ impl Facts {
         let docker_socket = host::docker_socket().unwrap_or_else(|| "/var/run/docker.sock".into());
         let addresses = [("--address", spec.address)]
             .into_iter()
-            .chain(spec.network.ingress_address.map(|ip| ("--ingress-address", ip.into())));
+            .chain(spec.network.ingress_address.map(|ip| ("--ingress-address", ip)));
         let fails = |address: IpAddr, port: u16, kind| {
             TcpListener::bind((address, port)).is_err_and(|error| error.kind() == kind)
         };
