@@ -12,5 +12,7 @@ mod write_timeout;
 pub use activity::{Activity, RequestGuard};
 pub use body::{Body, BoxError, full, with_guard};
 pub use limit::ConnectionLimit;
-pub use server::{DEFAULT_CONNECTION_LIMIT, accept, drain, max_connections, serve_connection, tls_handshake};
+pub use server::{
+    DEFAULT_CONNECTION_LIMIT, accept, drain, max_connections, serve_connection, tls_handshake, tls_handshake_with,
+};
 pub use write_timeout::{TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout};

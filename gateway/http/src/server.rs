@@ -8,13 +8,14 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::socket::{setsockopt, sockopt};
 use rustls::ServerConfig;
+use rustls::server::Acceptor;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -96,8 +97,22 @@ pub async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     activity: &Activity,
     limit: &ConnectionLimit,
 ) -> Result<TlsStream<S>, &'static str> {
-    let acceptor = TlsAcceptor::from(tls);
-    let handshake = tokio::time::timeout(Duration::from_millis(HANDSHAKE_TIMEOUT_MS), acceptor.accept(stream));
+    tls_handshake_with(stream, address, |_| tls, activity, limit).await
+}
+
+/// Like [`tls_handshake`], with a configuration that `choose` picks by the client's server name.
+pub async fn tls_handshake_with<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    address: SocketAddr,
+    choose: impl FnOnce(Option<&str>) -> Arc<ServerConfig>,
+    activity: &Activity,
+    limit: &ConnectionLimit,
+) -> Result<TlsStream<S>, &'static str> {
+    let handshake = tokio::time::timeout(Duration::from_millis(HANDSHAKE_TIMEOUT_MS), async {
+        let started = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let tls = choose(started.client_hello().server_name());
+        started.into_stream(tls).await
+    });
     let result = tokio::select! {
         result = handshake => result,
         () = limit.evicted(activity) => return Err("displaced"),
