@@ -3,7 +3,7 @@
 use crate::settings::BackendProtocol;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::IngressServiceBackend;
+use k8s_openapi::api::networking::v1::{IngressServiceBackend, ServiceBackendPort};
 use kubus_proto::endpoints::{Endpoints, SERVICE_LABEL};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -75,6 +75,20 @@ impl<'a> Backends<'a> {
             speech: BackendProtocol::of_port(text(&port.app_protocol)),
             ..nothing
         }
+    }
+
+    /// Resolves a cluster DNS name such as `auth.default.svc`, which the host's resolver does not know. Returns `None` for
+    /// other names.
+    pub(crate) fn of_dns_name(&self, host: &str, port: u16) -> Option<Vec<SocketAddr>> {
+        let qualified = host.strip_suffix(".svc.cluster.local").or_else(|| host.strip_suffix(".svc"));
+        let (name, namespace) = qualified.unwrap_or(host).split_once('.')?;
+        (qualified.is_some() || self.services.contains_key(&(namespace, name)))
+            .then(|| self.of_port(namespace, name, port).addresses)
+    }
+
+    pub(crate) fn of_port(&self, namespace: &str, name: &str, port: u16) -> ResolvedBackend {
+        let port = Some(ServiceBackendPort { number: Some(port.into()), name: None });
+        self.find(namespace, &IngressServiceBackend { name: name.to_owned(), port })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Selects the TLS certificate for each handshake by SNI. Certificates come from Secrets, with a self-signed default
 //! for other hosts.
 
+use crate::authority::CertificateRequest;
 use crate::table::{Key, Table};
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
@@ -37,7 +38,7 @@ pub enum CertificateError {
     Unmade(#[from] rcgen::Error),
 }
 
-fn provider() -> rustls::crypto::CryptoProvider {
+pub(crate) fn provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
@@ -92,8 +93,9 @@ impl Certificates {
     }
 
     fn of_host(&self, host: &str) -> Arc<CertifiedKey> {
-        let table = self.table.load();
+        // In this order, because a certificate is removed after the table that needs it has been replaced.
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let table = self.table.load();
         table.certificate(host).and_then(|key| known.get(key)).unwrap_or(&self.default_certificate).clone()
     }
 }
@@ -113,6 +115,21 @@ pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig
         .with_cert_resolver(certificates);
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(server))
+}
+
+/// Derives from `base` a configuration that asks the client for its certificate.
+pub(crate) fn with_certificate_request(
+    base: &ServerConfig,
+    request: CertificateRequest,
+) -> Result<ServerConfig, rustls::Error> {
+    let mut server = ServerConfig::builder_with_provider(base.crypto_provider().clone())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(Arc::new(request))
+        .with_cert_resolver(base.cert_resolver.clone());
+    server.alpn_protocols.clone_from(&base.alpn_protocols);
+    // The configuration lasts for one connection, so no session could be resumed.
+    server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    Ok(server)
 }
 
 #[cfg(test)]

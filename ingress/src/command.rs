@@ -2,19 +2,17 @@
 
 use crate::access_log::AccessLog;
 use crate::certificates::{self, Certificates};
-use crate::listener::{Listener, is_local_address, is_used_by_load_balancer};
+use crate::controller::Controller;
+use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::proxy::Proxy;
 use crate::record::Recorder;
-use crate::rules::Observed;
 use crate::table::Table;
-use crate::{cluster, secrets};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use clap::Parser;
 use kubus_client::{Bus, Credentials, metrics, open_files};
 use kubus_http::ConnectionLimit;
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -95,23 +93,8 @@ async fn run() -> anyhow::Result<()> {
     let following = async {
         let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
         tracing::info!(servers = bus.servers(), "connected to NATS");
-        let (wanted, names) = watch::channel(BTreeSet::new());
-        let publish = |observed: Observed| {
-            let new = observed.table();
-            wanted.send_if_modified(|wanted| replace(wanted, new.certificates.values().cloned().collect()));
-            let has_any = new.ingresses > 0;
-            table.store(Arc::new(new));
-            for (port, open) in &listeners {
-                let is_free = || !is_used_by_load_balancer(&observed.services, *port, is_local_address);
-                // An open listener keeps its port.
-                open.send_if_modified(|open| replace(open, has_any && (*open || is_free())));
-            }
-        };
-        tokio::join!(
-            cluster::follow_bus(bus.clone(), publish),
-            secrets::follow(bus.clone(), names, certificates),
-            metrics::serve(bus, metrics.registry()),
-        );
+        let controller = Controller { table, certificates, listeners };
+        tokio::join!(controller.run(bus.clone()), metrics::serve(bus, metrics.registry()));
     };
     tokio::select! {
         _ = terminate.recv() => {}
@@ -123,13 +106,6 @@ async fn run() -> anyhow::Result<()> {
     stop.cancel();
     kubus_http::drain(&connections).await;
     Ok(())
-}
-
-/// Stores `new` and returns whether the value changed.
-fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
-    let is_other = *old != new;
-    *old = new;
-    is_other
 }
 
 /// Falls back from `::` to `0.0.0.0` on a host without IPv6.

@@ -87,7 +87,8 @@ pub fn forward(headers: &mut HeaderMap, origin: &Origin<'_>) {
         }
     }
     if headers.get(REQUEST_ID).is_none_or(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES)
-        && let Ok(id) = HeaderValue::from_str(&uuid::Uuid::new_v4().simple().to_string())
+        && let Ok(id) =
+            HeaderValue::from_str(&uuid::Builder::from_random_bytes(rand::random()).into_uuid().simple().to_string())
     {
         headers.insert(REQUEST_ID, id);
     }

@@ -18,13 +18,21 @@ use tower::Service;
 pub use crate::compat::http2::*;
 
 /// How long an unused client is cached. Dropping it does not affect in-flight requests.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connects to a fixed pod, regardless of the request's URI.
 #[derive(Clone)]
 pub struct PodConnector {
     connector: HttpConnector,
     pod: Uri,
+}
+
+impl PodConnector {
+    pub(crate) fn new(pod: SocketAddr) -> Self {
+        let uri = Uri::builder().scheme("http").authority(pod.to_string()).path_and_query("/").build();
+        // All parts are valid, so building the URI cannot fail.
+        Self { connector: connector(), pod: uri.unwrap_or_default() }
+    }
 }
 
 impl Service<Uri> for PodConnector {
@@ -57,11 +65,10 @@ impl Clients {
             return client.clone();
         }
         clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
-        let to_pod = Uri::builder().scheme("http").authority(pod.to_string()).path_and_query("/").build();
-        // All parts are valid, so building the URI cannot fail.
-        let to_pod = PodConnector { connector: connector(), pod: to_pod.unwrap_or_default() };
-        let client: PodClient =
-            client_builder().http2_only(true).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(to_pod);
+        let client: PodClient = client_builder()
+            .http2_only(true)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .build(PodConnector::new(pod));
         clients.insert(pod, (client.clone(), now));
         client
     }

@@ -1,22 +1,27 @@
 //! The Ingress controller: a reverse proxy that routes external HTTP traffic to pods by host and path.
 //!
 //! [`cluster`] and [`secrets`] watch the API, [`rules`] builds the routing [`table`], [`listener`] accepts connections,
-//! and [`proxy`] forwards requests. The controller is stateless: several can run, and a restart loses only open
-//! connections.
+//! and [`proxy`] runs each rule's filters and forwards the request. The controller is stateless: several can run, and a
+//! restart loses only open connections and the counts of rate limits.
 #![forbid(unsafe_code)]
 
 pub mod access_log;
+mod authority;
+mod backend_tls;
 pub mod backends;
 pub mod balancer;
-mod blocklist;
 pub mod certificates;
 pub mod cluster;
 mod command;
 mod compat;
+mod controller;
+mod events;
+mod filters;
 pub mod headers;
 pub mod http2;
 pub mod listener;
 pub mod metrics;
+mod path;
 pub mod proxy;
 pub mod record;
 pub mod retryable_body;

@@ -1,12 +1,17 @@
 //! The HTTP and HTTPS listeners. A port is open only while an Ingress exists. If a LoadBalancer Service uses the same
 //! port on this host, the first to claim it keeps it.
 
-use crate::proxy::{Peer, Proxy};
+use crate::authority::CertificateRequest;
+use crate::certificates::with_certificate_request;
+use crate::filters::client_certificate::Presented;
+use crate::proxy::{Connection, Peer, Proxy};
 use k8s_openapi::api::core::v1::Service;
 use kubus_http::{
-    Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, accept, serve_connection, tls_handshake,
+    Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, accept, serve_connection,
+    tls_handshake_with,
 };
 use rustls::ServerConfig;
+use socket2::{Domain, Socket, Type};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +22,8 @@ use tokio_util::task::TaskTracker;
 
 /// Delay after a failed `bind`.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Connections that the kernel queues before they are accepted.
+const BACKLOG: i32 = 4_096;
 
 /// A listener on one port.
 #[derive(Clone)]
@@ -49,12 +56,25 @@ pub fn is_local_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
+fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    // `::` is for both families, whatever `net.ipv6.bindv6only` says.
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    TcpListener::from_std(socket.into())
+}
+
 impl Listener {
     /// Accepts connections whenever `open` is true.
     pub async fn run(self, mut open: watch::Receiver<bool>) {
         let mut last_error = String::new();
         while open.wait_for(|open| *open).await.is_ok() {
-            let socket = match TcpListener::bind(self.address).await {
+            let socket = match bind(self.address) {
                 Ok(socket) => socket,
                 Err(error) => {
                     if last_error != error.to_string() {
@@ -81,26 +101,40 @@ impl Listener {
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
         let peer = Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place });
         let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), TimeoutSwitch::default());
-        match self.tls.clone() {
-            None => self.serve_http(stream, address, peer, activity).await,
-            Some(tls) => {
-                if let Ok(stream) = tls_handshake(stream, address, tls, &activity, &self.places).await {
-                    self.serve_http(stream, address, peer, activity).await;
-                }
-            }
+        let mut connection = Connection::new(peer);
+        let Some(base) = &self.tls else { return self.serve_http(stream, address, connection, activity).await };
+        let mut asks_for_certificate = false;
+        let choose = |name: Option<&str>| {
+            let asking = self.asking_configuration(base, name.unwrap_or_default());
+            asks_for_certificate = asking.is_some();
+            asking.map_or_else(|| base.clone(), Arc::new)
+        };
+        if let Ok(stream) = tls_handshake_with(stream, address, choose, &activity, &self.places).await {
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            connection.presented = asks_for_certificate.then(|| Presented::new(chain));
+            self.serve_http(stream, address, connection, activity).await;
         }
     }
 
-    async fn serve_http<S>(self, stream: S, address: SocketAddr, peer: Arc<Peer>, activity: Arc<Activity>)
+    /// A configuration that asks for a client certificate, if the host `name` needs one.
+    fn asking_configuration(&self, base: &ServerConfig, name: &str) -> Option<ServerConfig> {
+        let table = self.proxy.table();
+        let all = table.paths_of(name.trim_end_matches('.')).flat_map(|paths| &paths.client_auth);
+        let mut authorities = all.map(|auth| &auth.authority).peekable();
+        authorities.peek()?;
+        with_certificate_request(base, CertificateRequest::new(authorities)).ok()
+    }
+
+    async fn serve_http<S>(self, stream: S, address: SocketAddr, connection: Connection, activity: Arc<Activity>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let connections = self.proxy.records().metrics.connections.clone();
         connections.inc();
-        let (stop, proxy) = (self.proxy.stopping().clone(), self.proxy.clone());
+        let (stop, proxy, connection) = (self.proxy.stopping().clone(), self.proxy.clone(), Arc::new(connection));
         let handle = move |request| {
-            let (proxy, peer) = (proxy.clone(), peer.clone());
-            async move { proxy.handle(peer, request).await }
+            let (proxy, connection) = (proxy.clone(), connection.clone());
+            async move { proxy.serve(&connection, request).await }
         };
         serve_connection(stream, address, handle, activity, &self.places, &stop).await;
         connections.dec();

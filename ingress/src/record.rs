@@ -1,6 +1,7 @@
 //! Tracks a request until the last byte of its response, then records it in the metrics and the access log.
 
 use crate::access_log::{AccessLog, Line};
+use crate::filters::limits::Permit;
 use crate::metrics::Metrics;
 use crate::table::Route;
 use http::{HeaderMap, Request, header};
@@ -29,24 +30,20 @@ pub struct Record {
     begun: Instant,
     line: Line,
     route: Option<Arc<Route>>,
+    permit: Option<Permit>,
 }
 
 impl Recorder {
     /// Starts tracking a request.
     pub fn begin<B>(&self, client: IpAddr, request: &Request<B>) -> Record {
-        let text = |name| text(request.headers(), &name);
-        let line = Line {
-            client: client.to_string(),
-            request: match self.log {
-                Some(_) => format!("{} {} {:?}", request.method(), request.uri(), request.version()),
-                None => String::new(),
-            },
-            referrer: text(header::REFERER),
-            agent: text(header::USER_AGENT),
-            code: CLIENT_CLOSED_REQUEST,
-            ..Line::default()
-        };
-        Record { records: self.clone(), begun: Instant::now(), line, route: None }
+        let mut line = Line { code: CLIENT_CLOSED_REQUEST, ..Line::default() };
+        if self.log.is_some() {
+            line.client = client.to_string();
+            line.request = format!("{} {} {:?}", request.method(), request.uri(), request.version());
+            line.referrer = text(request.headers(), &header::REFERER);
+            line.agent = text(request.headers(), &header::USER_AGENT);
+        }
+        Record { records: self.clone(), begun: Instant::now(), line, route: None, permit: None }
     }
 }
 
@@ -57,9 +54,16 @@ fn text(headers: &HeaderMap, name: &header::HeaderName) -> String {
 impl Record {
     /// Sets the matched route, and the request ID from `headers`.
     pub fn set_route(&mut self, route: &Arc<Route>, headers: &HeaderMap) {
-        self.line.service = format!("{}-{}", route.ingress.0, route.service.replace(':', "-"));
-        self.line.id = text(headers, &crate::headers::REQUEST_ID);
+        if self.records.log.is_some() {
+            self.line.service = format!("{}-{}", route.ingress.0, route.service.replace(':', "-"));
+            self.line.id = text(headers, &crate::headers::REQUEST_ID);
+        }
         self.route = Some(route.clone());
+    }
+
+    /// Keeps `permit` until the request ends.
+    pub(crate) fn hold(&mut self, permit: Permit) {
+        self.permit = Some(permit);
     }
 
     /// Sets the backend of the current attempt.

@@ -26,6 +26,8 @@ struct Shared<B> {
     timer: Option<Pin<Box<Sleep>>>,
     /// When the backend last took a frame.
     last_frame: Option<Instant>,
+    /// How many more bytes may be read. `None` once the client has sent more.
+    allowance: Option<u64>,
 }
 
 impl<B> Clone for RetryableBody<B> {
@@ -44,8 +46,25 @@ impl<B: Body> RetryableBody<B> {
     /// Wraps `body`. Reading fails if the client sends nothing for `client_timeout`.
     pub fn new(body: B, client_timeout: Option<Duration>) -> Self {
         let is_empty = body.is_end_stream();
-        let shared = Shared { body, is_empty, was_polled: false, client_timeout, timer: None, last_frame: None };
+        let shared = Shared {
+            body,
+            is_empty,
+            was_polled: false,
+            client_timeout,
+            timer: None,
+            last_frame: None,
+            allowance: Some(u64::MAX),
+        };
         Self { shared: Arc::new(Mutex::new(shared)) }
+    }
+
+    /// Makes reading fail after `bytes`.
+    pub(crate) fn set_limit(&self, bytes: u64) {
+        self.lock().allowance = Some(bytes);
+    }
+
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.lock().allowance.is_none()
     }
 
     /// Whether another attempt can still send the whole body.
@@ -87,6 +106,11 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Body for RetryableBod
         shared.was_polled = true;
         if let Poll::Ready(frame) = Pin::new(&mut shared.body).poll_frame(context) {
             (shared.timer, shared.last_frame) = (None, Some(Instant::now()));
+            let bytes = frame.iter().flatten().filter_map(Frame::data_ref).map(|data| data.len() as u64).sum();
+            shared.allowance = shared.allowance.and_then(|left| left.checked_sub(bytes));
+            if shared.allowance.is_none() {
+                return Poll::Ready(Some(Err(io::Error::other("the request body is too large").into())));
+            }
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
         let Some(client_timeout) = shared.client_timeout else { return Poll::Pending };

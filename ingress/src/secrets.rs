@@ -1,13 +1,16 @@
-//! Loads the TLS Secrets that Ingresses reference. The controller may read only those Secrets, so instead of watching
-//! it subscribes to change notifications that carry no data.
+//! Loads the Secrets that routes reference. The controller may read only those Secrets, so instead of watching it
+//! subscribes to change notifications that carry no data.
 
+use crate::authority::Authority;
 use crate::certificates::{self, Certificates};
+use crate::filters::passwords::Users;
 use crate::table::Key;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kubus_client::{Bus, invalidation};
+use rustls::sign::CertifiedKey;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +22,85 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before retrying a Secret that is missing or could not be read.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The Secrets that have been read; `None` for one that does not exist.
+pub(crate) type Secrets = HashMap<Key, Option<Arc<Contents>>>;
+
+/// A Secret, parsed once for each purpose that it can have. The errors describe what it lacks.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    /// The UID and the resource version.
+    pub version: String,
+    pub certificate: Result<Arc<CertifiedKey>, String>,
+    pub authority: Result<Arc<Authority>, String>,
+    /// The users of the htpasswd file in the key `auth`.
+    pub file_users: Result<Arc<Users>, String>,
+    /// The users that the keys name.
+    pub map_users: Arc<Users>,
+}
+
+impl Contents {
+    pub fn read(secret: &Secret) -> Self {
+        let value = |key: &str| secret.data.as_ref()?.get(key).map(|value| value.0.as_slice());
+        let entries = secret.data.iter().flatten();
+        let entries =
+            entries.filter_map(|(name, hash)| Some((name.as_str(), std::str::from_utf8(&hash.0).ok()?.trim())));
+        let file = value("auth").map(|file| Arc::new(Users::of_file(&String::from_utf8_lossy(file))));
+        Self {
+            version: version(secret),
+            certificate: certificates::read(secret).map(Arc::new).map_err(|error| error.to_string()),
+            authority: Authority::read(value("ca.crt"), value("ca.crl")).map(Arc::new),
+            file_users: file.ok_or_else(|| "it has no key auth".to_owned()),
+            map_users: Arc::new(Users::new(entries)),
+        }
+    }
+}
+
+fn version(secret: &Secret) -> String {
+    format!("{:?} {:?}", secret.metadata.uid, secret.metadata.resource_version)
+}
+
+/// Where the Secrets go.
+#[derive(Clone)]
+struct Stores {
+    certificates: Arc<Certificates>,
+    loaded: watch::Sender<Secrets>,
+}
+
+impl Stores {
+    fn put(&self, key: &Key, secret: Option<&Secret>) {
+        let known = self.loaded.borrow().get(key).map(|known| known.as_ref().map(|contents| contents.version.clone()));
+        if known == Some(secret.map(version)) {
+            return;
+        }
+        let contents = secret.map(|secret| Arc::new(Contents::read(secret)));
+        match contents.as_ref().map(|contents| &contents.certificate) {
+            Some(Ok(certificate)) => self.certificates.put(key, Some(CertifiedKey::clone(certificate))),
+            // If the new content is invalid, keep the previous certificate.
+            Some(Err(_)) => {}
+            None => self.certificates.put(key, None),
+        }
+        self.loaded.send_modify(|all| drop(all.insert(key.clone(), contents)));
+    }
+
+    fn forget(&self, key: &Key) {
+        self.certificates.put(key, None);
+        self.loaded.send_modify(|all| drop(all.remove(key)));
+    }
+}
+
 /// Keeps `certificates` in sync with the Secrets in `wanted`.
-pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certificates: Arc<Certificates>) {
+pub async fn follow(bus: Bus, wanted: watch::Receiver<BTreeSet<Key>>, certificates: Arc<Certificates>) {
+    follow_into(bus, wanted, certificates, watch::Sender::default()).await;
+}
+
+/// Like [`follow`], and also keeps their contents in `loaded`.
+pub(crate) async fn follow_into(
+    bus: Bus,
+    mut wanted: watch::Receiver<BTreeSet<Key>>,
+    certificates: Arc<Certificates>,
+    loaded: watch::Sender<Secrets>,
+) {
+    let stores = Stores { certificates, loaded };
     let mut followed: HashMap<Key, AbortHandle> = HashMap::new();
     loop {
         let now = wanted.borrow_and_update().clone();
@@ -28,13 +108,12 @@ pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certif
             let stays = now.contains(key);
             if !stays {
                 task.abort();
-                certificates.put(key, None);
+                stores.forget(key);
             }
             stays
         });
         for key in now {
-            let follow =
-                |key: &Key| tokio::spawn(follow_one(bus.clone(), key.clone(), certificates.clone())).abort_handle();
+            let follow = |key: &Key| tokio::spawn(follow_one(bus.clone(), key.clone(), stores.clone())).abort_handle();
             followed.entry(key).or_insert_with_key(follow);
         }
         if wanted.changed().await.is_err() {
@@ -46,7 +125,7 @@ pub async fn follow(bus: Bus, mut wanted: watch::Receiver<BTreeSet<Key>>, certif
 /// A Secret's UID and its change notifications.
 type Notifications = (String, BoxStream<'static, ()>);
 
-async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
+async fn follow_one(bus: Bus, key: Key, stores: Stores) {
     let api: Api<Secret> = Api::namespaced(bus.kube(), &key.0);
     let (mut notifications, mut last_error): (Option<Notifications>, _) = (None, String::new());
     loop {
@@ -60,28 +139,18 @@ async fn follow_one(bus: Bus, key: Key, certificates: Arc<Certificates>) {
                     notifications = Some((uid, received.boxed()));
                     continue;
                 }
-                let read = certificates::read(&secret);
-                let problem = read.as_ref().err().map(ToString::to_string);
-                // If the new content is invalid, keep the previous certificate.
-                if let Ok(certificate) = read {
-                    certificates.put(&key, Some(certificate));
-                }
-                (RESYNC_INTERVAL, problem)
+                stores.put(&key, Some(&secret));
+                (RESYNC_INTERVAL, None)
             }
             Ok(None) => {
-                certificates.put(&key, None);
+                stores.put(&key, None);
                 (RETRY_INTERVAL, Some("the Secret does not exist".to_owned()))
             }
             Err(error) => (RETRY_INTERVAL, Some(error.to_string())),
         };
         let problem = problem.unwrap_or_default();
         if !problem.is_empty() && problem != last_error {
-            tracing::warn!(
-                namespace = key.0,
-                secret = key.1,
-                problem,
-                "failed to load the TLS certificate of an Ingress"
-            );
+            tracing::warn!(namespace = key.0, secret = key.1, problem, "failed to load a Secret");
         }
         last_error = problem;
         let received = async {

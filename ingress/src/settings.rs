@@ -1,8 +1,7 @@
-//! Parses the supported ingress-nginx annotations, which existing manifests commonly use. No I/O.
-//! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>
+//! The settings that every route has. Optional behaviour is in `filters`. No I/O.
 
 use k8s_openapi::api::networking::v1::Ingress;
-use kubus_proto::ingress_annotations::PREFIX;
+use kubus_proto::ingress_annotations::Annotations;
 use std::time::Duration;
 
 #[doc(hidden)]
@@ -65,27 +64,31 @@ impl Default for Settings {
 impl Settings {
     /// Parses the annotations. Invalid values are ignored.
     pub fn of(ingress: &Ingress) -> Self {
-        let annotations = ingress.metadata.annotations.as_ref();
-        let value = |name: &str| annotations.and_then(|all| all.get(&format!("{PREFIX}{name}"))).map(String::as_str);
-        let is_set = |name: &str| value(name) == Some("true");
-        let to_tls = match (is_set("force-ssl-redirect"), is_set("ssl-redirect")) {
+        Self::of_annotations(&Annotations::of(ingress))
+    }
+
+    pub(crate) fn of_annotations(annotations: &Annotations<'_>) -> Self {
+        let Annotations { routing, backend, .. } = annotations;
+        let to_tls = match (routing.forces_tls, routing.redirects_to_tls) {
             (true, _) => TlsRedirect::Always,
             (false, true) => TlsRedirect::WithCertificate,
             (false, false) => TlsRedirect::Never,
         };
-        let speech = value("backend-protocol").and_then(|name| match name.to_ascii_uppercase().as_str() {
-            "HTTP" => Some(BackendProtocol::Http1),
-            "GRPC" => Some(BackendProtocol::Http2),
-            _ => None,
-        });
-        let answer_s = value("proxy-read-timeout").and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_READ_TIMEOUT_S);
-        Self { to_tls, speech, answer_limit: Duration::from_secs(answer_s) }
+        let speech = backend
+            .protocol
+            .map(|protocol| if protocol.is_grpc { BackendProtocol::Http2 } else { BackendProtocol::Http1 });
+        Self {
+            to_tls,
+            speech,
+            answer_limit: Duration::from_secs(backend.read_timeout_s.unwrap_or(DEFAULT_READ_TIMEOUT_S)),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kubus_proto::ingress_annotations::PREFIX;
     use serde_json::json;
 
     #[test]

@@ -82,6 +82,7 @@ struct Front {
     address: SocketAddr,
     client: Client<HttpConnector, Full<Bytes>>,
     client2: Client<HttpConnector, Full<Bytes>>,
+    metrics: Arc<Metrics>,
     _open: watch::Sender<bool>,
 }
 
@@ -93,7 +94,8 @@ impl Front {
             let route = Route { service: "web:80".into(), backends, settings, ..Route::default() };
             table.anywhere.add(path, PathKind::Prefix, Arc::new(route));
         }
-        let records = Recorder { metrics: Arc::new(Metrics::new(None)), log: None };
+        let metrics = Arc::new(Metrics::new(None));
+        let records = Recorder { metrics: metrics.clone(), log: None };
         let table = Arc::new(ArcSwap::from_pointee(table));
         let proxy = Proxy::new(table, records, 8_443, CancellationToken::new());
         let address = unreachable_backend().await;
@@ -104,7 +106,7 @@ impl Front {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         let client = |is_http2| Client::builder(TokioExecutor::new()).http2_only(is_http2).build(HttpConnector::new());
-        Self { address, client: client(false), client2: client(true), _open: open }
+        Self { address, client: client(false), client2: client(true), metrics, _open: open }
     }
 
     async fn ask(&self, method: Method, path: &str, version: Version, body: &'static str) -> (u16, String) {
@@ -168,6 +170,14 @@ async fn a_failed_request_is_retried_on_another_pod() {
     }
     assert!(codes.iter().all(|code| [200, 502].contains(code)), "{codes:?}");
     assert_eq!(front.ask(Method::GET, "/late", Version::HTTP_11, "").await.0, 504);
+}
+
+#[tokio::test]
+async fn the_retry_metric_counts_the_attempts_after_the_first() {
+    let asked = Arc::new(AtomicUsize::new(0));
+    let front = Front::new(vec![("/", vec![broken_pod(asked.clone()).await], Settings::default())]).await;
+    assert_eq!(front.ask(Method::GET, "/", Version::HTTP_11, "").await.0, 502);
+    assert_eq!((asked.load(Ordering::Relaxed), front.metrics.retries.get()), (3, 2));
 }
 
 /// A backend that never responds.

@@ -1,6 +1,7 @@
 //! Which Ingresses the built-in controller serves, and which Secrets they reference.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#ingress-class>
 
+use crate::ingress_annotations::Annotations;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use serde_json::Value;
 use std::borrow::Borrow;
@@ -37,10 +38,15 @@ pub fn is_served(ingress: &Ingress, classes: &[impl Borrow<IngressClass>]) -> bo
     }
 }
 
-/// Whether a stored Ingress uses the Secret `name` of its namespace for TLS.
+/// Whether a stored Ingress uses the Secret `name` of its namespace, for TLS or in an annotation.
 pub fn names_secret(ingress: &Value, name: &str) -> bool {
-    let tls = ingress["spec"]["tls"].as_array().into_iter().flatten();
-    !name.is_empty() && tls.into_iter().any(|tls| tls["secretName"] == name)
+    let mut tls = ingress["spec"]["tls"].as_array().into_iter().flatten();
+    let mut annotations = ingress["metadata"]["annotations"].as_object().into_iter().flatten();
+    // Decoding is slow, and most Ingresses do not mention the name.
+    let is_annotated = annotations.any(|(_, value)| value.as_str().is_some_and(|text| text.contains(name)))
+        && crate::typed::from_value::<Ingress>(ingress)
+            .is_ok_and(|ingress| Annotations::of(&ingress).secrets().any(|secret| secret == name));
+    !name.is_empty() && (is_annotated || tls.any(|tls| tls["secretName"] == name))
 }
 
 #[cfg(test)]
@@ -79,5 +85,8 @@ mod tests {
     fn an_ingress_names_its_secrets() {
         let ingress = json!({"spec": {"tls": [{"hosts": ["a"]}, {"secretName": "keys"}]}});
         assert!(names_secret(&ingress, "keys") && !names_secret(&ingress, "other") && !names_secret(&ingress, ""));
+        let annotations = json!({"nginx.ingress.kubernetes.io/auth-tls-secret": "a/ca", "example.com/note": "other"});
+        let ingress = json!({"metadata": {"namespace": "a", "annotations": annotations}});
+        assert!(names_secret(&ingress, "ca") && !names_secret(&ingress, "other"));
     }
 }

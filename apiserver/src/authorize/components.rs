@@ -42,7 +42,7 @@ enum Only {
     OwnSelected,
     /// Objects that the node's pods reference, requested by name or with a name selector.
     Referenced,
-    /// Secrets that Ingresses take their certificates from.
+    /// Secrets that the Ingress controller needs for the objects that it serves.
     Certificates,
 }
 
@@ -93,6 +93,7 @@ static RULES: &[Rule] = &[
     rule(Role::Ingress, "", &["services"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "discovery.k8s.io", &["endpointslices"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["secrets"], &["get"], Only::Certificates),
+    rule(Role::Ingress, "", &["events"], RECORD, Only::All),
     rule(Role::Scheduler, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Scheduler, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),

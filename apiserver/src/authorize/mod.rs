@@ -31,7 +31,7 @@ pub trait Relations {
     fn node_of(&self, resource: &str, namespace: &str, name: &str) -> Option<String>;
     /// Whether a pod bound to `node` refers to this object, or to a claim that is bound to this volume.
     fn node_uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool;
-    /// Whether an Ingress takes a certificate from this Secret.
+    /// Whether the Ingress controller needs this Secret.
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool;
 }
 

@@ -1,8 +1,23 @@
-//! The routing table: maps hosts and paths to backends, and hosts to TLS Secrets. No I/O.
+//! The routing table: maps hosts and paths to rules, and hosts to TLS Secrets. A lookup costs a few hash lookups, however
+//! many routes there are. No I/O.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#path-types>
 
-use crate::blocklist::Blocklist;
+mod guards;
+mod lookup;
+mod patterns;
+mod rule;
+
+pub(crate) use guards::Scope;
+pub(crate) use lookup::{Miss, Query};
+pub(crate) use patterns::{Regexes, literal_prefix};
+pub(crate) use rule::{Rank, Rule};
+
+use crate::filters::client_certificate::ClientAuth;
+use crate::path::{normalize, without_trailing_slashes};
 use crate::settings::Settings;
+use guards::Guards;
+use patterns::PrefixIndex;
+use regex::bytes::Regex;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,29 +38,21 @@ pub struct Route {
     pub settings: Settings,
 }
 
-/// Stands for the Service of a blocked route, also in the access log. No Service can have this name.
-const BLOCKED: &str = "(blocked)";
-
-impl Route {
-    /// A route of `ingress` that has no backends because its access control cannot be honoured.
-    pub(crate) fn blocked(ingress: Key) -> Self {
-        Self { ingress, service: BLOCKED.to_owned(), ..Self::default() }
-    }
-
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.service == BLOCKED
-    }
-}
-
 /// Paths of one host.
 #[derive(Debug, Default)]
 pub struct Paths {
-    exact: HashMap<String, Arc<Route>>,
-    /// Keyed by path without a trailing slash.
-    prefixes: HashMap<String, Arc<Route>>,
+    /// Keyed by normalized path.
+    exact: HashMap<Vec<u8>, Arc<Rule>>,
+    /// Keyed by normalized path without a trailing slash.
+    prefixes: HashMap<Vec<u8>, Arc<Rule>>,
+    /// No key in `prefixes` is longer.
+    longest_prefix: usize,
+    patterns: PrefixIndex<(Arc<Regex>, Rank, Arc<Rule>)>,
     /// Used if no path matches.
-    default_backend: Option<Arc<Route>>,
-    pub(crate) blocked: Blocklist,
+    default_backend: Option<Arc<Rule>>,
+    pub(crate) guards: Guards,
+    /// A client's certificate must satisfy all of these.
+    pub(crate) client_auth: Vec<Arc<ClientAuth>>,
 }
 
 /// How a path is compared.
@@ -60,34 +67,31 @@ pub enum PathKind {
 impl Paths {
     /// Adds a path, unless it already has a route.
     pub fn add(&mut self, path: &str, kind: PathKind, route: Arc<Route>) {
-        match kind {
-            PathKind::Exact => self.exact.entry(path.to_owned()).or_insert(route),
-            PathKind::Prefix => self.prefixes.entry(path.trim_end_matches('/').to_owned()).or_insert(route),
-        };
+        self.add_rule(path, kind, Rule::plain(route));
     }
 
     /// Sets the default backend, unless there already is one.
     pub fn set_default(&mut self, route: Arc<Route>) {
-        self.default_backend.get_or_insert(route);
+        self.set_default_rule(Rule::plain(route));
     }
 
-    fn find(&self, path: &str) -> Option<&Arc<Route>> {
-        let blocked = self.blocked.find(path, |path| self.longest(path).map(|(length, _)| length));
-        blocked.or_else(|| self.longest(path).map(|(_, route)| route))
+    pub(crate) fn add_rule(&mut self, path: &str, kind: PathKind, rule: Arc<Rule>) {
+        let path = normalize(path);
+        let (rules, key) = match kind {
+            PathKind::Exact => (&mut self.exact, &*path),
+            PathKind::Prefix => (&mut self.prefixes, without_trailing_slashes(&path)),
+        };
+        self.longest_prefix = self.longest_prefix.max(key.len());
+        rules.entry(key.to_vec()).or_insert(rule);
     }
 
-    /// Returns the longest matching path's length and route. An exact match wins a tie.
-    fn longest(&self, path: &str) -> Option<(usize, &Arc<Route>)> {
-        if let Some(exact) = self.exact.get(path) {
-            return Some((path.trim_end_matches('/').len(), exact));
-        }
-        let mut part = path.trim_end_matches('/');
-        loop {
-            if let Some(found) = self.prefixes.get(part) {
-                return Some((part.len(), found));
-            }
-            part = &part[..part.rfind('/')?];
-        }
+    /// Adds a path that is the regular expression `pattern`.
+    pub(crate) fn add_pattern(&mut self, pattern: &str, regex: Arc<Regex>, rank: Rank, rule: Arc<Rule>) {
+        self.patterns.add(literal_prefix(pattern).as_bytes(), (regex, rank, rule));
+    }
+
+    pub(crate) fn set_default_rule(&mut self, rule: Arc<Rule>) {
+        self.default_backend.get_or_insert(rule);
     }
 }
 
@@ -108,10 +112,12 @@ impl Table {
     /// Finds the route for a request. Rules for the exact host come first, then wildcard rules, then rules without a
     /// host, and finally default backends in the same order.
     pub fn route(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
-        let wildcard = wildcard(host);
-        let named = || [self.hosts.get(host), wildcard.as_ref().and_then(|name| self.hosts.get(name))];
-        let all = || named().into_iter().flatten().chain([&self.anywhere]);
-        all().find_map(|paths| paths.find(path)).or_else(|| all().find_map(|paths| paths.default_backend.as_ref()))
+        self.find(&Query { host }, path, &normalize(path)).ok().map(|found| &found.rule.route)
+    }
+
+    /// The paths of `host`, which is empty for all hosts.
+    pub(crate) fn paths_mut(&mut self, host: &str) -> &mut Paths {
+        if host.is_empty() { &mut self.anywhere } else { self.hosts.entry(host.to_owned()).or_default() }
     }
 
     /// Finds the TLS Secret for a host.

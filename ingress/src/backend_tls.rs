@@ -1,0 +1,94 @@
+//! Clients for backends and authentication servers that may use TLS. Connections are pooled per address and per
+//! setting, so that a route never reuses one that was made with another's certificate or without verification.
+
+use crate::certificates::provider;
+use crate::http2::{IDLE_TIMEOUT, PodConnector};
+use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
+use crate::secrets::Contents;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
+use hyper_util::client::legacy::Client;
+use kubus_client::insecure_tls::InsecureVerifier;
+use rustls::ClientConfig;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+/// How to use TLS to a server.
+#[derive(Clone, Debug, Default)]
+pub struct BackendTls {
+    /// The client certificate and the CA.
+    pub secret: Option<Arc<Contents>>,
+    pub verifies: bool,
+    pub name: String,
+    pub sends_name: bool,
+}
+
+impl BackendTls {
+    fn configuration(&self, is_http2: bool) -> Result<ClientConfig, rustls::Error> {
+        let provider = Arc::new(provider());
+        let verifier: Arc<dyn ServerCertVerifier> = if self.verifies {
+            let authority = self.secret.as_ref().and_then(|secret| secret.authority.as_ref().ok());
+            let authority = authority.ok_or_else(|| rustls::Error::General("there is no CA".to_owned()))?;
+            let builder = WebPkiServerVerifier::builder_with_provider(authority.roots.clone(), provider.clone());
+            builder
+                .with_crls(authority.revocations.clone())
+                .build()
+                .map_err(|error| rustls::Error::General(error.to_string()))?
+        } else {
+            Arc::new(InsecureVerifier { provider: provider.clone() })
+        };
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let mut configuration = match self.secret.as_ref().and_then(|secret| secret.certificate.as_ref().ok()) {
+            Some(certificate) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.clone())))
+            }
+            None => builder.with_no_client_auth(),
+        };
+        configuration.enable_sni = self.sends_name;
+        configuration.alpn_protocols = if is_http2 { vec![b"h2".to_vec()] } else { Vec::new() };
+        Ok(configuration)
+    }
+}
+
+/// A client for one address. A request's scheme decides whether it uses TLS.
+pub type TlsClient<B> = Client<HttpsConnector<PodConnector>, B>;
+/// The address, the Secret's version, the server name, and whether to verify, to send the name and to use HTTP/2.
+type PoolKey = (SocketAddr, Option<String>, String, [bool; 3]);
+
+pub struct TlsClients<B>(Mutex<HashMap<PoolKey, (TlsClient<B>, Instant)>>);
+
+impl<B: http_body::Body<Data: Send> + Send> TlsClients<B> {
+    pub fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    pub fn of(
+        &self,
+        address: SocketAddr,
+        tls: &BackendTls,
+        is_http2: bool,
+        now: Instant,
+    ) -> Result<TlsClient<B>, rustls::Error> {
+        let version = tls.secret.as_ref().map(|secret| secret.version.clone());
+        let key = (address, version, tls.name.clone(), [tls.verifies, tls.sends_name, is_http2]);
+        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((client, used)) = clients.get_mut(&key) {
+            *used = now;
+            return Ok(client.clone());
+        }
+        clients.retain(|_, (_, used)| now.duration_since(*used) < IDLE_TIMEOUT);
+        let name = ServerName::try_from(tls.name.clone()).unwrap_or_else(|_| address.ip().into());
+        let name = Arc::new(FixedServerNameResolver::new(name));
+        let connector = HttpsConnector::new(PodConnector::new(address), tls.configuration(is_http2)?, false, name);
+        let client =
+            client_builder().http2_only(is_http2).http2_keep_alive_interval(KEEPALIVE_INTERVAL).build(connector);
+        clients.insert(key, (client.clone(), now));
+        Ok(client)
+    }
+}

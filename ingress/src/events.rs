@@ -1,0 +1,84 @@
+//! Records an event on an Ingress when a problem appears that the controller manager cannot see, such as a bad Secret.
+
+use crate::rules::Problem;
+use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
+use kubus_client::events::{Limits, OnFailure, SERIES_WINDOW_SECONDS, Series, Sink, WriteError, write_all};
+use kubus_client::{Bus, BusError};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec};
+use std::collections::BTreeSet;
+use tokio::sync::mpsc;
+
+/// Events that wait to be written. Further ones are queued after the next change.
+const QUEUE_LIMIT: usize = 1_024;
+
+pub struct Reporter {
+    queue: mpsc::Sender<Problem>,
+    reported: BTreeSet<Problem>,
+}
+
+/// Returns the reporter, and the future that writes its events.
+pub fn start(bus: Bus) -> (Reporter, impl Future<Output = ()>) {
+    let (queue, problems) = mpsc::channel(QUEUE_LIMIT);
+    (Reporter { queue, reported: BTreeSet::new() }, write_all(Writer(bus), problems))
+}
+
+impl Reporter {
+    /// Takes all current problems and reports the new ones.
+    pub fn update(&mut self, mut problems: BTreeSet<Problem>) {
+        problems.retain(|problem| self.reported.contains(problem) || self.queue.try_send(problem.clone()).is_ok());
+        self.reported = problems;
+    }
+}
+
+struct Writer(Bus);
+
+impl Sink for Writer {
+    type Draft = Problem;
+    type Key = Problem;
+
+    const LIMITS: Limits = Limits { window_seconds: Some(SERIES_WINDOW_SECONDS), rate_limit: None };
+    const ATTEMPTS: u32 = 1;
+    const ON_FAILURE: OnFailure = OnFailure::Forget;
+
+    fn identify(problem: &Problem) -> (Problem, &str) {
+        (problem.clone(), &problem.ingress.1)
+    }
+
+    async fn write(&self, problem: &Problem, series: &Series) -> Result<(), WriteError> {
+        let Problem { ingress: (namespace, name), uid, reason, message } = problem.clone();
+        tracing::warn!(namespace, ingress = name, reason, "{message}");
+        let path = format!("/api/v1/namespaces/{namespace}/events");
+        let (api_version, kind) = (Some("networking.k8s.io/v1".to_owned()), Some("Ingress".to_owned()));
+        let about = ObjectReference {
+            api_version,
+            kind,
+            namespace: Some(namespace),
+            name: Some(name),
+            uid,
+            ..Default::default()
+        };
+        let (request, body) = if series.is_repeat() {
+            let request = ApiRequest::new(Method::Patch, format!("{path}/{}", series.name));
+            (
+                ApiRequest { content_type: "application/merge-patch+json".to_owned(), ..request },
+                codec::encode(&series.patch()),
+            )
+        } else {
+            let event = Event {
+                type_: Some("Warning".to_owned()),
+                reason: Some(reason.to_owned()),
+                message: Some(message),
+                source: Some(EventSource { component: Some("ingress-controller".to_owned()), host: None }),
+                ..series.event(about)
+            };
+            (ApiRequest::new(Method::Post, path), codec::encode(&event))
+        };
+        let body = body.map_err(|error| WriteError::Failed(error.to_string()))?.into();
+        match self.0.request_ok(ApiRequest { body, ..request }).await {
+            Ok(_) => Ok(()),
+            Err(BusError::Api(error)) if error.reason == Reason::NotFound => Err(WriteError::NotFound),
+            Err(error) => Err(WriteError::Failed(error.to_string())),
+        }
+    }
+}

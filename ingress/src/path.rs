@@ -1,0 +1,90 @@
+//! The ways in which servers read a request path. Pure.
+
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode_str};
+use std::borrow::Cow;
+
+/// What must be escaped in a decoded path.
+pub const PATH_ESCAPES: &AsciiSet =
+    &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'<').add(b'>').add(b'?').add(b'`').add(b'\\');
+/// What is escaped in a query value.
+pub const VALUE_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Whether every server reads `path` as it is written.
+pub fn is_plain(path: &str) -> bool {
+    let mut previous = 0;
+    path.bytes().all(|byte| {
+        let follows_slash = std::mem::replace(&mut previous, byte) == b'/';
+        !(matches!(byte, b'%' | b';' | b'\\') || follows_slash && matches!(byte, b'/' | b'.'))
+    })
+}
+
+/// The path as nginx reads it: decoded, without empty and dot segments.
+pub fn normalize(path: &str) -> Cow<'_, [u8]> {
+    if is_plain(path) {
+        return Cow::Borrowed(path.as_bytes());
+    }
+    Cow::Owned(resolve(decode(path).split(|byte| *byte == b'/')))
+}
+
+/// The path as the most lenient servers read it, which also split at `\` and drop `;parameters`.
+pub fn lenient(path: &str) -> Vec<u8> {
+    resolve(lenient_segments(&decode(path)))
+}
+
+/// Whether some server finds `.` or `..` in `path`.
+pub fn has_dot_segment(path: &str) -> bool {
+    !is_plain(path) && lenient_segments(&decode(path)).any(|segment| matches!(segment, b"." | b".."))
+}
+
+pub fn without_trailing_slashes(mut path: &[u8]) -> &[u8] {
+    while let Some(rest) = path.strip_suffix(b"/") {
+        path = rest;
+    }
+    path
+}
+
+fn decode(path: &str) -> Vec<u8> {
+    percent_decode_str(path).collect()
+}
+
+fn lenient_segments(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let segments = path.split(|byte| matches!(byte, b'/' | b'\\'));
+    segments.map(|segment| segment.split(|byte| *byte == b';').next().unwrap_or_default())
+}
+
+fn resolve<'a>(segments: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let (mut kept, mut is_directory) = (Vec::new(), true);
+    for segment in segments {
+        is_directory = matches!(segment, b"" | b"." | b"..");
+        if !is_directory {
+            kept.push(segment);
+        } else if segment == b".." {
+            kept.pop();
+        }
+    }
+    kept.insert(0, b"");
+    kept.extend(is_directory.then_some(&b""[..]));
+    kept.join(&b'/')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_normalized_as_in_nginx() {
+        for (path, normal, loose, has_dots) in [
+            ("/a/b/", "/a/b/", "/a/b/", false),
+            ("//a/%62%2Fc", "/a/b/c", "/a/b/c", false),
+            ("/.well-known/", "/.well-known/", "/.well-known/", false),
+            ("/a/%2e%2E/b/.", "/b/", "/b/", true),
+            ("/../..", "/", "/", true),
+            ("/a/..;x/b", "/a/..;x/b", "/b", true),
+            ("/a%5c..%5cb", "/a\\..\\b", "/b", true),
+            ("/%2561", "/%61", "/%61", false),
+        ] {
+            assert_eq!((&*normalize(path), &*lenient(path)), (normal.as_bytes(), loose.as_bytes()), "{path}");
+            assert_eq!(has_dot_segment(path), has_dots, "{path}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Runs the filters of a rule around the request to the pod.
+
+use super::Proxy;
+use super::upstream::{Upstream, too_large};
+use crate::filters::{Exchange, Filters, Reply, cors, split};
+use crate::path::normalize;
+use crate::record::Record;
+use crate::retryable_body::RetryableBody;
+use crate::table::{Route, Rule};
+use http::{HeaderValue, Response, StatusCode, header};
+use http_body::Body;
+use hyper::body::Incoming;
+use std::sync::PoisonError;
+use std::time::Instant;
+
+impl Proxy {
+    pub(super) async fn filtered(
+        &self,
+        record: &mut Record,
+        exchange: &mut Exchange<'_>,
+        body: RetryableBody<Incoming>,
+        rule: &Rule,
+        filters: &Filters,
+    ) -> Result<Response<Incoming>, Reply> {
+        let mut cookies = self.admit(record, exchange, &rule.route, filters).await?;
+        if let Some(limit) = filters.body_limit {
+            if body.size_hint().lower() > limit {
+                return Err(too_large());
+            }
+            body.set_limit(limit);
+        }
+        let affinity = filters.affinity.as_ref();
+        let chosen =
+            filters.split.as_ref().and_then(|split| split.choose(&rule.route, affinity, exchange, rand::random()));
+        let (route, own) = chosen.map_or((&rule.route, None), |chosen| (&chosen.route, chosen.filters.as_deref()));
+        record.set_route(route, &exchange.head.headers);
+        if let Some(own) = own {
+            cookies.extend(self.admit(record, exchange, route, own).await?);
+        }
+        for filters in [filters].into_iter().chain(own) {
+            self.edit(exchange, route, filters)?;
+        }
+        let tls = own.unwrap_or(filters).backend_tls.as_deref();
+        let pinned = affinity.and_then(|affinity| split::pinned(affinity, route, exchange));
+        let upstream = Upstream { route: route.clone(), tls, pinned };
+        let (response, pod) = self.send_with_retries(record, exchange, body, upstream).await?;
+        // As in ingress-nginx, an error does not carry the authentication server's cookies.
+        if response.status().as_u16() >= 400 {
+            cookies.clear();
+        }
+        let is_tls = exchange.connection.peer.is_tls;
+        cookies.extend(
+            affinity.filter(|_| pinned != Some(pod)).and_then(|affinity| split::cookie(affinity, route, pod, is_tls)),
+        );
+        exchange.response_headers.extend(cookies.into_iter().map(|cookie| (header::SET_COOKIE, cookie)));
+        Ok(response)
+    }
+
+    /// Runs the filters that may respond themselves. Returns the authentication server's cookies.
+    async fn admit(
+        &self,
+        record: &mut Record,
+        exchange: &mut Exchange<'_>,
+        route: &Route,
+        filters: &Filters,
+    ) -> Result<Vec<HeaderValue>, Reply> {
+        if let Some(refusal) = &filters.refusal {
+            return Err(refusal.reply());
+        }
+        let address = exchange.connection.peer.address;
+        let must_authenticate = filters.access.as_ref().map_or(Ok(false), |access| access.check_address(address))?;
+        if let Some(limits) = &filters.limits {
+            let mut limiter = self.inner.limiter.lock().unwrap_or_else(PoisonError::into_inner);
+            let permit = limiter.admit(&route.ingress, limits, address, Instant::now());
+            record.hold(permit.ok_or_else(|| Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 too many requests\n"))?);
+        }
+        // Before authentication, because a preflight request has no credentials.
+        if let Some(settings) = &filters.cors {
+            cors::apply(settings, exchange)?;
+        }
+        let cookies = match &filters.access {
+            Some(access) => self.authenticate(access, must_authenticate, exchange).await?,
+            None => Vec::new(),
+        };
+        filters.redirect.as_ref().map_or(Ok(cookies), |redirect| Err(redirect.reply(exchange)))
+    }
+
+    /// Runs the filters that change the request.
+    fn edit(&self, exchange: &mut Exchange<'_>, route: &Route, filters: &Filters) -> Result<(), Reply> {
+        if filters.access.as_ref().is_some_and(|access| access.settings.basic.is_some()) {
+            exchange.head.headers.remove(header::AUTHORIZATION);
+        }
+        if let Some(host) = &filters.host {
+            exchange.head.headers.insert(header::HOST, host.clone());
+        }
+        let Some(rewrite) = &filters.rewrite else { return Ok(()) };
+        rewrite.apply(exchange)?;
+        // A rewrite must not lead into a blocked path of the same Service.
+        let (table, path) = (self.table(), exchange.head.uri.path());
+        let Ok(found) = table.find(&exchange.query(), path, &normalize(path)) else { return Ok(()) };
+        let same_namespace = found.rule.refusal().filter(|_| found.rule.route.ingress.0 == route.ingress.0);
+        let refusal = same_namespace.filter(|refusal| route.service.split(':').next() == Some(&refusal.service));
+        refusal.map_or(Ok(()), |refusal| Err(refusal.reply()))
+    }
+}

@@ -1,0 +1,281 @@
+//! Handles a request: finds its rule, runs the rule's filters if it has any, and returns the pod's response.
+
+mod authenticate;
+mod filtered;
+mod upstream;
+
+use crate::backend_tls::TlsClients;
+use crate::balancer::Balancer;
+use crate::filters::client_certificate::Presented;
+use crate::filters::limits::Limiter;
+use crate::filters::url::origin;
+use crate::filters::{Exchange, Reply};
+use crate::headers::{self, Origin};
+use crate::http2::Clients;
+use crate::path::normalize;
+use crate::record::{Record, Recorder};
+use crate::retryable_body::RetryableBody;
+use crate::settings::TlsRedirect;
+use crate::table::{Miss, Rule, Table, host_name};
+use arc_swap::{ArcSwap, Guard};
+use authenticate::Authenticator;
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Builder, Client};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use kubus_http::{Body, full};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+use upstream::Upstream;
+
+#[doc(hidden)]
+pub use crate::compat::proxy::*;
+
+/// Timeout for connecting to a backend.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an idle backend connection is pooled. Many servers close theirs after 5 s. Closing earlier avoids sending a
+/// request on a connection that the server is closing.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum idle connections per backend.
+const POOL_IDLE_LIMIT: usize = 64;
+/// How long a client may pause while sending a request body.
+const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval of HTTP/2 pings and TCP keepalive on backend connections.
+pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The client side of a connection.
+pub struct Peer {
+    /// The client's address.
+    pub address: IpAddr,
+    /// The listener's port.
+    pub port: u16,
+    /// Whether the connection uses TLS.
+    pub is_tls: bool,
+    /// The permit from the connection limit. An upgraded connection keeps it.
+    pub place: Option<OwnedSemaphorePermit>,
+}
+
+/// A client's connection, with the results of its TLS handshake.
+pub(crate) struct Connection {
+    pub peer: Arc<Peer>,
+    /// `None` if the client was not asked for a certificate.
+    pub presented: Option<Presented>,
+}
+
+impl Connection {
+    pub fn new(peer: Arc<Peer>) -> Self {
+        Self { peer, presented: None }
+    }
+}
+
+/// The reverse proxy. Cheap to clone.
+#[derive(Clone)]
+pub struct Proxy {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    table: Arc<ArcSwap<Table>>,
+    http1: Client<HttpConnector, RetryableBody<Incoming>>,
+    http2: Clients,
+    tls: TlsClients<RetryableBody<Incoming>>,
+    balancer: Mutex<Balancer>,
+    limiter: Mutex<Limiter>,
+    authenticator: Authenticator,
+    records: Recorder,
+    /// The port in HTTPS redirects.
+    tls_port: u16,
+    stop: CancellationToken,
+}
+
+impl Proxy {
+    /// Creates a proxy that routes by the current contents of `table`.
+    pub fn new(table: Arc<ArcSwap<Table>>, records: Recorder, tls_port: u16, stop: CancellationToken) -> Self {
+        let inner = Inner {
+            table,
+            http1: client_builder().build(connector()),
+            http2: Clients::default(),
+            tls: TlsClients::new(),
+            balancer: Mutex::default(),
+            limiter: Mutex::default(),
+            authenticator: Authenticator::new(),
+            records,
+            tls_port,
+            stop,
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// The metrics and the access log.
+    pub fn records(&self) -> &Recorder {
+        &self.inner.records
+    }
+
+    /// Cancelled when the process stops.
+    pub fn stopping(&self) -> &CancellationToken {
+        &self.inner.stop
+    }
+
+    pub(crate) fn table(&self) -> Guard<Arc<Table>> {
+        self.inner.table.load()
+    }
+
+    /// Handles a request. Failures become error pages.
+    pub async fn handle(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Response<Body> {
+        self.serve(&Connection::new(peer), request).await
+    }
+
+    pub(crate) async fn serve(&self, connection: &Connection, mut request: Request<Incoming>) -> Response<Body> {
+        let mut record = self.inner.records.begin(connection.peer.address, &request);
+        let client = hyper::upgrade::on(&mut request);
+        let (head, body) = request.into_parts();
+        let (uri, host_header) = (head.uri.clone(), head.headers.get(header::HOST).cloned());
+        let authority = uri.authority().map(|authority| authority.as_str());
+        let authority = authority.or_else(|| host_header.as_ref()?.to_str().ok()).unwrap_or_default();
+        let (host, path) = (host_name(authority), normalize(uri.path()));
+        let mut exchange =
+            Exchange { connection, authority, host: &host, uri: &uri, path: &path, head, response_headers: Vec::new() };
+        let mut response = match self.respond(&mut record, &mut exchange, body).await {
+            Ok(response) => proxy_response(&connection.peer, record, client, response, self.stopping()),
+            Err(reply) => local_response(record, reply),
+        };
+        exchange.finish(response.headers_mut());
+        response
+    }
+
+    async fn respond(
+        &self,
+        record: &mut Record,
+        exchange: &mut Exchange<'_>,
+        body: Incoming,
+    ) -> Result<Response<Incoming>, Reply> {
+        let rule = self.route(record, exchange)?;
+        // HTTP/2 streams may be quiet for a long time, and pings detect a dead client.
+        let body = RetryableBody::new(body, (exchange.head.version != Version::HTTP_2).then_some(CLIENT_BODY_TIMEOUT));
+        // Boxed, so that requests without filters do not carry their state.
+        if let Some(filters) = &rule.filters {
+            return Box::pin(self.filtered(record, exchange, body, &rule, filters)).await;
+        }
+        let upstream = Upstream { route: rule.route.clone(), tls: None, pinned: None };
+        Ok(self.send_with_retries(record, exchange, body, upstream).await?.0)
+    }
+
+    /// Finds the request's rule, applies its host's requirements, and prepares the headers for forwarding.
+    fn route(&self, record: &mut Record, exchange: &mut Exchange<'_>) -> Result<Arc<Rule>, Reply> {
+        // A backend or an authentication server could read another host in these.
+        if exchange.authority.contains(['@', '/', '\\', '?', '#', ',', ' ']) {
+            return Err(Reply::new(StatusCode::BAD_REQUEST, "400 the host is not valid\n"));
+        }
+        let table = self.table();
+        let found = table.find(&exchange.query(), exchange.uri.path(), exchange.path).map_err(|miss| match miss {
+            Miss::NotFound => Reply::new(StatusCode::NOT_FOUND, "default backend - 404\n"),
+            Miss::Ambiguous => {
+                Reply::new(StatusCode::BAD_REQUEST, "400 the path is ambiguous; send it in normal form\n")
+            }
+        })?;
+        let (peer, request_headers) = (&exchange.connection.peer, &mut exchange.head.headers);
+        let protocol = headers::strip(request_headers);
+        let source = Origin { address: peer.address, port: peer.port, is_tls: peer.is_tls, host: exchange.authority };
+        headers::forward(request_headers, &source);
+        if let Some(protocol) = protocol {
+            headers::upgrade(request_headers, protocol);
+        }
+        record.set_route(&found.rule.route, request_headers);
+        if let Some(refusal) = found.rule.refusal() {
+            return Err(refusal.reply());
+        }
+        let needs_tls = || match found.rule.route.settings.to_tls {
+            _ if found.client_auth.iter().any(|auth| auth.is_required()) => true,
+            TlsRedirect::Never => false,
+            TlsRedirect::WithCertificate => table.certificate(exchange.host).is_some(),
+            TlsRedirect::Always => true,
+        };
+        if !peer.is_tls && needs_tls() {
+            let location = origin("https", exchange.host, Some(self.inner.tls_port)) + exchange.request_uri();
+            // Status 308 preserves the method and body.
+            return Err(Reply::redirect(StatusCode::PERMANENT_REDIRECT, &location));
+        }
+        found.client_auth.iter().try_for_each(|auth| auth.apply(exchange))?;
+        Ok(found.rule.clone())
+    }
+}
+
+/// Creates the TCP connector for backends.
+pub fn connector() -> HttpConnector {
+    let mut connector = HttpConnector::new();
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(KEEPALIVE_INTERVAL));
+    connector
+}
+
+/// The settings shared by the HTTP/1.1 and HTTP/2 backend clients.
+pub fn client_builder() -> Builder {
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE_TIMEOUT);
+    builder.pool_max_idle_per_host(POOL_IDLE_LIMIT);
+    builder
+}
+
+/// Converts the backend's response for the client. After a 101 response, tunnels the upgraded connection.
+fn proxy_response(
+    peer: &Arc<Peer>,
+    mut record: Record,
+    client: OnUpgrade,
+    mut response: Response<Incoming>,
+    stop: &CancellationToken,
+) -> Response<Body> {
+    record.set_status(response.status().as_u16());
+    let pod = (response.status() == StatusCode::SWITCHING_PROTOCOLS).then(|| hyper::upgrade::on(&mut response));
+    let (mut head, body) = response.into_parts();
+    let protocol = headers::strip(&mut head.headers);
+    // Let hyper use the client's HTTP version.
+    head.version = Version::default();
+    let Some(pod) = pod else {
+        let body = body.map_err(Into::into).map_frame(move |frame| {
+            record.add_bytes_sent(frame.data_ref().map_or(0, |data| data.len() as u64));
+            frame
+        });
+        return Response::from_parts(head, body.boxed_unsync());
+    };
+    if let Some(protocol) = protocol {
+        headers::upgrade(&mut head.headers, protocol);
+    }
+    let (stop, peer) = (stop.clone(), peer.clone());
+    tokio::spawn(async move {
+        let _permit = peer;
+        tokio::select! {
+            () = tunnel(client, pod, &mut record) => {}
+            () = stop.cancelled() => {}
+        }
+    });
+    Response::from_parts(head, full(""))
+}
+
+/// Copies data in both directions until both sides close.
+async fn tunnel(client: OnUpgrade, pod: OnUpgrade, record: &mut Record) {
+    let (client, pod) = match tokio::try_join!(client, pod) {
+        Ok(both) => both,
+        Err(error) => return tracing::debug!(%error, "connection upgrade failed"),
+    };
+    match tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(pod)).await {
+        Ok((_, bytes)) => record.add_bytes_sent(bytes),
+        Err(error) => tracing::debug!(%error, "upgraded connection failed"),
+    }
+}
+
+fn local_response(mut record: Record, reply: Reply) -> Response<Body> {
+    record.set_status(reply.status.as_u16());
+    record.add_bytes_sent(reply.text.len() as u64);
+    let mut response = Response::new(full(reply.text));
+    *response.status_mut() = reply.status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response.headers_mut().extend(reply.headers);
+    response
+}

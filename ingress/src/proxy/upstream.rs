@@ -1,0 +1,152 @@
+//! Sends a request to a pod. If the pod is unreachable, the request is retried on another.
+
+use super::Proxy;
+use crate::backend_tls::BackendTls;
+use crate::balancer::Balancer;
+use crate::filters::{Exchange, Reply};
+use crate::record::Record;
+use crate::retryable_body::RetryableBody;
+use crate::settings::BackendProtocol;
+use crate::table::Route;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request, uri};
+use hyper::body::Incoming;
+use std::net::SocketAddr;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Maximum attempts per request.
+const ATTEMPTS: usize = 5;
+/// Delay after all known backends have failed, to give new endpoints time to appear.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Where a request goes.
+pub struct Upstream<'a> {
+    pub route: Arc<Route>,
+    pub tls: Option<&'a BackendTls>,
+    /// The pod to try first.
+    pub pinned: Option<SocketAddr>,
+}
+
+pub fn too_large() -> Reply {
+    Reply::new(StatusCode::PAYLOAD_TOO_LARGE, "413 the request body is too large\n")
+}
+
+fn timed_out() -> Reply {
+    Reply::new(StatusCode::GATEWAY_TIMEOUT, "504 the pod did not respond in time\n")
+}
+
+fn broken(error: &dyn std::error::Error) -> Reply {
+    tracing::debug!(%error, cause = ?error.source(), "backend request failed");
+    Reply::new(StatusCode::BAD_GATEWAY, "502 the connection to the pod failed\n")
+}
+
+impl Proxy {
+    /// Tries backends in turn until one responds or the request cannot be retried. Also returns the one that responded.
+    pub(super) async fn send_with_retries(
+        &self,
+        record: &mut Record,
+        exchange: &Exchange<'_>,
+        body: RetryableBody<Incoming>,
+        upstream: Upstream<'_>,
+    ) -> Result<(Response<Incoming>, SocketAddr), Reply> {
+        let Upstream { mut route, tls, mut pinned } = upstream;
+        let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
+        let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
+        for attempt in 0..ATTEMPTS {
+            if attempt > 0 {
+                route = self.refreshed(exchange, &route).unwrap_or(route);
+            }
+            let choose = || self.balancer(|balancer| balancer.choose(&route.backends, &tried, seed, Instant::now()));
+            let backend = match pinned.take().or_else(choose) {
+                Some(backend) => backend,
+                None if tried.is_empty() => break,
+                None => {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    tried.clear();
+                    continue;
+                }
+            };
+            if attempt > 0 {
+                self.records().metrics.retries.inc();
+            }
+            tried.push(backend);
+            record.set_backend(backend);
+            let is_http2 = route.settings.speech == Some(BackendProtocol::Http2);
+            let request = backend_request(&exchange.head, body.clone(), backend, is_http2, tls.is_some());
+            let response = match tls {
+                Some(tls) => {
+                    let client = self.inner.tls.of(backend, tls, is_http2, Instant::now());
+                    client.map_err(|error| broken(&error))?.request(request)
+                }
+                None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request),
+                None => self.inner.http1.request(request),
+            };
+            let result = tokio::select! {
+                biased;
+                result = response => result,
+                () = body.backend_timeout(route.settings.answer_limit) => return Err(timed_out()),
+            };
+            let error = match result {
+                Ok(response) => return Ok((response, backend)),
+                Err(_) if body.is_too_large() => return Err(too_large()),
+                Err(error) => error,
+            };
+            failure = broken(&error);
+            if error.is_connect() {
+                self.balancer(|balancer| balancer.mark_failed(backend, Instant::now()));
+            }
+            if !body.can_retry() || !(error.is_connect() || is_repeatable(&exchange.head.method)) {
+                break;
+            }
+        }
+        Err(failure)
+    }
+
+    /// `route` with its current endpoints. The request must not move to another route, whose filters it has not passed.
+    fn refreshed(&self, exchange: &Exchange<'_>, route: &Route) -> Option<Arc<Route>> {
+        let table = self.table();
+        table.find(&exchange.query(), exchange.uri.path(), exchange.path).ok()?.rule.destination(route).cloned()
+    }
+
+    fn balancer<T>(&self, action: impl FnOnce(&mut Balancer) -> T) -> T {
+        action(&mut self.inner.balancer.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Whether a request may be retried after a backend may already have processed it.
+/// <https://www.rfc-editor.org/rfc/rfc9110#name-idempotent-methods>
+fn is_repeatable(method: &Method) -> bool {
+    method.is_idempotent()
+}
+
+fn backend_request(
+    head: &request::Parts,
+    body: RetryableBody<Incoming>,
+    backend: SocketAddr,
+    is_http2: bool,
+    is_tls: bool,
+) -> Request<RetryableBody<Incoming>> {
+    let path = head.uri.path_and_query().cloned().unwrap_or_else(|| uri::PathAndQuery::from_static("/"));
+    let mut request = Request::new(body);
+    *request.method_mut() = head.method.clone();
+    *request.headers_mut() = head.headers.clone();
+    // In HTTP/2 the URI's authority is the requested host. The per-pod client decides where to connect.
+    let name = head.headers.get(header::HOST).filter(|_| is_http2);
+    let name = name.and_then(|name| uri::Authority::try_from(name.as_bytes()).ok());
+    let authority = name.map_or_else(|| backend.to_string(), |name| name.to_string());
+    let target = Uri::builder()
+        .scheme(if is_tls { uri::Scheme::HTTPS } else { uri::Scheme::HTTP })
+        .authority(authority)
+        .path_and_query(path)
+        .build();
+    // All parts are valid, so building the URI cannot fail.
+    *request.uri_mut() = target.unwrap_or_default();
+    if is_http2 {
+        *request.version_mut() = Version::HTTP_2;
+    } else if !http_body::Body::is_end_stream(request.body()) && !request.headers().contains_key(header::CONTENT_LENGTH)
+    {
+        // Set this explicitly, or hyper omits a GET body of unknown length.
+        request.headers_mut().insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    request
+}

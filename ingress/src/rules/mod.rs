@@ -1,0 +1,101 @@
+//! Compiles the watched objects into the routing table. No I/O.
+
+mod annotations;
+#[cfg(test)]
+pub(crate) mod fixtures;
+mod ingresses;
+#[cfg(test)]
+mod tests;
+
+use crate::backends::Backends;
+use crate::secrets::{Contents, Secrets};
+use crate::table::{Key, Regexes, Table};
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A snapshot of the watched objects.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    /// All Ingresses, of any class.
+    pub ingresses: Vec<Arc<Ingress>>,
+    /// All IngressClasses.
+    pub classes: Vec<Arc<IngressClass>>,
+    /// All Services.
+    pub services: Vec<Arc<Service>>,
+    /// All EndpointSlices.
+    pub slices: Vec<Arc<EndpointSlice>>,
+}
+
+impl Observed {
+    /// Builds the table from the Ingresses that this controller serves. If two claim the same host and path, the older
+    /// wins. Routes whose annotations name a Secret are blocked.
+    pub fn table(&self) -> Table {
+        let (secrets, mut regexes) = (Secrets::new(), Regexes::default());
+        let mut compiler = Compiler::new(self, &secrets, &mut regexes);
+        compiler.add_ingresses(self);
+        compiler.compiled.table
+    }
+}
+
+/// Something wrong with an Ingress that only shows together with other objects.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Problem {
+    pub ingress: Key,
+    pub uid: Option<String>,
+    pub reason: &'static str,
+    pub message: String,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Compiled {
+    pub table: Table,
+    /// The Secrets that the objects reference, loaded or not.
+    pub secrets: BTreeSet<Key>,
+    pub problems: BTreeSet<Problem>,
+}
+
+/// The inputs and the result so far.
+pub(crate) struct Compiler<'a> {
+    pub backends: Backends<'a>,
+    pub regexes: &'a mut Regexes,
+    secrets: &'a Secrets,
+    pub compiled: Compiled,
+}
+
+impl<'a> Compiler<'a> {
+    pub fn new(observed: &'a Observed, secrets: &'a Secrets, regexes: &'a mut Regexes) -> Self {
+        regexes.sweep();
+        let backends = Backends::new(&observed.services, &observed.slices);
+        Self { backends, regexes, secrets, compiled: Compiled::default() }
+    }
+
+    /// Takes a `part` of a Secret. The error is a sentence for the user.
+    pub fn secret<T>(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        part: impl FnOnce(&Arc<Contents>) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let key = (namespace.to_owned(), name.to_owned());
+        let found = match self.secrets.get(&key) {
+            Some(Some(contents)) => part(contents),
+            Some(None) => Err("it does not exist".to_owned()),
+            None => Err("the controller has not been able to read it; see its log".to_owned()),
+        };
+        self.compiled.secrets.insert(key);
+        found.map_err(|cause| format!("the Secret {namespace}/{name} cannot be used: {cause}"))
+    }
+}
+
+pub(crate) fn key_of(metadata: &ObjectMeta) -> Key {
+    (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
+}
+
+/// Orders objects for conflicts: the older one wins, and then the first by name.
+pub(crate) fn seniority(metadata: &ObjectMeta) -> impl Ord + use<'_> {
+    (metadata.creation_timestamp.as_ref().map(|time| time.0), &metadata.namespace, &metadata.name)
+}
