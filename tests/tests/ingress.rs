@@ -229,15 +229,15 @@ fn a_route_with_unsupported_access_control_is_not_served() {
         assert!(output.status.success(), "{output:?}");
         text(&output.stderr)
     };
-    assert!(create("admin", "nginx", "/admin", "auth-type=basic").contains("auth-type may restrict access"));
-    assert!(create("shop", "nginx", "/", "enable-cors=true").contains("enable-cors is ignored"));
-    assert_eq!(create("foreign", "other", "/", "auth-type=basic"), "");
+    assert!(create("admin", "nginx", "/admin", "auth-snippet=deny").contains("auth-snippet may restrict access"));
+    assert!(create("shop", "nginx", "/", "http2-push-preload=true").contains("http2-push-preload is ignored"));
+    assert_eq!(create("foreign", "other", "/", "auth-snippet=deny"), "");
     cluster.wait("the open route", SOON, || get(http, "shop", "/").ok());
     for path in ["/admin", "/admin/users", "//admin", "/%61dmin", "/x/../admin"] {
         assert!(get(http, "shop", path).expect_err(path).starts_with("HTTP/1.1 503 "), "{path}");
     }
     cluster.wait_for("kubus get events", SOON, |out| out.contains("RouteBlocked") && out.contains("AnnotationIgnored"));
-    cluster.run("kubus annotate ingress admin nginx.ingress.kubernetes.io/auth-type-");
+    cluster.run("kubus annotate ingress admin nginx.ingress.kubernetes.io/auth-snippet-");
     cluster.wait("the unblocked route", SOON, || get(http, "shop", "/admin").ok());
 
     cluster.wait_for("kubus get ingress shop", SOON, |out| out.contains("127.0.0.1"));

@@ -37,6 +37,7 @@ mod pod_network;
 mod probes;
 mod recovery;
 mod released_paths;
+mod routing;
 mod run_application;
 mod scheduling;
 mod service_changes;

@@ -156,6 +156,12 @@ const GIT: Tool = Tool {
     present: || in_path("git").is_some(),
     install: || apt("git"),
 };
+const HTPASSWD: Tool = Tool {
+    name: "htpasswd",
+    why: "writes the password files that the Ingress controller is tested with",
+    present: || in_path("htpasswd").is_some(),
+    install: || apt("apache2-utils"),
+};
 const UFW: Tool = Tool {
     name: "ufw",
     why: "a firewall that nodes are tested behind, enabled only inside a sandbox",
@@ -237,6 +243,7 @@ pub const FULL_SUITE: &[&Tool] = &[
     &SHELLCHECK,
     &SYSTEMD,
     &QEMU_USER,
+    &HTPASSWD,
     &UFW,
     &PROMETHEUS,
     &TRAEFIK,
