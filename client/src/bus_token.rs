@@ -140,6 +140,15 @@ pub fn public_key(token: &str) -> Option<String> {
     claims(token)?["sub"].as_str().map(str::to_owned)
 }
 
+/// Whether a token, unverified, allows every subject that this release gives to `role`.
+pub fn has_permissions(token: &str, name: &str, role: &Role) -> bool {
+    let (claims, wanted) = (claims(token).unwrap_or_default(), identity::permissions(name, role));
+    [("pub", wanted.publish), ("sub", wanted.subscribe)].into_iter().all(|(action, subjects)| {
+        let allowed = claims["nats"][action]["allow"].as_array();
+        allowed.is_some_and(|allowed| subjects.iter().all(|subject| allowed.contains(&json!(subject))))
+    })
+}
+
 /// When a token expires, unverified.
 pub fn expiry(token: &str) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_second(claims(token)?["exp"].as_i64()?).ok()
@@ -194,6 +203,8 @@ mod tests {
         assert_eq!((&own["iss"], account["sub"].as_str()), (&account["sub"], Some(trust.account.as_str())));
         assert!(account["nats"]["revocations"]["UGONE"].is_u64() && own["exp"].is_null());
         assert_eq!(own["nats"]["pub"]["allow"][0], "kubus.api.scheduler-1.*");
+        assert!(has_permissions(&token, "scheduler-1", &Role::Scheduler));
+        assert!(!has_permissions(&token, "scheduler-1", &Role::Controllers));
         assert_eq!(operator["nats"]["system_account"], json!(trust.servers));
         assert_eq!(account["nats"]["imports"][0]["account"], claims(&trust.servers_token)["sub"]);
         assert_eq!(keys.trust("c1", &["UGONE".to_owned()]).expect("tokens"), trust, "a bus server sees no change");

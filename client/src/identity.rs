@@ -1,6 +1,6 @@
 //! The NATS permissions of each role. The NATS server denies every subject that is not listed here.
 
-use kubus_proto::subject;
+use kubus_proto::{gateway_api, subject};
 
 /// The subjects that one identity may publish and subscribe to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +34,14 @@ pub enum Role {
     Joining,
 }
 
-/// The groups and resources that an Ingress controller watches.
-const SEEN_BY_INGRESS: [(&str, &str); 4] = [
+/// The built-in groups and resources that an Ingress controller watches.
+const SEEN_BY_INGRESS: [(&str, &str); 6] = [
     ("networking.k8s.io", "ingresses"),
     ("networking.k8s.io", "ingressclasses"),
     ("", "services"),
     ("discovery.k8s.io", "endpointslices"),
+    ("", "namespaces"),
+    ("apiextensions.k8s.io", "customresourcedefinitions"),
 ];
 
 /// The permissions of `identity` in `role`.
@@ -78,7 +80,9 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
         }
         Role::Ingress => {
             subscribe.push(subject::BOOKMARKS.to_owned());
-            for (group, resource) in SEEN_BY_INGRESS {
+            for (group, resource) in
+                SEEN_BY_INGRESS.into_iter().chain(gateway_api::RESOURCES.map(|resource| (gateway_api::GROUP, resource)))
+            {
                 subscribe.push(subject::events_of(group, resource, None));
             }
             // Invalidations for TLS Secrets. They have no payload and unguessable subjects.
@@ -146,7 +150,7 @@ mod tests {
     fn an_ingress_hears_of_no_secrets_and_no_pods() {
         let all = permissions("ingress-1", &Role::Ingress);
         let events: Vec<_> = all.subscribe.iter().filter(|subject| subject.starts_with("kubus.ev")).collect();
-        assert_eq!(events.len(), SEEN_BY_INGRESS.len());
+        assert_eq!(events.len(), SEEN_BY_INGRESS.len() + gateway_api::RESOURCES.len());
         assert!(!events.iter().any(|subject| subject.contains("secrets") || subject.contains("pods")), "{events:?}");
         assert_eq!(all.publish, ["kubus.api.ingress-1.*", &subject::metrics_response("ingress-1")]);
     }

@@ -14,6 +14,7 @@ pub mod duration;
 pub mod endpoints;
 pub mod event;
 pub mod format;
+pub mod gateway_api;
 pub mod go_format;
 pub mod go_types;
 pub mod heartbeat;

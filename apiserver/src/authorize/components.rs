@@ -3,6 +3,8 @@
 
 use super::rbac::PolicyRule;
 use super::{Attributes, Relations};
+use kubus_proto::gateway_api;
+use kubus_proto::ingress::OWN_CLASS;
 
 /// The role of a NATS identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,19 @@ static RULES: &[Rule] = &[
     rule(Role::Ingress, "discovery.k8s.io", &["endpointslices"], LIST_WATCH, Only::All),
     rule(Role::Ingress, "", &["secrets"], &["get"], Only::Certificates),
     rule(Role::Ingress, "", &["events"], RECORD, Only::All),
+    // Gateway API starts when its CRDs appear, and selects namespaces by their labels.
+    rule(Role::Ingress, "apiextensions.k8s.io", &["customresourcedefinitions"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, "", &["namespaces"], LIST_WATCH, Only::All),
+    rule(Role::Ingress, gateway_api::GROUP, &gateway_api::RESOURCES, LIST_WATCH, Only::All),
+    rule(Role::Ingress, gateway_api::GROUP, &["*/status"], &["patch"], Only::All),
+    rule(Role::Ingress, gateway_api::GROUP, &["gatewayclasses"], &["create"], Only::Named("", OWN_CLASS)),
+    rule(
+        Role::Ingress,
+        "coordination.k8s.io",
+        &["leases"],
+        ELECT,
+        Only::Named("kube-system", gateway_api::STATUS_LEASE),
+    ),
     rule(Role::Scheduler, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Scheduler, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
@@ -330,6 +345,9 @@ mod tests {
             ("ingress-1", "watch", "ingresses.networking.k8s.io", "", "", true),
             ("ingress-1", "patch", "ingresses.networking.k8s.io/status", "default", "i", false),
             ("ingress-1", "list", "endpointslices.discovery.k8s.io", "", "", true),
+            ("ingress-1", "patch", "httproutes.gateway.networking.k8s.io/status", "default", "r", true),
+            ("ingress-1", "patch", "httproutes.gateway.networking.k8s.io", "default", "r", false),
+            ("ingress-1", "update", "leases.coordination.k8s.io", "kube-system", "kube-scheduler", false),
             ("ingress-1", "list", "pods", "", "", false),
             ("ingress-1", "get", "secrets", "default", "certificate", true),
             ("ingress-1", "get", "secrets", "default", "used", false),
@@ -385,7 +403,7 @@ mod tests {
 
     #[test]
     fn every_rule_is_about_verbs_that_are_there() {
-        for rule in RULES.iter().filter(|rule| rule.group != "*") {
+        for rule in RULES.iter().filter(|rule| !["*", gateway_api::GROUP].contains(&rule.group)) {
             for resource in rule.resources {
                 if VIRTUAL.contains(&(rule.group, *resource)) {
                     continue;

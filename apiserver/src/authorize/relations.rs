@@ -2,6 +2,7 @@
 //! controllers may therefore read.
 
 use crate::authorize::Relations;
+use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
 use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
 use kubus_proto::pod_references::refers;
@@ -26,6 +27,27 @@ fn is_volume_secret(state: &State, node: &str, namespace: &str, name: &str) -> b
         secrets.any(|secret| secret["name"] == name && secret["namespace"] == namespace)
             && state.node_uses(node, persistent_volume::ROW.plural, "", &key.name)
     })
+}
+
+/// Whether a Gateway of the built-in controller names this Secret and may use it.
+fn is_gateway_secret(state: &State, namespace: &str, name: &str) -> bool {
+    let stored = |resource: &str, namespace: Option<&str>| -> Vec<Value> {
+        let objects = state.list(&format!("{}/{resource}", gateway_api::GROUP), namespace, None);
+        objects.filter_map(|(_, object)| object.decode().ok()).collect()
+    };
+    let (classes, grants) = (stored("gatewayclasses", None), stored("referencegrants", Some(namespace)));
+    stored("gateways", None).iter().filter(|gateway| gateway_api::names_secret(gateway, namespace, name)).any(
+        |gateway| {
+            let is_ours = |class: &Value| {
+                class["metadata"]["name"] == gateway["spec"]["gatewayClassName"]
+                    && class["spec"]["controllerName"] == gateway_api::CONTROLLER
+            };
+            let from_namespace = gateway["metadata"]["namespace"].as_str().unwrap_or_default();
+            let reference = gateway_api::Reference { from_kind: "Gateway", from_namespace, kind: "Secret", name };
+            classes.iter().any(is_ours)
+                && (from_namespace == namespace || grants.iter().any(|grant| reference.is_granted_by(&grant["spec"])))
+        },
+    )
 }
 
 impl Relations for State {
@@ -62,6 +84,7 @@ impl Relations for State {
     fn ingress_uses(&self, namespace: &str, secret: &str) -> bool {
         let mut ingresses = self.list(&ingress::ROW.resource_key(), Some(namespace), None);
         ingresses.any(|(_, ingress)| ingress.decode().is_ok_and(|ingress| names_secret(&ingress, secret)))
+            || is_gateway_secret(self, namespace, secret)
     }
 }
 

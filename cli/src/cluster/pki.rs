@@ -63,6 +63,10 @@ pub fn ensure(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         let (seed, servers) = match Credentials::load(&home.credentials(&identity)) {
             Ok(existing) if !lists_servers(&existing, &servers) => (existing.seed, servers),
             Ok(existing) if is_due(bus_token::expiry(&existing.token), life) => (existing.seed, existing.servers),
+            // An upgrade can give a role more subjects.
+            Ok(existing) if !bus_token::has_permissions(&existing.token, &identity, &role) => {
+                (existing.seed, existing.servers)
+            }
             Ok(_) => continue,
             Err(_) => (nkeys::KeyPair::new_user().seed()?, servers),
         };
