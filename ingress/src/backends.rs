@@ -86,6 +86,12 @@ impl<'a> Backends<'a> {
             .then(|| self.of_port(namespace, name, port).addresses)
     }
 
+    /// Whether the Service exists and has this TCP port.
+    pub(crate) fn has_port(&self, namespace: &str, name: &str, number: u16) -> bool {
+        let ports = self.services.get(&(namespace, name)).and_then(|service| service.spec.as_ref()?.ports.as_ref());
+        ports.into_iter().flatten().any(|port| is_tcp(&port.protocol) && port.port == i32::from(number))
+    }
+
     pub(crate) fn of_port(&self, namespace: &str, name: &str, port: u16) -> ResolvedBackend {
         let port = Some(ServiceBackendPort { number: Some(port.into()), name: None });
         self.find(namespace, &IngressServiceBackend { name: name.to_owned(), port })

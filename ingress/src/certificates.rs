@@ -2,14 +2,15 @@
 //! for other hosts.
 
 use crate::authority::CertificateRequest;
-use crate::table::{Key, Table};
+use crate::table::{Key, Query, Table};
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
-use rustls::sign::CertifiedKey;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -117,11 +118,33 @@ pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig
     Ok(Arc::new(server))
 }
 
+/// The configuration for one handshake: `base`, unless a Gateway listener has the certificate, or the host requires one
+/// from the client. Also returns whether it does.
+pub(crate) fn choose(base: &Arc<ServerConfig>, table: &Table, query: &Query<'_>) -> (Arc<ServerConfig>, bool) {
+    let of_ingresses =
+        table.paths_of(query.host).filter(|(_, with_ingresses)| *with_ingresses && query.serves_ingresses);
+    let mut authorities = of_ingresses.flat_map(|(paths, _)| &paths.client_auth).map(|auth| &auth.authority).peekable();
+    let asking =
+        authorities.peek().is_some().then(|| with_certificate_request(base, CertificateRequest::new(authorities)));
+    let mut own = asking.and_then(Result::ok);
+    let asks = own.is_some();
+    let certificates = table.listener_certificates(query).unwrap_or_default();
+    if let Some(certificate) =
+        certificates.iter().find(|one| certificates.len() == 1 || has_name(one, query.host)).or(certificates.first())
+    {
+        own.get_or_insert_with(|| ServerConfig::clone(base)).cert_resolver =
+            Arc::new(SingleCertAndKey::from(certificate.clone()));
+    }
+    (own.map_or_else(|| base.clone(), Arc::new), asks)
+}
+
+fn has_name(certificate: &CertifiedKey, name: &str) -> bool {
+    let leaf = certificate.end_entity_cert().and_then(ParsedCertificate::try_from);
+    leaf.is_ok_and(|leaf| ServerName::try_from(name).is_ok_and(|name| verify_server_name(&leaf, &name).is_ok()))
+}
+
 /// Derives from `base` a configuration that asks the client for its certificate.
-pub(crate) fn with_certificate_request(
-    base: &ServerConfig,
-    request: CertificateRequest,
-) -> Result<ServerConfig, rustls::Error> {
+fn with_certificate_request(base: &ServerConfig, request: CertificateRequest) -> Result<ServerConfig, rustls::Error> {
     let mut server = ServerConfig::builder_with_provider(base.crypto_provider().clone())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(Arc::new(request))

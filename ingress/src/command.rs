@@ -5,6 +5,7 @@ use crate::certificates::{self, Certificates};
 use crate::controller::Controller;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
+use crate::ports::Ports;
 use crate::proxy::Proxy;
 use crate::record::Recorder;
 use crate::table::Table;
@@ -17,7 +18,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -29,10 +29,10 @@ Examples:
   # Use unprivileged ports and print the access log
   kubus-ingress --credentials ingress-1.json --http-port 8080 --https-port 8443 --access-log -";
 
-/// Route external HTTP and HTTPS traffic to pods according to Ingress resources
+/// Route external HTTP and HTTPS traffic to pods according to Ingresses and Gateway API routes
 ///
-/// The ports are open only while the controller serves at least one Ingress. It is stateless, so a cluster can run
-/// several. `kubus up` normally starts it.
+/// The ports are open only while an Ingress or a Gateway needs them. The controller is stateless, so a cluster can
+/// run several. `kubus up` normally starts it.
 #[derive(Debug, Parser)]
 #[command(name = "kubus-ingress", version, after_help = EXAMPLES)]
 struct Arguments {
@@ -81,19 +81,15 @@ async fn run() -> anyhow::Result<()> {
     let proxy = Proxy::new(table.clone(), records, arguments.https_port, stop.clone());
     let (places, connections) = (Arc::new(ConnectionLimit::new(max.max(1))), TaskTracker::new());
 
-    let mut listeners = Vec::new();
-    let mut listening = tokio::task::JoinSet::new();
-    for (port, tls) in [(arguments.http_port, None), (arguments.https_port, Some(tls))] {
+    let listener = |port, tls| {
         let (proxy, places, connections) = (proxy.clone(), places.clone(), connections.clone());
-        let address = SocketAddr::new(address(arguments.address), port);
-        let (open, is_open) = watch::channel(false);
-        listening.spawn(Listener { address, tls, proxy, places, connections }.run(is_open));
-        listeners.push((port, open));
-    }
+        Listener { address: SocketAddr::new(address(arguments.address), port), tls, proxy, places, connections }
+    };
+    let ports = Ports::new(listener(arguments.http_port, None), listener(arguments.https_port, Some(tls)));
     let following = async {
         let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
         tracing::info!(servers = bus.servers(), "connected to NATS");
-        let controller = Controller { table, certificates, listeners };
+        let controller = Controller { table, certificates, ports };
         tokio::join!(controller.run(bus.clone()), metrics::serve(bus, metrics.registry()));
     };
     tokio::select! {
@@ -102,7 +98,6 @@ async fn run() -> anyhow::Result<()> {
         () = following => anyhow::bail!("the NATS connection closed"),
     }
     tracing::info!("stopping");
-    listening.shutdown().await;
     stop.cancel();
     kubus_http::drain(&connections).await;
     Ok(())

@@ -1,81 +1,137 @@
 //! Compiles the watched objects whenever they change, and puts the result into effect.
 
 use crate::certificates::Certificates;
-use crate::listener::{is_local_address, is_used_by_load_balancer};
+use crate::gateway::status::{self, Context, Write};
+use crate::gateway::{self, Endpoint, Resources};
+use crate::ports::Ports;
 use crate::rules::{Compiled, Compiler, Observed};
 use crate::secrets::{self, Secrets};
 use crate::table::{Key, Regexes, Table};
 use crate::{cluster, events};
 use arc_swap::ArcSwap;
 use kubus_client::Bus;
-use std::collections::BTreeSet;
+use kubus_proto::endpoints::SERVICE_LABEL;
+use kubus_proto::network::NODE_LOCAL_LABEL;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// How long a new table waits for the Secrets that it is the first to need.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a port that cannot be opened is tried again.
+const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the listeners share with the controller.
 pub struct Controller {
     pub table: Arc<ArcSwap<Table>>,
     pub certificates: Arc<Certificates>,
-    /// Each port, and whether it is open.
-    pub listeners: Vec<(u16, watch::Sender<bool>)>,
+    pub ports: Ports,
+}
+
+struct Inputs {
+    observed: watch::Receiver<Option<Arc<Observed>>>,
+    resources: watch::Receiver<Resources>,
+    secrets: watch::Receiver<Secrets>,
+}
+
+struct Outputs {
+    secrets: watch::Sender<BTreeSet<Key>>,
+    writes: watch::Sender<Vec<Write>>,
+    reporter: events::Reporter,
 }
 
 impl Controller {
-    pub async fn run(self, bus: Bus) {
-        let (observed, wanted, loaded) = (watch::Sender::new(None), watch::Sender::default(), watch::Sender::default());
+    pub async fn run(mut self, bus: Bus) {
+        let (observed, resources, loaded) =
+            (watch::Sender::new(None), watch::Sender::default(), watch::Sender::default());
         let (reporter, reporting) = events::start(bus.clone());
+        let inputs =
+            Inputs { observed: observed.subscribe(), resources: resources.subscribe(), secrets: loaded.subscribe() };
+        let outputs = Outputs { secrets: watch::Sender::default(), writes: watch::Sender::default(), reporter };
         tokio::join!(
-            self.reconcile(observed.subscribe(), &wanted, loaded.subscribe(), reporter),
             cluster::follow_bus(bus.clone(), |all| drop(observed.send_replace(Some(Arc::new(all))))),
-            secrets::follow_into(bus, wanted.subscribe(), self.certificates.clone(), loaded.clone()),
+            gateway::watch::follow(&bus, &resources),
+            secrets::follow_into(bus.clone(), outputs.secrets.subscribe(), self.certificates.clone(), loaded),
+            gateway::writer::run(bus.clone(), outputs.writes.subscribe()),
             reporting,
+            self.reconcile(inputs, outputs),
         );
     }
 
-    async fn reconcile(
-        &self,
-        mut observed: watch::Receiver<Option<Arc<Observed>>>,
-        wanted: &watch::Sender<BTreeSet<Key>>,
-        mut loaded: watch::Receiver<Secrets>,
-        mut reporter: events::Reporter,
-    ) {
+    async fn reconcile(&mut self, mut inputs: Inputs, mut outputs: Outputs) {
         let mut regexes = Regexes::default();
+        let (mut ports, mut observed) = (BTreeMap::new(), Arc::new(Observed::default()));
         loop {
             tokio::select! {
-                _ = observed.changed() => {}
-                _ = loaded.changed() => {}
+                _ = inputs.observed.changed() => {}
+                _ = inputs.resources.changed() => {}
+                _ = inputs.secrets.changed() => {}
+                () = tokio::time::sleep(PORT_RETRY_INTERVAL), if !self.ports.unavailable.is_empty() => {
+                    let before = self.ports.unavailable.clone();
+                    self.ports.update(&ports, &observed.services).await;
+                    if self.ports.unavailable == before {
+                        continue;
+                    }
+                }
             }
-            let Some(snapshot) = observed.borrow_and_update().clone() else { continue };
-            let mut compile = |loaded: &mut watch::Receiver<Secrets>| {
-                let secrets = loaded.borrow_and_update().clone();
-                let mut compiler = Compiler::new(&snapshot, &secrets, &mut regexes);
-                compiler.add_ingresses(&snapshot);
-                compiler.compiled
+            let resources = inputs.resources.borrow_and_update().clone();
+            let Some(latest) = inputs.observed.borrow_and_update().clone().filter(|_| resources.is_synced()) else {
+                continue;
             };
-            let mut compiled = compile(&mut loaded);
+            observed = latest;
+            let endpoint = self.endpoint(&observed);
+            let mut compile = |secrets: &mut watch::Receiver<Secrets>| {
+                let secrets = secrets.borrow_and_update().clone();
+                let mut compiler = Compiler::new(&observed, &secrets, &mut regexes);
+                compiler.add_ingresses(&observed);
+                let outcome = gateway::add(&mut compiler, &resources, &endpoint);
+                (compiler.compiled, outcome)
+            };
+            let (mut compiled, mut outcome) = compile(&mut inputs.secrets);
             // The old table and its Secrets stay in use meanwhile, so that a switch to another Secret fails no request.
-            let new: Vec<Key> = compiled.secrets.difference(&wanted.borrow()).cloned().collect();
+            let new: Vec<Key> = compiled.secrets.difference(&outputs.secrets.borrow()).cloned().collect();
             if !new.is_empty() {
-                wanted.send_modify(|wanted| wanted.extend(new.iter().cloned()));
-                let arrival = loaded.wait_for(|loaded| new.iter().all(|key| loaded.contains_key(key)));
+                outputs.secrets.send_modify(|wanted| wanted.extend(new.iter().cloned()));
+                let arrival = inputs.secrets.wait_for(|loaded| new.iter().all(|key| loaded.contains_key(key)));
                 drop(tokio::time::timeout(SECRETS_TIMEOUT, arrival).await);
-                compiled = compile(&mut loaded);
+                (compiled, outcome) = compile(&mut inputs.secrets);
             }
             let Compiled { table, secrets, problems } = compiled;
-            let has_any = table.ingresses > 0;
-            self.table.store(Arc::new(table));
-            wanted.send_if_modified(|wanted| replace(wanted, secrets));
-            reporter.update(problems);
-            for (port, open) in &self.listeners {
-                let is_free = || !is_used_by_load_balancer(&snapshot.services, *port, is_local_address);
-                // An open listener keeps its port.
-                open.send_if_modified(|open| replace(open, has_any && (*open || is_free())));
+            ports = outcome.ports();
+            if table.ingresses > 0 {
+                ports.extend([(endpoint.http_port, false), (endpoint.https_port, true)]);
             }
+            self.table.store(Arc::new(table));
+            self.ports.update(&ports, &observed.services).await;
+            outputs.secrets.send_if_modified(|wanted| replace(wanted, secrets));
+            outputs.reporter.update(problems);
+            let context =
+                Context { endpoint: &endpoint, unavailable: &self.ports.unavailable, now: kubus_proto::clock::now() };
+            outputs.writes.send_if_modified(|writes| replace(writes, status::writes(&resources, &outcome, &context)));
         }
+    }
+
+    /// A controller that listens on all addresses is reached at the control plane hosts: the endpoints of the Service
+    /// `kubernetes`.
+    fn endpoint(&self, observed: &Observed) -> Endpoint {
+        let (http, https) = (self.ports.http.address, self.ports.https.address);
+        let of_api = observed.slices.iter().filter(|slice| {
+            let label = |name: &str| slice.metadata.labels.as_ref()?.get(name).map(String::as_str);
+            let is_api =
+                slice.metadata.namespace.as_deref() == Some("default") && label(SERVICE_LABEL) == Some("kubernetes");
+            is_api && label(NODE_LOCAL_LABEL).is_none()
+        });
+        let hosts = of_api.flat_map(|slice| slice.endpoints.iter().flatten()).flat_map(|endpoint| &endpoint.addresses);
+        let hosts: BTreeSet<IpAddr> = hosts.filter_map(|address| address.parse().ok()).collect();
+        let addresses = match (http.ip().is_unspecified(), hosts.is_empty()) {
+            (false, _) => vec![http.ip()],
+            (true, false) => hosts.into_iter().collect(),
+            // A cluster on one machine.
+            (true, true) => vec![Ipv4Addr::LOCALHOST.into()],
+        };
+        Endpoint { addresses, http_port: http.port(), https_port: https.port() }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The Ingress controller: a reverse proxy that routes external HTTP traffic to pods by host and path.
+//! The Ingress controller: a reverse proxy that routes external HTTP traffic to pods by host and path, for
+//! Ingresses and for Gateway API.
 //!
 //! [`cluster`] and [`secrets`] watch the API, [`rules`] builds the routing [`table`], [`listener`] accepts connections,
 //! and [`proxy`] runs each rule's filters and forwards the request. The controller is stateless: several can run, and a
@@ -17,11 +18,13 @@ mod compat;
 mod controller;
 mod events;
 mod filters;
+mod gateway;
 pub mod headers;
 pub mod http2;
 pub mod listener;
 pub mod metrics;
 mod path;
+mod ports;
 pub mod proxy;
 pub mod record;
 pub mod retryable_body;

@@ -1,10 +1,10 @@
-//! The HTTP and HTTPS listeners. A port is open only while an Ingress exists. If a LoadBalancer Service uses the same
-//! port on this host, the first to claim it keeps it.
+//! The HTTP and HTTPS listeners. A port is open only while an Ingress or a Gateway needs it. If a LoadBalancer
+//! Service uses the same port on this host, the first to claim it keeps it.
 
-use crate::authority::CertificateRequest;
-use crate::certificates::with_certificate_request;
+use crate::certificates;
 use crate::filters::client_certificate::Presented;
 use crate::proxy::{Connection, Peer, Proxy};
+use crate::table::Query;
 use k8s_openapi::api::core::v1::Service;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, accept, serve_connection,
@@ -56,7 +56,7 @@ pub fn is_local_address(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 
-fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
+pub(crate) fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     // `::` is for both families, whatever `net.ipv6.bindv6only` says.
     if address.is_ipv6() {
@@ -86,43 +86,51 @@ impl Listener {
                 }
             };
             last_error.clear();
-            tracing::info!(address = %self.address, "listening");
-            let serve = |stream, address, place| self.clone().serve(stream, address, place);
             tokio::select! {
-                () = accept(&socket, &self.connections, &self.places, serve) => {}
+                () = self.accept(&socket, true) => {}
                 _ = open.wait_for(|open| !*open) => {}
             }
             tracing::info!(address = %self.address, "listener closed");
         }
     }
 
-    async fn serve(self, stream: TcpStream, address: SocketAddr, place: Option<OwnedSemaphorePermit>) {
+    /// Accepts connections forever.
+    pub(crate) async fn accept(&self, socket: &TcpListener, serves_ingresses: bool) {
+        tracing::info!(address = %self.address, "listening");
+        let serve = |stream, address, place| self.clone().serve(stream, address, place, serves_ingresses);
+        accept(socket, &self.connections, &self.places, serve).await;
+    }
+
+    async fn serve(
+        self,
+        stream: TcpStream,
+        address: SocketAddr,
+        place: Option<OwnedSemaphorePermit>,
+        serves_ingresses: bool,
+    ) {
         let activity = Arc::new(Activity::new());
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
         let peer = Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place });
         let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), TimeoutSwitch::default());
-        let mut connection = Connection::new(peer);
+        let mut connection = Connection { serves_ingresses, ..Connection::new(peer) };
         let Some(base) = &self.tls else { return self.serve_http(stream, address, connection, activity).await };
         let mut asks_for_certificate = false;
         let choose = |name: Option<&str>| {
-            let asking = self.asking_configuration(base, name.unwrap_or_default());
-            asks_for_certificate = asking.is_some();
-            asking.map_or_else(|| base.clone(), Arc::new)
+            connection.server_name = name.map(|name| name.trim_end_matches('.').to_owned());
+            let query = Query {
+                port,
+                serves_ingresses,
+                ..Query::of_host(connection.server_name.as_deref().unwrap_or_default())
+            };
+            let (configuration, asks) = certificates::choose(base, &self.proxy.table(), &query);
+            asks_for_certificate = asks;
+            configuration
         };
         if let Ok(stream) = tls_handshake_with(stream, address, choose, &activity, &self.places).await {
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
             connection.presented = asks_for_certificate.then(|| Presented::new(chain));
             self.serve_http(stream, address, connection, activity).await;
         }
-    }
-
-    /// A configuration that asks for a client certificate, if the host `name` needs one.
-    fn asking_configuration(&self, base: &ServerConfig, name: &str) -> Option<ServerConfig> {
-        let table = self.proxy.table();
-        let all = table.paths_of(name.trim_end_matches('.')).flat_map(|paths| &paths.client_auth);
-        let mut authorities = all.map(|auth| &auth.authority).peekable();
-        authorities.peek()?;
-        with_certificate_request(base, CertificateRequest::new(authorities)).ok()
     }
 
     async fn serve_http<S>(self, stream: S, address: SocketAddr, connection: Connection, activity: Arc<Activity>)

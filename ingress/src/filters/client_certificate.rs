@@ -63,8 +63,7 @@ impl ClientAuth {
     pub fn apply(&self, exchange: &mut Exchange<'_>) -> Result<(), Reply> {
         let connection = exchange.connection;
         if connection.peer.is_tls && connection.presented.is_none() {
-            let text = "421 this host needs a connection of its own, with its name in the TLS handshake\n";
-            return Err(Reply::new(StatusCode::MISDIRECTED_REQUEST, text));
+            return Err(Reply::misdirected());
         }
         let presented = connection.presented.as_ref().filter(|presented| !presented.chain.is_empty());
         let is_valid = presented.map(|presented| {

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod client_certificate;
 pub mod cors;
+pub mod header_edits;
 pub mod limits;
 pub mod passwords;
 pub mod split;
@@ -14,9 +15,12 @@ pub use split::Split;
 use crate::backend_tls::BackendTls;
 use crate::proxy::Connection;
 use crate::table::Query;
+use header_edits::HeaderEdits;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request};
 use kubus_proto::ingress_annotations::{Affinity, Cors, Limits};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The filters of a rule, in the order in which they run.
 #[derive(Clone, Debug, Default)]
@@ -31,8 +35,12 @@ pub struct Filters {
     pub rewrite: Option<url::Rewrite>,
     /// The `Host` header for the backend.
     pub host: Option<HeaderValue>,
+    pub request_edits: Option<Arc<HeaderEdits>>,
     pub affinity: Option<Affinity>,
     pub backend_tls: Option<Arc<BackendTls>>,
+    /// For the whole request, until the end of the response.
+    pub timeout: Option<Duration>,
+    pub response_edits: Option<Arc<HeaderEdits>>,
 }
 
 impl Filters {
@@ -51,6 +59,9 @@ impl Filters {
                 host: None,
                 affinity: None,
                 backend_tls: None,
+                request_edits: None,
+                timeout: None,
+                response_edits: None,
             }
         )
     }
@@ -69,6 +80,16 @@ impl Refusal {
     pub fn of_ingress(service: String) -> Self {
         let text = "this route is disabled; see the events of its Ingress\n";
         Self { status: StatusCode::SERVICE_UNAVAILABLE, text, service }
+    }
+
+    /// gRPC clients read 503 as `UNAVAILABLE`.
+    pub fn of_route(is_grpc: bool, service: &str) -> Self {
+        let status = if is_grpc { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::INTERNAL_SERVER_ERROR };
+        Self {
+            status,
+            text: "this rule is invalid or has no backend; see the status of its route\n",
+            service: service.to_owned(),
+        }
     }
 
     pub fn reply(&self) -> Reply {
@@ -93,6 +114,11 @@ impl Reply {
         Self::new(status, "").with(header::LOCATION, location)
     }
 
+    pub fn misdirected() -> Self {
+        let text = "421 this host needs a connection of its own, with its name in the TLS handshake\n";
+        Self::new(StatusCode::MISDIRECTED_REQUEST, text)
+    }
+
     pub fn with(mut self, name: HeaderName, value: &str) -> Self {
         self.headers.extend(HeaderValue::from_str(value).ok().map(|value| (name, value)));
         self
@@ -114,11 +140,15 @@ pub struct Exchange<'a> {
     pub head: request::Parts,
     /// Headers for the response, whoever generates it. `Set-Cookie` and `Vary` are appended, and the others replace.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
+    pub response_edits: Vec<Arc<HeaderEdits>>,
+    /// When the response must have ended.
+    pub deadline: Option<Instant>,
 }
 
 impl Exchange<'_> {
     pub fn query(&self) -> Query<'_> {
-        Query { host: self.host }
+        let Connection { peer, serves_ingresses, .. } = self.connection;
+        Query { host: self.host, port: peer.port, serves_ingresses: *serves_ingresses, request: Some(&self.head) }
     }
 
     /// Adds the filters' headers to the response.
@@ -129,6 +159,7 @@ impl Exchange<'_> {
             }
             headers.append(name, value);
         }
+        self.response_edits.iter().for_each(|edits| edits.apply(headers));
     }
 
     pub fn scheme(&self) -> &'static str {

@@ -16,13 +16,23 @@ const TOKEN_BYTES: usize = 16;
 /// Other destinations than the rule's own.
 #[derive(Clone, Debug)]
 pub enum Split {
-    Canary { selector: Canary, regex: Option<Arc<Regex>>, rule: Arc<Rule> },
+    Canary {
+        selector: Canary,
+        regex: Option<Arc<Regex>>,
+        rule: Arc<Rule>,
+    },
+    /// Each rule gets its weight's share of the requests.
+    Weighted {
+        rules: Vec<Arc<Rule>>,
+        weights: Vec<u64>,
+    },
 }
 
 impl Split {
     pub fn rules(&self) -> &[Arc<Rule>] {
         match self {
             Self::Canary { rule, .. } => std::slice::from_ref(rule),
+            Self::Weighted { rules, .. } => rules,
         }
     }
 
@@ -42,6 +52,13 @@ impl Split {
                     .or_else(|| has_session(&rule.route).then_some(true))
                     .unwrap_or(seed % u64::from(selector.total) < u64::from(selector.weight));
                 is_chosen.then_some(rule)
+            }
+            Self::Weighted { rules, weights } => {
+                let (point, mut end) = (seed.checked_rem(weights.iter().sum())?, 0_u64);
+                rules.get(weights.iter().position(|weight| {
+                    end += weight;
+                    point < end
+                })?)
             }
         }
     }

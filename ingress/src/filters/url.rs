@@ -20,6 +20,13 @@ pub enum Location {
     Template(Template),
     /// The same URL on another host.
     Host(String),
+    /// The request's URL with the parts that are set, and without a port unless that is.
+    Url {
+        is_tls: Option<bool>,
+        host: Option<String>,
+        port: Option<u16>,
+        path: Option<PathEdit>,
+    },
 }
 
 impl Redirect {
@@ -29,6 +36,12 @@ impl Redirect {
             Location::Host(host) => {
                 let port = exchange.authority.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
                 format!("{}{}", origin(exchange.scheme(), host, port), exchange.request_uri())
+            }
+            Location::Url { is_tls, host, port, path } => {
+                let scheme = is_tls.map_or(exchange.scheme(), |is_tls| if is_tls { "https" } else { "http" });
+                let target =
+                    path.as_ref().map_or_else(|| exchange.request_uri().to_owned(), |path| path.target(exchange));
+                origin(scheme, host.as_deref().unwrap_or(exchange.host), *port) + &target
             }
         };
         Reply::redirect(self.status, &location)
@@ -42,17 +55,63 @@ pub fn origin(scheme: &str, host: &str, port: Option<u16>) -> String {
     if host.contains(':') { format!("{scheme}://[{host}]{port}") } else { format!("{scheme}://{host}{port}") }
 }
 
+/// Gateway API's path modifier.
+#[derive(Clone, Debug)]
+pub enum PathEdit {
+    Full(String),
+    /// `old` is normalized and has no trailing slash.
+    Prefix {
+        old: Vec<u8>,
+        new: String,
+    },
+}
+
+impl PathEdit {
+    /// The new path with the request's query.
+    fn target(&self, exchange: &Exchange<'_>) -> String {
+        let mut target = match self {
+            Self::Full(path) => path.clone(),
+            Self::Prefix { old, new } => {
+                // Keep the client's escapes, such as `%2F`, if the rest of its path can be found as it was sent.
+                let raw = exchange.uri.path();
+                let sent = raw.get(old.len()..).filter(|rest| {
+                    raw.as_bytes().starts_with(old)
+                        && (rest.is_empty() || rest.starts_with('/'))
+                        && !has_dot_segment(raw)
+                });
+                let encoded =
+                    || percent_encode(exchange.path.get(old.len()..).unwrap_or_default(), PATH_ESCAPES).to_string();
+                new.trim_end_matches('/').to_owned() + &sent.map_or_else(encoded, str::to_owned)
+            }
+        };
+        target.extend(target.is_empty().then_some('/'));
+        target.extend(exchange.uri.query().into_iter().flat_map(|query| ["?", query]));
+        target
+    }
+}
+
 /// A change of the path that the backend gets.
 #[derive(Clone, Debug)]
 pub enum Rewrite {
+    Path(PathEdit),
     /// ingress-nginx's `rewrite-target` and `x-forwarded-prefix`, with the groups of the path's regular expression.
-    Target { regex: Option<Arc<Regex>>, target: Option<Template>, forwarded_prefix: Option<Template> },
+    Target {
+        regex: Option<Arc<Regex>>,
+        target: Option<Template>,
+        forwarded_prefix: Option<Template>,
+    },
 }
 
 impl Rewrite {
     /// Changes the request, or returns a redirect or an error.
     pub fn apply(&self, exchange: &mut Exchange<'_>) -> Result<(), Reply> {
-        let Self::Target { regex, target, forwarded_prefix } = self;
+        let (regex, target, forwarded_prefix) = match self {
+            Self::Path(edit) => {
+                let target = edit.target(exchange);
+                return set_target(exchange, target);
+            }
+            Self::Target { regex, target, forwarded_prefix } => (regex, target, forwarded_prefix),
+        };
         let path = exchange.path;
         let captures = regex.as_ref().and_then(|regex| regex.captures(path));
         if let Some(prefix) = forwarded_prefix {

@@ -1,7 +1,7 @@
 //! Runs the filters of a rule around the request to the pod.
 
 use super::Proxy;
-use super::upstream::{Upstream, too_large};
+use super::upstream::{Upstream, timed_out, too_large};
 use crate::filters::{Exchange, Filters, Reply, cors, split};
 use crate::path::normalize;
 use crate::record::Record;
@@ -43,7 +43,12 @@ impl Proxy {
         let tls = own.unwrap_or(filters).backend_tls.as_deref();
         let pinned = affinity.and_then(|affinity| split::pinned(affinity, route, exchange));
         let upstream = Upstream { route: route.clone(), tls, pinned };
-        let (response, pod) = self.send_with_retries(record, exchange, body, upstream).await?;
+        exchange.deadline = filters.timeout.and_then(|timeout| tokio::time::Instant::now().checked_add(timeout));
+        let sent = self.send_with_retries(record, exchange, body, upstream);
+        let (response, pod) = match exchange.deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, sent).await.map_err(|_| timed_out())??,
+            None => sent.await?,
+        };
         // As in ingress-nginx, an error does not carry the authentication server's cookies.
         if response.status().as_u16() >= 400 {
             cookies.clear();
@@ -67,6 +72,7 @@ impl Proxy {
         if let Some(refusal) = &filters.refusal {
             return Err(refusal.reply());
         }
+        exchange.response_edits.extend(filters.response_edits.clone());
         let address = exchange.connection.peer.address;
         let must_authenticate = filters.access.as_ref().map_or(Ok(false), |access| access.check_address(address))?;
         if let Some(limits) = &filters.limits {
@@ -92,6 +98,9 @@ impl Proxy {
         }
         if let Some(host) = &filters.host {
             exchange.head.headers.insert(header::HOST, host.clone());
+        }
+        if let Some(edits) = &filters.request_edits {
+            edits.apply(&mut exchange.head.headers);
         }
         let Some(rewrite) = &filters.rewrite else { return Ok(()) };
         rewrite.apply(exchange)?;

@@ -1,6 +1,7 @@
 //! Handles a request: finds its rule, runs the rule's filters if it has any, and returns the pod's response.
 
 mod authenticate;
+mod deadline;
 mod filtered;
 mod upstream;
 
@@ -19,6 +20,7 @@ use crate::settings::TlsRedirect;
 use crate::table::{Miss, Rule, Table, host_name};
 use arc_swap::{ArcSwap, Guard};
 use authenticate::Authenticator;
+use deadline::WithDeadline;
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -66,11 +68,15 @@ pub(crate) struct Connection {
     pub peer: Arc<Peer>,
     /// `None` if the client was not asked for a certificate.
     pub presented: Option<Presented>,
+    /// The name in the handshake, if the client sent one.
+    pub server_name: Option<String>,
+    /// False on a port that only Gateways have.
+    pub serves_ingresses: bool,
 }
 
 impl Connection {
     pub fn new(peer: Arc<Peer>) -> Self {
-        Self { peer, presented: None }
+        Self { peer, presented: None, server_name: None, serves_ingresses: true }
     }
 }
 
@@ -139,10 +145,24 @@ impl Proxy {
         let authority = uri.authority().map(|authority| authority.as_str());
         let authority = authority.or_else(|| host_header.as_ref()?.to_str().ok()).unwrap_or_default();
         let (host, path) = (host_name(authority), normalize(uri.path()));
-        let mut exchange =
-            Exchange { connection, authority, host: &host, uri: &uri, path: &path, head, response_headers: Vec::new() };
+        let mut exchange = Exchange {
+            connection,
+            authority,
+            host: &host,
+            uri: &uri,
+            path: &path,
+            head,
+            response_headers: Vec::new(),
+            response_edits: Vec::new(),
+            deadline: None,
+        };
         let mut response = match self.respond(&mut record, &mut exchange, body).await {
-            Ok(response) => proxy_response(&connection.peer, record, client, response, self.stopping()),
+            Ok(response) => proxy_response(&connection.peer, record, client, response, self.stopping()).map(|body| {
+                match exchange.deadline {
+                    Some(deadline) => WithDeadline::new(body, deadline).boxed_unsync(),
+                    None => body,
+                }
+            }),
             Err(reply) => local_response(record, reply),
         };
         exchange.finish(response.headers_mut());
@@ -180,7 +200,9 @@ impl Proxy {
             }
         })?;
         let (peer, request_headers) = (&exchange.connection.peer, &mut exchange.head.headers);
-        let protocol = headers::strip(request_headers);
+        // In an h2c tunnel, a client could request any path of the pod, past the other rules' access control.
+        let is_tunnel = |name: &HeaderValue| String::from_utf8_lossy(name.as_bytes()).to_lowercase().contains("h2c");
+        let protocol = headers::strip(request_headers).filter(|name| !is_tunnel(name));
         let source = Origin { address: peer.address, port: peer.port, is_tls: peer.is_tls, host: exchange.authority };
         headers::forward(request_headers, &source);
         if let Some(protocol) = protocol {
@@ -189,6 +211,12 @@ impl Proxy {
         record.set_route(&found.rule.route, request_headers);
         if let Some(refusal) = found.rule.refusal() {
             return Err(refusal.reply());
+        }
+        // A browser reuses a connection for every name in its certificate, even those of another listener.
+        if let (Some(conditions), Some(name)) = (&found.rule.conditions, &exchange.connection.server_name)
+            && !conditions.attachment.serves(name)
+        {
+            return Err(Reply::misdirected());
         }
         let needs_tls = || match found.rule.route.settings.to_tls {
             _ if found.client_auth.iter().any(|auth| auth.is_required()) => true,

@@ -31,7 +31,7 @@ pub fn too_large() -> Reply {
     Reply::new(StatusCode::PAYLOAD_TOO_LARGE, "413 the request body is too large\n")
 }
 
-fn timed_out() -> Reply {
+pub fn timed_out() -> Reply {
     Reply::new(StatusCode::GATEWAY_TIMEOUT, "504 the pod did not respond in time\n")
 }
 

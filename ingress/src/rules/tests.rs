@@ -67,7 +67,7 @@ fn table(ingresses: &[(&str, &str, &str)]) -> Table {
 
 /// The name of the Ingress that gets each of `paths`, or a status code.
 fn outcomes(table: &Table, paths: &str) -> Vec<String> {
-    let outcome = |path| match table.find(&Query { host: "shop" }, path, &crate::path::normalize(path)) {
+    let outcome = |path| match table.find(&Query::of_host("shop"), path, &crate::path::normalize(path)) {
         Ok(found) if found.rule.refusal().is_some() => "503".to_owned(),
         Ok(found) => found.rule.route.ingress.1.clone(),
         Err(Miss::Ambiguous) => "400".to_owned(),
@@ -160,5 +160,5 @@ fn a_canary_gets_requests_only_through_its_main_ingress() {
 #[test]
 fn a_route_without_filters_has_none_to_run() {
     let table = table(&[("plain", "shop/ Prefix", "ssl-redirect=true & rewrite-target=/")]);
-    assert!(table.find(&Query { host: "shop" }, "/x", b"/x").expect("a rule").rule.filters.is_none());
+    assert!(table.find(&Query::of_host("shop"), "/x", b"/x").expect("a rule").rule.filters.is_none());
 }

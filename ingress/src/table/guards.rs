@@ -50,7 +50,7 @@ impl Guards {
     }
 
     /// The rule of the highest guard that covers `path`.
-    pub fn find(&self, path: &[u8]) -> Option<(Rank, &Arc<Rule>)> {
+    pub fn find(&self, path: &[u8], applies: &impl Fn(&Rule) -> bool) -> Option<(Rank, &Arc<Rule>)> {
         let guard = self.0.best(path, |guard, rest| {
             let covers = match &guard.scope {
                 Scope::Exact => matches!(rest, b"" | b"/"),
@@ -58,7 +58,7 @@ impl Guards {
                 Scope::StringPrefix => true,
                 Scope::Regex(regex) => regex.is_match(path),
             };
-            covers.then_some((guard.rank, guard.rule.refusal().is_some()))
+            (covers && applies(&guard.rule)).then_some((guard.rank, guard.rule.refusal().is_some()))
         })?;
         Some((guard.rank, &guard.rule))
     }

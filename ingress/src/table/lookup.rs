@@ -1,13 +1,29 @@
 //! Finds the rule for a request.
 
-use super::{Paths, Rank, Rule, Table, wildcard};
+use super::{Paths, Rank, Rule, Table};
 use crate::filters::client_certificate::ClientAuth;
 use crate::path;
+use http::request;
+use rustls::sign::CertifiedKey;
 use std::sync::Arc;
+
+/// The longest DNS name. A longer host matches no wildcard.
+const HOST_LIMIT_BYTES: usize = 253;
 
 /// What a rule is chosen by, apart from the path.
 pub struct Query<'a> {
     pub host: &'a str,
+    pub port: u16,
+    /// False on a port that only Gateways have.
+    pub serves_ingresses: bool,
+    pub request: Option<&'a request::Parts>,
+}
+
+impl<'a> Query<'a> {
+    /// Finds only rules of Ingresses.
+    pub fn of_host(host: &'a str) -> Self {
+        Self { host, port: 0, serves_ingresses: true, request: None }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -25,17 +41,39 @@ pub enum Miss {
 }
 
 impl Table {
-    /// The paths that apply to `host`, the most specific first.
-    pub(crate) fn paths_of<'t>(&'t self, host: &str) -> impl Iterator<Item = &'t Paths> {
-        let wildcard = std::iter::once_with(move || self.hosts.get(&wildcard(host)?)).flatten();
-        self.hosts.get(host).into_iter().chain(wildcard).chain([&self.anywhere])
+    /// The paths that apply to `host`, the most specific first. Each comes with whether its Ingress rules apply too,
+    /// since only a Gateway's wildcard matches several labels.
+    pub(crate) fn paths_of<'t>(&'t self, host: &str) -> impl Iterator<Item = (&'t Paths, bool)> {
+        let has_wildcards = host.len() <= HOST_LIMIT_BYTES && !self.hosts.is_empty();
+        let parents = host.match_indices('.').take_while(move |_| has_wildcards).enumerate();
+        let wildcards = parents
+            .filter_map(move |(depth, (at, _))| Some((self.hosts.get(&format!("*{}", &host[at..]))?, depth == 0)));
+        self.hosts.get(host).map(|paths| (paths, true)).into_iter().chain(wildcards).chain([(&self.anywhere, true)])
+    }
+
+    /// The certificates of the Gateway listener for `host`, unless an Ingress has one for a narrower name.
+    pub(crate) fn listener_certificates(&self, query: &Query<'_>) -> Option<&[Arc<CertifiedKey>]> {
+        let host = query.host;
+        let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
+        for (depth, name) in [host.to_owned()].into_iter().chain(wildcards).chain([String::new()]).enumerate() {
+            if query.serves_ingresses && depth <= 1 && !name.is_empty() && self.certificates.contains_key(&name) {
+                return None;
+            }
+            let paths = if name.is_empty() { Some(&self.anywhere) } else { self.hosts.get(&name) };
+            if let Some((_, found)) =
+                paths.and_then(|paths| paths.listener_certificates.iter().find(|(port, _)| *port == query.port))
+            {
+                return Some(found);
+            }
+        }
+        None
     }
 
     /// Routes by the `normalized` path, as nginx does. The backend gets the `raw` path, and backends differ in how they
     /// read it, so no reading may lead to a rule whose access control the request would not pass.
     pub(crate) fn find(&self, query: &Query<'_>, raw: &str, normalized: &[u8]) -> Result<Found<'_>, Miss> {
         let found = self.resolve(query, normalized);
-        if path::is_plain(raw) || self.paths_of(query.host).all(|paths| paths.guards.is_empty()) {
+        if path::is_plain(raw) || self.paths_of(query.host).all(|(paths, _)| paths.guards.is_empty()) {
             return found.ok_or(Miss::NotFound);
         }
         let readings = [found, self.resolve(query, raw.as_bytes()), self.resolve(query, &path::lenient(raw))];
@@ -53,17 +91,28 @@ impl Table {
     }
 
     fn resolve(&self, query: &Query<'_>, path: &[u8]) -> Option<Found<'_>> {
-        self.first(query, |paths| paths.find(path))
-            .or_else(|| self.first(query, |paths| paths.default_backend.as_ref()))
+        let by_path = self.first(query, |paths, with_ingresses| {
+            paths.find(path, &|rule: &Rule| {
+                rule.conditions.as_ref().map_or(with_ingresses, |conditions| conditions.hold(query))
+            })
+        });
+        by_path.or_else(|| {
+            self.first(query, |paths, with_ingresses| paths.default_backend.as_ref().filter(|_| with_ingresses))
+        })
     }
 
-    fn first<'t>(&'t self, query: &Query<'_>, rule: impl Fn(&'t Paths) -> Option<&'t Arc<Rule>>) -> Option<Found<'t>> {
+    fn first<'t>(
+        &'t self,
+        query: &Query<'_>,
+        rule: impl Fn(&'t Paths, bool) -> Option<&'t Arc<Rule>>,
+    ) -> Option<Found<'t>> {
         let mut client_auth: &[Arc<ClientAuth>] = &[];
-        for paths in self.paths_of(query.host) {
-            if !paths.client_auth.is_empty() {
+        for (paths, with_ingresses) in self.paths_of(query.host) {
+            let with_ingresses = with_ingresses && query.serves_ingresses;
+            if with_ingresses && !paths.client_auth.is_empty() {
                 client_auth = &paths.client_auth;
             }
-            if let Some(rule) = rule(paths) {
+            if let Some(rule) = rule(paths, with_ingresses) {
                 return Some(Found { rule, client_auth });
             }
         }
@@ -72,13 +121,15 @@ impl Table {
 }
 
 impl Paths {
-    fn find(&self, path: &[u8]) -> Option<&Arc<Rule>> {
-        let mut best = self.longest(path);
-        let pattern = self.patterns.best(path, |(regex, rank, _), _| regex.is_match(path).then_some(*rank));
+    fn find(&self, path: &[u8], applies: &impl Fn(&Rule) -> bool) -> Option<&Arc<Rule>> {
+        let mut best = self.longest(path, applies);
+        let pattern = self.patterns.best(path, |(regex, rank, rule), _| {
+            (applies(rule) && regex.is_match(path)).then(|| (*rank, rule.precedence()))
+        });
         if let Some((_, rank, rule)) = pattern.filter(|(_, rank, _)| best.is_none_or(|(other, _)| *rank > other)) {
             best = Some((*rank, rule));
         }
-        let Some((guard_rank, guard)) = self.guards.find(path) else { return best.map(|(_, rule)| rule) };
+        let Some((guard_rank, guard)) = self.guards.find(path, applies) else { return best.map(|(_, rule)| rule) };
         let keeps = |(rank, rule): &(Rank, &Arc<Rule>)| {
             let is_protected = rule.implies(guard) || (*rank == guard_rank && rule.is_restricted());
             *rank > guard_rank || (is_protected && guard.refusal().is_none())
@@ -87,14 +138,14 @@ impl Paths {
     }
 
     /// The exact match, or else the longest prefix.
-    fn longest(&self, path: &[u8]) -> Option<(Rank, &Arc<Rule>)> {
-        if let Some(rule) = self.exact.get(path) {
+    fn longest(&self, path: &[u8], applies: &impl Fn(&Rule) -> bool) -> Option<(Rank, &Arc<Rule>)> {
+        if let Some(rule) = self.exact.get(path).and_then(|rules| rules.iter().find(|rule| applies(rule))) {
             return Some((Rank::exact(path), rule));
         }
         let mut part = path::without_trailing_slashes(path);
         loop {
             if part.len() <= self.longest_prefix
-                && let Some(rule) = self.prefixes.get(part)
+                && let Some(rule) = self.prefixes.get(part).and_then(|rules| rules.iter().find(|rule| applies(rule)))
             {
                 return Some((Rank::prefix(part), rule));
             }

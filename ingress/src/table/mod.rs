@@ -1,12 +1,14 @@
-//! The routing table: maps hosts and paths to rules, and hosts to TLS Secrets. A lookup costs a few hash lookups, however
-//! many routes there are. No I/O.
+//! The routing table: maps hosts and paths to rules, and hosts to TLS Secrets. A lookup costs a few hash lookups,
+//! however many routes there are. No I/O.
 //! <https://kubernetes.io/docs/concepts/services-networking/ingress/#path-types>
 
+mod conditions;
 mod guards;
 mod lookup;
 mod patterns;
 mod rule;
 
+pub(crate) use conditions::{Attachment, Conditions, Criteria, Expected, covers};
 pub(crate) use guards::Scope;
 pub(crate) use lookup::{Miss, Query};
 pub(crate) use patterns::{Regexes, literal_prefix};
@@ -18,6 +20,7 @@ use crate::settings::Settings;
 use guards::Guards;
 use patterns::PrefixIndex;
 use regex::bytes::Regex;
+use rustls::sign::CertifiedKey;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,10 +44,10 @@ pub struct Route {
 /// Paths of one host.
 #[derive(Debug, Default)]
 pub struct Paths {
-    /// Keyed by normalized path.
-    exact: HashMap<Vec<u8>, Arc<Rule>>,
+    /// Keyed by normalized path. The first rule whose conditions hold wins.
+    exact: HashMap<Vec<u8>, Vec<Arc<Rule>>>,
     /// Keyed by normalized path without a trailing slash.
-    prefixes: HashMap<Vec<u8>, Arc<Rule>>,
+    prefixes: HashMap<Vec<u8>, Vec<Arc<Rule>>>,
     /// No key in `prefixes` is longer.
     longest_prefix: usize,
     patterns: PrefixIndex<(Arc<Regex>, Rank, Arc<Rule>)>,
@@ -53,6 +56,8 @@ pub struct Paths {
     pub(crate) guards: Guards,
     /// A client's certificate must satisfy all of these.
     pub(crate) client_auth: Vec<Arc<ClientAuth>>,
+    /// The certificates of the Gateway listeners that have this hostname, by port.
+    pub(crate) listener_certificates: Vec<(u16, Vec<Arc<CertifiedKey>>)>,
 }
 
 /// How a path is compared.
@@ -82,7 +87,8 @@ impl Paths {
             PathKind::Prefix => (&mut self.prefixes, without_trailing_slashes(&path)),
         };
         self.longest_prefix = self.longest_prefix.max(key.len());
-        rules.entry(key.to_vec()).or_insert(rule);
+        let rules = rules.entry(key.to_vec()).or_default();
+        rules.insert(rules.partition_point(|other| other.precedence() >= rule.precedence()), rule);
     }
 
     /// Adds a path that is the regular expression `pattern`.
@@ -112,7 +118,7 @@ impl Table {
     /// Finds the route for a request. Rules for the exact host come first, then wildcard rules, then rules without a
     /// host, and finally default backends in the same order.
     pub fn route(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
-        self.find(&Query { host }, path, &normalize(path)).ok().map(|found| &found.rule.route)
+        self.find(&Query::of_host(host), path, &normalize(path)).ok().map(|found| &found.rule.route)
     }
 
     /// The paths of `host`, which is empty for all hosts.

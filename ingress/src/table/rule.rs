@@ -1,6 +1,6 @@
 //! An entry of the routing table: a destination and its filters.
 
-use super::Route;
+use super::{Conditions, Route};
 use crate::filters::{Access, Filters, Refusal};
 use std::sync::Arc;
 
@@ -11,15 +11,22 @@ pub struct Rule {
     pub route: Arc<Route>,
     /// `None` for a rule that only forwards.
     pub filters: Option<Arc<Filters>>,
+    /// `None` for a rule of an Ingress.
+    pub conditions: Option<Conditions>,
 }
 
 impl Rule {
     pub fn new(route: Arc<Route>, filters: Filters) -> Arc<Self> {
-        Arc::new(Self { route, filters: (!filters.is_empty()).then(|| Arc::new(filters)) })
+        Arc::new(Self { route, filters: (!filters.is_empty()).then(|| Arc::new(filters)), conditions: None })
     }
 
     pub fn plain(route: Arc<Route>) -> Arc<Self> {
-        Arc::new(Self { route, filters: None })
+        Arc::new(Self { route, filters: None, conditions: None })
+    }
+
+    /// Among rules with the same path, the highest wins.
+    pub fn precedence(&self) -> (bool, usize, usize) {
+        self.conditions.as_ref().map(Conditions::precedence).unwrap_or_default()
     }
 
     pub fn refusal(&self) -> Option<&Refusal> {

@@ -1,0 +1,135 @@
+//! Gateway API. `watch` follows its resources once their CRDs exist, `listeners` and `routes` compile them into the
+//! table that Ingresses use too, and `status` turns the outcome into conditions. Only `watch` and `writer` do I/O.
+
+mod filters;
+mod listeners;
+mod matches;
+mod routes;
+pub mod status;
+#[cfg(test)]
+mod tests;
+mod types;
+pub mod watch;
+pub mod writer;
+
+use crate::rules::Compiler;
+use crate::table::Key;
+use kubus_proto::gateway_api::Reference;
+use listeners::GatewayOutcome;
+use routes::RouteOutcome;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use types::{Gateway, GatewayClass, Object, Route};
+
+/// The objects of one resource.
+#[derive(Debug)]
+pub struct Cache<S> {
+    /// The API version in use; `None` without a CRD.
+    version: Option<String>,
+    is_synced: bool,
+    objects: BTreeMap<Key, Arc<Object<S>>>,
+}
+
+impl<S> Default for Cache<S> {
+    fn default() -> Self {
+        Self { version: None, is_synced: false, objects: BTreeMap::new() }
+    }
+}
+
+impl<S> Clone for Cache<S> {
+    fn clone(&self) -> Self {
+        Self { version: self.version.clone(), is_synced: self.is_synced, objects: self.objects.clone() }
+    }
+}
+
+/// A snapshot of the watched objects.
+#[derive(Clone, Debug, Default)]
+pub struct Resources {
+    classes: Cache<GatewayClass>,
+    gateways: Cache<Gateway>,
+    http_routes: Cache<Route>,
+    grpc_routes: Cache<Route>,
+    grants: Cache<Value>,
+    namespaces: Cache<Value>,
+}
+
+impl Resources {
+    /// Whether each resource has been listed or is known to be unavailable.
+    pub fn is_synced(&self) -> bool {
+        let routes = self.http_routes.is_synced && self.grpc_routes.is_synced;
+        routes
+            && self.classes.is_synced
+            && self.gateways.is_synced
+            && self.grants.is_synced
+            && self.namespaces.is_synced
+    }
+
+    /// Checks a reference to an object in `namespace`.
+    fn permit(&self, reference: Reference<'_>, namespace: &str) -> Result<(), Fault> {
+        let from_there = self.grants.objects.range((namespace.to_owned(), String::new())..);
+        let mut grants = from_there.take_while(|(key, _)| key.0 == namespace);
+        if reference.from_namespace == namespace || grants.any(|(_, grant)| reference.is_granted_by(&grant.spec)) {
+            return Ok(());
+        }
+        let Reference { kind, name, .. } = reference;
+        Err(Fault::new(
+            "RefNotPermitted",
+            format!("the {kind} {namespace}/{name} needs a ReferenceGrant in its namespace"),
+        ))
+    }
+}
+
+/// Where the controller can be reached.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    pub addresses: Vec<IpAddr>,
+    pub http_port: u16,
+    pub https_port: u16,
+}
+
+impl Endpoint {
+    /// The default ports stand for the controller's own, which differ where those are taken or need root.
+    fn port(&self, is_tls: bool, written: u16) -> u16 {
+        match (is_tls, written) {
+            (false, 80) => self.http_port,
+            (true, 443) => self.https_port,
+            _ => written,
+        }
+    }
+}
+
+/// The reason and message of a condition that reports a problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fault {
+    reason: &'static str,
+    message: String,
+}
+
+impl Fault {
+    fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+/// What became of the Gateways and routes.
+pub struct Outcome<'a> {
+    gateways: BTreeMap<&'a Key, GatewayOutcome<'a>>,
+    routes: Vec<RouteOutcome<'a>>,
+}
+
+impl Outcome<'_> {
+    /// The ports to listen on, and whether each uses TLS.
+    pub fn ports(&self) -> BTreeMap<u16, bool> {
+        let listeners = self.gateways.values().flat_map(|gateway| &gateway.listeners);
+        listeners.filter(|listener| listener.is_served()).map(|listener| (listener.port, listener.is_tls)).collect()
+    }
+}
+
+/// Adds the Gateways of the built-in controller and their routes to the table.
+pub fn add<'a>(compiler: &mut Compiler<'_>, resources: &'a Resources, endpoint: &Endpoint) -> Outcome<'a> {
+    let mut gateways = listeners::add(compiler, resources, endpoint);
+    let routes = routes::add(compiler, resources, endpoint, &mut gateways);
+    Outcome { gateways, routes }
+}

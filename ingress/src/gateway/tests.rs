@@ -1,0 +1,150 @@
+//! Checks the status and the table that Gateways and routes compile to.
+
+use super::status::{Context, Write, writes};
+use super::*;
+use crate::rules::{Observed, key_of};
+use crate::secrets::Secrets;
+use crate::table::{Query, Regexes, Table};
+use kubus_proto::gateway_api::{CONTROLLER, GROUP};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+fn cache<S: DeserializeOwned + Default>(objects: &[Value]) -> Cache<S> {
+    let objects =
+        objects.iter().map(|object| kubus_client::stored::from_value::<Object<S>>(object).expect("an object"));
+    let objects = objects.map(|object| (key_of(&object.metadata), Arc::new(object))).collect();
+    Cache { version: Some("v1".to_owned()), is_synced: true, objects }
+}
+
+fn object(name: &str, spec: Value) -> Value {
+    json!({"metadata": {"namespace": "a", "name": name, "generation": 3}, "spec": spec})
+}
+
+fn gateway(name: &str, listeners: Value) -> Value {
+    object(name, json!({"gatewayClassName": "kubus", "listeners": listeners}))
+}
+
+fn http(name: &str, hostname: &str) -> Value {
+    json!({"name": name, "port": 80, "protocol": "HTTP", "hostname": hostname})
+}
+
+/// The table, and the new status of each object by name.
+fn compile(gateways: &[Value], routes: &[Value], now_s: i64) -> (Table, BTreeMap<String, Value>) {
+    let class = json!({"metadata": {"name": "kubus"}, "spec": {"controllerName": CONTROLLER}});
+    let resources = Resources {
+        classes: cache(&[class]),
+        gateways: cache(gateways),
+        http_routes: cache(routes),
+        ..Resources::default()
+    };
+    let service = serde_json::from_value(object("web", json!({"ports": [{"port": 80}]}))).expect("a Service");
+    let observed = Observed { services: vec![Arc::new(service)], ..Observed::default() };
+    let (secrets, mut regexes) = (Secrets::new(), Regexes::default());
+    let mut compiler = Compiler::new(&observed, &secrets, &mut regexes);
+    let endpoint = Endpoint { addresses: vec![[192, 0, 2, 1].into()], http_port: 8080, https_port: 8443 };
+    let outcome = add(&mut compiler, &resources, &endpoint);
+    let now = jiff::Timestamp::from_second(now_s).expect("a time");
+    let all = writes(&resources, &outcome, &Context { endpoint: &endpoint, unavailable: &BTreeMap::new(), now });
+    let statuses = all.into_iter().filter_map(|write| match write {
+        Write::Patch { path, mut patch } => Some((path.rsplit('/').nth(1)?.to_owned(), patch["status"].take())),
+        Write::Create { .. } => None,
+    });
+    (compiler.compiled.table, statuses.collect())
+}
+
+/// The reasons of the conditions of `owner` that report a problem.
+fn problems(owner: &Value) -> String {
+    let all = owner["conditions"].as_array().expect("conditions").iter();
+    let reasons = all.filter(|one| one["reason"] != one["type"]).filter_map(|one| one["reason"].as_str());
+    reasons.filter(|reason| *reason != "NoConflicts").collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_listener_reports_why_it_is_not_served() {
+    let https = |tls: Value| json!([{"name": "l", "port": 443, "protocol": "HTTPS", "tls": tls}]);
+    for (listeners, expected) in [
+        (json!([http("l", "")]), ""),
+        (json!([http("l", "a.test"), http("m", "a.test")]), "HostnameConflict Invalid HostnameConflict"),
+        (json!([{"name": "l", "port": 8443, "protocol": "HTTP"}]), "ProtocolConflict Invalid ProtocolConflict"),
+        (json!([{"name": "l", "port": 53, "protocol": "UDP"}]), "UnsupportedProtocol Invalid"),
+        (
+            json!([{"name": "l", "port": 80, "protocol": "HTTP", "allowedRoutes": {"kinds": [{"kind": "TCPRoute"}]}}]),
+            "InvalidRouteKinds",
+        ),
+        (https(json!({"certificateRefs": [{"name": "missing"}]})), "Invalid InvalidCertificateRef"),
+        (https(json!({"certificateRefs": [{"kind": "ConfigMap", "name": "x"}]})), "Invalid InvalidCertificateRef"),
+        (https(json!({"certificateRefs": [{"namespace": "b", "name": "x"}]})), "Invalid RefNotPermitted"),
+        (https(json!({"mode": "Passthrough"})), "UnsupportedValue Invalid InvalidCertificateRef"),
+    ] {
+        let (_, statuses) = compile(&[gateway("g", listeners.clone())], &[], 0);
+        assert_eq!(problems(&statuses["g"]["listeners"][0]), expected, "{listeners}");
+    }
+}
+
+#[test]
+fn a_gateway_with_an_unsupported_restriction_serves_nothing() {
+    let route =
+        object("r", json!({"parentRefs": [{"name": "g"}], "rules": [{"backendRefs": [{"name": "web", "port": 80}]}]}));
+    let request = http::Request::new(()).into_parts().0;
+    let query = Query { port: 8080, request: Some(&request), ..Query::of_host("a.test") };
+    for (field, value, expected) in [
+        ("addresses", json!([{"value": "192.0.2.1"}]), ""),
+        ("addresses", json!([{"value": "10.0.0.1"}]), "UnsupportedAddress Invalid"),
+        ("tls", json!({"frontend": {"default": {}}}), "Invalid Invalid"),
+        ("infrastructure", json!({"parametersRef": {"name": "x"}}), "InvalidParameters Invalid"),
+    ] {
+        let mut gateway = gateway("g", json!([http("l", "")]));
+        gateway["spec"][field] = value;
+        let (table, statuses) = compile(&[gateway], std::slice::from_ref(&route), 0);
+        assert_eq!(problems(&statuses["g"]), expected);
+        assert_eq!(table.find(&query, "/", b"/").is_ok(), expected.is_empty(), "{field}");
+    }
+}
+
+#[test]
+fn a_route_reports_why_it_is_not_accepted() {
+    let gateways = [gateway("g", json!([http("l", "*.a.test")]))];
+    let backend = |backend: Value| json!({"rules": [{"backendRefs": [backend]}]});
+    let framing = json!({"type": "RequestHeaderModifier", "requestHeaderModifier": {"remove": ["Content-Length"]}});
+    for (mut spec, expected) in [
+        (backend(json!({"name": "web", "port": 80, "weight": 2})), ""),
+        (json!({"hostnames": ["*.test"]}), ""),
+        (json!({"hostnames": ["a.test"]}), "NoMatchingListenerHostname"),
+        (json!({"parentRefs": [{"name": "g", "sectionName": "x"}]}), "NoMatchingParent"),
+        (json!({"parentRefs": [{"name": "g", "port": 8080}]}), "NoMatchingParent"),
+        (backend(json!({"name": "web", "port": 81})), "BackendNotFound"),
+        (backend(json!({"kind": "Bucket", "name": "web"})), "InvalidKind"),
+        (json!({"rules": [{"filters": [{"type": "RequestMirror"}]}]}), "UnsupportedValue"),
+        (json!({"rules": [{"filters": [framing]}]}), "UnsupportedValue"),
+        (json!({"rules": [{"sessionPersistence": {}}, {"name": "fine"}]}), "UnsupportedValue"),
+        (
+            json!({"rules": [{"matches": [{"path": {"type": "RegularExpression", "value": "/a)|(b"}}]}]}),
+            "UnsupportedValue",
+        ),
+    ] {
+        if spec["parentRefs"].is_null() {
+            spec["parentRefs"] = json!([{"name": "g"}]);
+        }
+        let (_, statuses) = compile(&gateways, &[object("r", spec.clone())], 0);
+        assert_eq!(problems(&statuses["r"]["parents"][0]), expected, "{spec}");
+    }
+}
+
+#[test]
+fn a_current_status_is_not_written_again_and_other_controllers_keep_theirs() {
+    let mut gateways = [gateway("g", json!([http("l", "")]))];
+    let mut routes = [object("r", json!({"parentRefs": [{"name": "g"}, {"name": "foreign"}]}))];
+    let foreign = json!({"parentRef": {"name": "foreign"}, "controllerName": "example.com/other"});
+    routes[0]["status"] = json!({"parents": [foreign]});
+    let (_, first) = compile(&gateways, &routes, 0);
+    assert_eq!(first["r"]["parents"][0], foreign);
+    assert_eq!(first["r"]["parents"][1]["parentRef"], json!({"group": GROUP, "kind": "Gateway", "name": "g"}));
+    assert_eq!(
+        (&first["g"]["listeners"][0]["attachedRoutes"], &first["g"]["conditions"][0]["observedGeneration"]),
+        (&json!(1), &json!(3))
+    );
+    (gateways[0]["status"], routes[0]["status"]) = (first["g"].clone(), first["r"].clone());
+    let (_, second) = compile(&gateways, &routes, 60);
+    assert!(!second.contains_key("g") && !second.contains_key("r"), "{second:?}");
+    assert_eq!(compile(&[], &routes, 60).1["r"], json!({"parents": [foreign]}));
+}

@@ -1,0 +1,124 @@
+//! Watches each resource of Gateway API for as long as its CRD is installed.
+
+use super::types::Object;
+use super::{Cache, Resources};
+use crate::rules::key_of;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use kube::runtime::watcher::Event;
+use kubus_client::watch::{Progress, WatchError, objects};
+use kubus_client::{Bus, BusError};
+use kubus_proto::gateway_api::GROUP;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// The versions that have the fields of `types`, the preferred one first.
+const VERSIONS: [&str; 2] = ["v1", "v1beta1"];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Definition {
+    versions: Vec<Version>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Version {
+    name: String,
+    served: bool,
+}
+
+impl Definition {
+    fn version(&self) -> Option<&'static str> {
+        VERSIONS.into_iter().find(|name| self.versions.iter().any(|version| version.served && version.name == *name))
+    }
+}
+
+/// Keeps `resources` current.
+pub async fn follow(bus: &Bus, resources: &watch::Sender<Resources>) {
+    tokio::join!(
+        follow_one(bus, "gatewayclasses", None, resources, |all| &mut all.classes),
+        follow_one(bus, "gateways", None, resources, |all| &mut all.gateways),
+        follow_one(bus, "httproutes", None, resources, |all| &mut all.http_routes),
+        follow_one(bus, "grpcroutes", None, resources, |all| &mut all.grpc_routes),
+        follow_one(bus, "referencegrants", None, resources, |all| &mut all.grants),
+        follow_one(bus, "gateways", Some("/api/v1/namespaces"), resources, |all| &mut all.namespaces),
+    );
+}
+
+/// While the CRD of `resource` exists, follows its objects, or those at `other_path`.
+async fn follow_one<S: DeserializeOwned + Default + Send + 'static>(
+    bus: &Bus,
+    resource: &str,
+    other_path: Option<&str>,
+    resources: &watch::Sender<Resources>,
+    cache: fn(&mut Resources) -> &mut Cache<S>,
+) {
+    let path = format!(
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?fieldSelector=metadata.name%3D{resource}.{GROUP}"
+    );
+    let mut definitions = objects::<Object<Definition>>(bus, &path, Progress::default()).boxed();
+    let mut changes: BoxStream<'static, Result<Event<Object<S>>, WatchError>> = stream::pending().boxed();
+    let (mut version, mut listed_version, mut listed, mut last_error) = (None, None, BTreeMap::new(), String::new());
+    let update = |change: &mut dyn FnMut(&mut Cache<S>)| resources.send_modify(|all| change(cache(all)));
+    let mut fail = |error: WatchError| {
+        if error.to_string() != last_error {
+            tracing::warn!(%error, resource, "watch failed; restarting it");
+            last_error = error.to_string();
+        }
+        // An API server of an older release refuses these watches, and Ingresses must not wait for them.
+        if matches!(error, WatchError::Bus(BusError::Api(_))) {
+            resources.send_if_modified(|all| !std::mem::replace(&mut cache(all).is_synced, true));
+        }
+    };
+    loop {
+        tokio::select! {
+            Some(event) = definitions.next() => {
+                let served = match event {
+                    Ok(Event::Init) => { listed_version = None; continue }
+                    Ok(Event::InitApply(definition)) => { listed_version = definition.spec.version(); continue }
+                    Ok(Event::InitDone) => listed_version,
+                    Ok(Event::Apply(definition)) => definition.spec.version(),
+                    Ok(Event::Delete(_)) => None,
+                    Err(error) => { fail(error); continue }
+                };
+                match served {
+                    None => {
+                        changes = stream::pending().boxed();
+                        update(&mut |cache| *cache = Cache { is_synced: true, ..Cache::default() });
+                    }
+                    Some(name) if served != version => {
+                        let path = other_path.map_or_else(|| format!("/apis/{GROUP}/{name}/{resource}"), str::to_owned);
+                        changes = objects(bus, &path, Progress::default()).boxed();
+                    }
+                    Some(_) => {}
+                }
+                version = served;
+            }
+            Some(event) = changes.next() => match event {
+                Ok(Event::Init) => listed.clear(),
+                Ok(Event::InitApply(object)) => listed.extend([entry(object)]),
+                Ok(Event::InitDone) => update(&mut |cache| {
+                    let objects = std::mem::take(&mut listed);
+                    *cache = Cache { version: version.map(str::to_owned), is_synced: true, objects };
+                }),
+                Ok(Event::Apply(object)) => {
+                    let mut new = Some(entry(object));
+                    update(&mut |cache| cache.objects.extend(new.take()));
+                }
+                Ok(Event::Delete(object)) => update(&mut |cache| drop(cache.objects.remove(&key_of(&object.metadata)))),
+                Err(error) => fail(error),
+            },
+            else => return,
+        }
+    }
+}
+
+fn entry<S>(mut object: Object<S>) -> (crate::table::Key, Arc<Object<S>>) {
+    // They are most of an object's size.
+    (object.metadata.managed_fields, object.metadata.annotations) = (None, None);
+    (key_of(&object.metadata), Arc::new(object))
+}

@@ -1,0 +1,53 @@
+//! Sends the writes that `status` asks for. Controllers on different hosts can disagree, for example about a port, so
+//! only an elected one writes the status.
+
+use super::status::Write;
+use kubus_client::election::{self, ElectionConfig};
+use kubus_client::{Bus, BusError};
+use kubus_proto::gateway_api::STATUS_LEASE;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, Reason, codec};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How soon outstanding writes are tried again, after a failure or while another controller leads.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub async fn run(bus: Bus, mut pending: watch::Receiver<Vec<Write>>) {
+    // A cluster without Gateways does not pay for the Lease's renewals.
+    let mut election: Option<watch::Receiver<bool>> = None;
+    let mut last_error = String::new();
+    loop {
+        let writes = pending.borrow_and_update().clone();
+        for write in &writes {
+            let (request, body) = match write {
+                Write::Create { path, object } => (ApiRequest::new(Method::Post, path), object),
+                Write::Patch { path, patch } => {
+                    let start = || election::run(&bus, ElectionConfig::new(STATUS_LEASE, bus.identity()));
+                    if !*election.get_or_insert_with(start).borrow_and_update() {
+                        break;
+                    }
+                    let content_type = "application/merge-patch+json".to_owned();
+                    (ApiRequest { content_type, ..ApiRequest::new(Method::Patch, path) }, patch)
+                }
+            };
+            let Ok(body) = codec::encode(body) else { continue };
+            match bus.request_ok(ApiRequest { body: body.into(), ..request }).await {
+                // The watch will deliver the newer state.
+                Err(BusError::Api(error))
+                    if matches!(error.reason, Reason::Conflict | Reason::AlreadyExists | Reason::NotFound) => {}
+                Err(error) if error.to_string() != last_error => {
+                    tracing::warn!(%error, "failed to write the status of a Gateway API object; retrying");
+                    last_error = error.to_string();
+                }
+                _ => {}
+            }
+        }
+        let elected = async { election.as_mut()?.changed().await.ok() };
+        tokio::select! {
+            changed = pending.changed() => if changed.is_err() { return },
+            Some(()) = elected => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if !writes.is_empty() => {}
+        }
+    }
+}
