@@ -3,6 +3,7 @@
 mod api;
 mod etcd;
 mod gateway;
+mod ingress;
 mod load;
 mod measurement;
 mod memory;
@@ -48,6 +49,15 @@ enum Command {
         /// Number of API servers
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
+    },
+    /// Throughput of the Ingress controller with few and many routes, compared with nginx and Traefik (needs root)
+    Ingress {
+        /// Duration of each measurement in seconds
+        #[arg(long, default_value_t = 5)]
+        seconds: u64,
+        /// Numbers of routes, in ascending order
+        #[arg(long, value_delimiter = ',', default_value = "10,5000")]
+        routes: Vec<usize>,
     },
     /// Memory of every process under sustained writes to a fixed set of objects
     Memory {
@@ -101,6 +111,7 @@ fn main() -> anyhow::Result<()> {
             Command::Api { seconds, only, control_planes } => {
                 measure_api(Duration::from_secs(seconds), only, control_planes).await
             }
+            Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,
             Command::Memory { seconds, control_planes, object_bytes } => {
                 memory::measure(Duration::from_secs(seconds), control_planes, object_bytes).await

@@ -81,6 +81,9 @@ fn main() -> anyhow::Result<()> {
         Command::Test { arguments } => test::run(&arguments),
         Command::Bench { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX, &tools::ETCD])?;
+            if arguments.first().is_some_and(|name| name == "ingress") {
+                tools::ensure(tools::INGRESS_BENCHMARK)?;
+            }
             let directory = build::programs(build::Profile::Dist)?;
             // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.
             let wrapper = if tools::is_root() { build::root().join("tests/sandbox.sh") } else { "env".into() };

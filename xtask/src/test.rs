@@ -36,10 +36,16 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
 }
 
 fn check_scripts() -> anyhow::Result<()> {
-    let scripts = "shellcheck tests/*.sh tests/hosts/*.sh tests/tests/routing/*.sh deploy/deb/p* deploy/compose/docker.sh";
+    let scripts =
+        "shellcheck tests/*.sh tests/hosts/*.sh tests/tests/routing/*.sh deploy/deb/p* deploy/compose/docker.sh";
     build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
     let ruff = tools::in_path("ruff").context("ruff is missing")?;
-    build::run(std::process::Command::new(ruff).args(["check", "--no-cache", "tests/tests/nodes", "tests/tests/routing"]))
+    build::run(std::process::Command::new(ruff).args([
+        "check",
+        "--no-cache",
+        "tests/tests/nodes",
+        "tests/tests/routing",
+    ]))
 }
 
 /// Turns `cargo test` arguments into nextest's. `--test NAME` selects the module `NAME` of the integration binaries.

@@ -181,6 +181,20 @@ const TRAEFIK: Tool = Tool {
     present: || in_path("traefik").is_some(),
     install: || conda("traefik", &["traefik"]),
 };
+const NGINX: Tool = Tool {
+    name: "nginx",
+    why: "the backend and a baseline of the Ingress benchmark",
+    present: || in_path("nginx").is_some(),
+    install: || apt_binary("nginx", "usr/sbin/nginx"),
+};
+const WRK: Tool = Tool {
+    name: "wrk",
+    why: "the client of the Ingress benchmark",
+    present: || in_path("wrk").is_some(),
+    install: || apt("wrk"),
+};
+/// What the Ingress benchmark needs beyond the others.
+pub const INGRESS_BENCHMARK: &[&Tool] = &[&NGINX, &TRAEFIK, &WRK];
 const KUBERNETES: Tool = Tool {
     name: "the control plane of Kubernetes 1.34",
     why: "the reference that the API is compared with",
