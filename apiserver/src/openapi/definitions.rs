@@ -29,6 +29,10 @@ pub const KIND_EXTENSION: &str = "x-kubernetes-group-version-kind";
 /// The phrase by which upstream descriptions mark a name as optional.
 const MAY_BE_EMPTY: &str = "due to backwards compatibility is allowed to be empty";
 
+/// Definitions that Kubernetes publishes without a type. kubectl would refuse a CRD whose `default` is not an object.
+const ANY_VALUE: [&str; 4] =
+    [".v1.JSON", ".JSONSchemaPropsOrArray", ".JSONSchemaPropsOrBool", ".JSONSchemaPropsOrStringArray"];
+
 /// A group, version and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KindName<'a> {
@@ -169,6 +173,9 @@ impl Definitions {
         all.extend(self.own);
         for (name, schema) in &mut all {
             need_no_empty_names(schema);
+            if ANY_VALUE.iter().any(|suffix| name.ends_with(suffix)) {
+                *schema = json!({"description": schema["description"]});
+            }
             extensions::extend(name, schema);
         }
         for (name, kinds) in self.roots {

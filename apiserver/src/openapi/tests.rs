@@ -229,3 +229,13 @@ async fn custom_kinds_are_discovered_and_described() {
     assert!(content["application/merge-patch+json"].is_object());
     assert!(content["application/strategic-merge-patch+json"].is_null(), "a CRD has no patch strategies");
 }
+
+#[tokio::test]
+async fn a_default_in_a_crd_schema_may_have_any_type() {
+    let name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON";
+    let v2 = document("/openapi/v2", "application/json").await;
+    let v3 = document("/openapi/v3/apis/apiextensions.k8s.io/v1", "application/json").await;
+    for schema in [&v2["definitions"][name], &v3["components"]["schemas"][name]] {
+        assert_eq!(schema.as_object().expect("defined").keys().collect::<Vec<_>>(), ["description"]);
+    }
+}
