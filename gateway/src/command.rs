@@ -1,5 +1,6 @@
 //! The `kubus-gateway` command: flags, startup and shutdown.
 
+use crate::dashboard::Sessions;
 use crate::tls::serving::{ServingCertificate, ServingFiles};
 use crate::{Gateway, listen, tls};
 use anyhow::Context;
@@ -37,7 +38,7 @@ struct Arguments {
     /// Cluster CA certificate, used to verify client certificates
     #[arg(long, value_name = "FILE")]
     authority: PathBuf,
-    /// Cluster CA private key, used to issue and renew the serving certificate
+    /// Cluster CA private key, used to issue the serving certificate and to seal dashboard sessions
     #[arg(long, value_name = "FILE")]
     authority_key: PathBuf,
     /// Serving certificate; created if missing and reloaded when the file changes
@@ -72,6 +73,7 @@ async fn run() -> anyhow::Result<()> {
     let file_limit = open_files::raise_limit().context("cannot raise the open file limit")?;
     let connections = kubus_http::max_connections(arguments.connections, file_limit);
 
+    let sessions = Sessions::load(&arguments.authority, &arguments.authority_key);
     let files = ServingFiles {
         certificate: arguments.certificate,
         key: arguments.key,
@@ -87,7 +89,12 @@ async fn run() -> anyhow::Result<()> {
         sockets.push(listen::bind(address).await.with_context(|| format!("cannot listen on {address}"))?);
         tracing::info!(%address, "listening");
     }
-    let gateway = Gateway::new(stop.clone()).with_certificate(serving.clone());
+    let mut gateway = Gateway::new(stop.clone()).with_certificate(serving.clone());
+    match sessions {
+        Ok(sessions) => gateway = gateway.with_sessions(sessions),
+        // A gateway with a certificate from another CA needs the key for nothing else.
+        Err(error) => tracing::warn!(%error, "cannot read --authority-key; dashboard sign-in is disabled"),
+    }
     tokio::spawn(serving.clone().watch(stop.clone()));
     let connecting = tokio::spawn({
         let gateway = gateway.clone();

@@ -1,6 +1,7 @@
 //! The request handler: routes an HTTP request and forwards it to an API server over NATS.
 
 use crate::credentials::{self, Peer};
+use crate::dashboard::{self, Isolation, Sessions};
 use crate::metrics::{self, Metrics};
 use crate::response;
 use crate::route::{self, Route};
@@ -39,6 +40,7 @@ pub struct Gateway {
 struct Inner {
     bus: OnceLock<Bus>,
     certificate: OnceLock<Arc<ServingCertificate>>,
+    sessions: OnceLock<Sessions>,
     metrics: Metrics,
     in_flight: Semaphore,
     stop: CancellationToken,
@@ -51,6 +53,7 @@ impl Gateway {
             inner: Arc::new(Inner {
                 bus: OnceLock::new(),
                 certificate: OnceLock::new(),
+                sessions: OnceLock::new(),
                 metrics: Metrics::new(),
                 in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
                 stop,
@@ -62,6 +65,16 @@ impl Gateway {
     pub fn with_certificate(self, certificate: Arc<ServingCertificate>) -> Self {
         let _ = self.inner.certificate.set(certificate);
         self
+    }
+
+    /// Lets browsers sign in to the dashboard.
+    pub fn with_sessions(self, sessions: Sessions) -> Self {
+        let _ = self.inner.sessions.set(sessions);
+        self
+    }
+
+    pub(crate) fn sessions(&self) -> Option<&Sessions> {
+        self.inner.sessions.get()
     }
 
     /// Whether the serving certificate is within its validity period.
@@ -100,15 +113,28 @@ impl Gateway {
         let audit_id = audit_id(request.headers());
         // The handlers read it from the headers when they forward the request.
         request.headers_mut().insert(AUDIT_ID, audit_id.clone());
-        let mut response = match self.dispatch(peer, request).await {
-            Ok(response) => response,
-            Err(error) => response::from_error(&error),
+        let caller = dashboard::authenticate(self.sessions(), peer, &mut request);
+        let mut response = if dashboard::owns(request.uri().path()) {
+            dashboard::handle(self, caller, request).await
+        } else {
+            let isolation = self.sessions().map(|_| Isolation::of(caller.as_ref().ok(), request.headers()));
+            let result = self.dispatch(peer, caller, request).await;
+            let mut response = result.unwrap_or_else(|error| response::from_error(&error));
+            if let Some(isolation) = isolation {
+                isolation.apply(response.headers_mut());
+            }
+            response
         };
         response.headers_mut().insert(AUDIT_ID, audit_id);
         response
     }
 
-    async fn dispatch(&self, peer: &Peer, mut request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
+    async fn dispatch(
+        &self,
+        peer: &Peer,
+        caller: Result<OnBehalf, ApiError>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
         let method = route::method(request.method())?;
         let route = route::route(request.method(), request.uri())?;
         let path = request.uri().path();
@@ -123,7 +149,7 @@ impl Gateway {
                 let subject = Subject::of(method, path, false, true);
                 peer.paced.disable();
                 let guard = requests.begin_long(&subject);
-                let result = match credentials::on_behalf(peer, request.headers()) {
+                let result = match caller {
                     Ok(on_behalf) => upgrade::handle(self, on_behalf, request).await,
                     Err(error) => Err(error),
                 };
@@ -133,7 +159,7 @@ impl Gateway {
             Route::Watch { path, query } => {
                 let subject = Subject::of(method, &path, true, false);
                 let guard = requests.begin_long(&subject);
-                let result = match credentials::on_behalf(peer, request.headers()) {
+                let result = match caller {
                     Ok(on_behalf) => watch::handle(self, on_behalf, &mut request, &path, &query).await,
                     Err(error) => Err(error),
                 };
@@ -143,7 +169,7 @@ impl Gateway {
             Route::Request => {
                 let subject = Subject::of(method, path, false, false);
                 let in_flight = requests.begin(method);
-                let result = self.forward(peer, request).await;
+                let result = self.forward(caller, request).await;
                 requests.end(&subject, Some(in_flight), code(&result));
                 result
             }
@@ -151,9 +177,12 @@ impl Gateway {
     }
 
     /// Forwards a request that is neither a watch nor a stream.
-    async fn forward(&self, peer: &Peer, request: Request<Incoming>) -> Result<Response<Body>, ApiError> {
-        let on_behalf = credentials::on_behalf(peer, request.headers())?;
-        let mut api = api_request(on_behalf, &request)?;
+    async fn forward(
+        &self,
+        caller: Result<OnBehalf, ApiError>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, ApiError> {
+        let mut api = api_request(caller?, &request)?;
         let form = response::Format::negotiate(&api.accept, &api.path)?;
         let (parts, content) = request.into_parts();
         let content = body::read(content).await?;

@@ -9,6 +9,7 @@ pub mod body_budget;
 mod command;
 mod compat;
 pub mod credentials;
+pub mod dashboard;
 pub mod document;
 pub mod gateway;
 pub mod health;

@@ -24,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
     ("nodeagent", &["proto", "client", "runtime"]),
-    ("gateway", &["proto", "manifest", "client", "http"]),
+    ("gateway", &["proto", "manifest", "client", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
     // `kubus proxy` runs the gateway's own code.
     ("cli", &["proto", "manifest", "client", "http", "gateway", "why"]),

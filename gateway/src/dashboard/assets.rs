@@ -1,0 +1,139 @@
+//! The files of `gateway/dashboard/`, embedded in the binary.
+
+use crate::{response, route};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use kubus_client::etag;
+use kubus_http::{Body, full};
+use kubus_proto::ApiError;
+
+macro_rules! embed {
+    ($($name:literal)*) => {
+        &[$(($name, include_bytes!(concat!("../../dashboard/", $name)))),*]
+    };
+}
+
+/// Every file by its path below [`super::PATH`].
+const FILES: &[(&str, &[u8])] = embed! {
+    "client/discovery.js"
+    "client/history.js"
+    "client/http.js"
+    "client/live.js"
+    "client/logs.js"
+    "client/manifests.js"
+    "client/session.js"
+    "client/usage.js"
+    "client/user.js"
+    "css/base.css"
+    "css/code.css"
+    "css/components.css"
+    "css/data.css"
+    "css/dialogs.css"
+    "css/shell.css"
+    "css/views.css"
+    "icon.svg"
+    "index.html"
+    "main.js"
+    "model/diff.js"
+    "model/format.js"
+    "model/graph.js"
+    "model/relations.js"
+    "model/selector.js"
+    "model/status.js"
+    "model/yaml.js"
+    "reload.js"
+    "shell/connection.js"
+    "shell/keys.js"
+    "shell/navigation.js"
+    "shell/palette.js"
+    "shell/router.js"
+    "shell/shell.js"
+    "shell/theme.js"
+    "terminal/parser.js"
+    "terminal/screen.js"
+    "terminal/view.js"
+    "ui/chart.js"
+    "ui/dialog.js"
+    "ui/dom.js"
+    "ui/editor.js"
+    "ui/icons.js"
+    "ui/parts.js"
+    "ui/states.js"
+    "ui/table.js"
+    "ui/virtual.js"
+    "views/columns.js"
+    "views/create.js"
+    "views/history.js"
+    "views/kinds.js"
+    "views/list.js"
+    "views/object/actions.js"
+    "views/object/details.js"
+    "views/object/drain.js"
+    "views/object/events.js"
+    "views/object/logs.js"
+    "views/object/page.js"
+    "views/object/related.js"
+    "views/object/summary.js"
+    "views/object/terminal.js"
+    "views/object/yaml.js"
+    "views/overview.js"
+    "views/report.js"
+    "views/sign-in.js"
+    "views/usage.js"
+};
+
+/// Serves a file. The files are public: they contain nothing about the cluster.
+pub(super) fn respond<B>(request: &Request<B>) -> Result<Response<Body>, ApiError> {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        return Err(route::not_allowed());
+    }
+    let mut response = Response::new(full(""));
+    let Some(name) = request.uri().path().strip_prefix(super::PATH) else {
+        *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+        // Relative, because `kubectl proxy` may serve the API below a prefix.
+        response.headers_mut().insert(header::LOCATION, HeaderValue::from_static("dashboard/"));
+        return Ok(response);
+    };
+    let name = if name.is_empty() { "index.html" } else { name };
+    let (_, content) = FILES.iter().find(|(file, _)| *file == name).ok_or_else(super::not_found)?;
+    let tag = etag::of(content);
+    if etag::matches(&crate::gateway::header_text(request.headers(), header::IF_NONE_MATCH), &tag) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+    } else {
+        *response.body_mut() = full(*content);
+    }
+    response::set_content_type(&mut response, content_type(name));
+    response.headers_mut().extend(HeaderValue::try_from(tag).map(|tag| (header::ETAG, tag)));
+    Ok(response)
+}
+
+fn content_type(name: &str) -> &'static str {
+    match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "application/octet-stream",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::{Path, PathBuf};
+
+    fn files(directory: &Path) -> Vec<PathBuf> {
+        let paths = std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+        paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+    }
+
+    #[test]
+    fn every_file_that_a_browser_loads_is_embedded() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard");
+        let found = files(&root);
+        let names = found.iter().filter_map(|path| path.strip_prefix(&root).ok()?.to_str());
+        let mut served: Vec<&str> = names.filter(|name| content_type(name) != "application/octet-stream").collect();
+        served.sort_unstable();
+        assert!(!served.iter().any(|name| name.starts_with("api/")), "the dashboard's endpoints would hide it");
+        assert_eq!(FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>(), served);
+    }
+}

@@ -1,0 +1,48 @@
+//! Decides whose credentials a request carries: a dashboard session's, or its own.
+
+use super::{Sessions, browser, owns, session};
+use crate::credentials::{self, Peer};
+use crate::tls::clients::ClientCertificate;
+use http::Request;
+use kubus_proto::proxy::ProxyPath;
+use kubus_proto::user::OnBehalf;
+use kubus_proto::{ApiError, Reason};
+
+/// When the client certificate of a request expires, in Unix time. A session does not outlive it.
+#[derive(Clone, Copy)]
+pub(super) struct CertificateExpiry(pub i64);
+
+/// Returns the credentials of a request: those sealed in its dashboard session, or else its own. Refuses what a foreign
+/// page makes a browser send, and removes the session cookie so that it reaches no pod.
+pub(crate) fn authenticate<B>(
+    sessions: Option<&Sessions>,
+    peer: &Peer,
+    request: &mut Request<B>,
+) -> Result<OnBehalf, ApiError> {
+    let own = credentials::on_behalf(peer, request.headers());
+    let Some(sessions) = sessions else { return own };
+    let caller = match session::presented(request.headers()) {
+        Some(token) => {
+            browser::refuse_foreign_origin(request.headers(), request.uri())?;
+            if ProxyPath::cut(request.uri().path()).is_some() {
+                return Err(ApiError::new(Reason::Forbidden, "a dashboard session cannot use the proxy subresource"));
+            }
+            let grant = sessions.resume(token, request.headers())?;
+            Ok(grant.on_behalf(peer.address.ip().to_string()))
+        }
+        None => {
+            if let ClientCertificate::Subject { not_after_s, .. } = peer.shown {
+                // A browser presents an installed certificate whichever page asks.
+                if browser::is_direct(request.headers()) {
+                    browser::refuse_foreign_origin(request.headers(), request.uri())?;
+                }
+                request.extensions_mut().insert(CertificateExpiry(not_after_s));
+            }
+            own
+        }
+    };
+    if !owns(request.uri().path()) {
+        session::remove_cookies(request.headers_mut());
+    }
+    caller
+}
