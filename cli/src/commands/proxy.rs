@@ -171,7 +171,13 @@ impl Proxy {
             return text(StatusCode::FORBIDDEN, "Forbidden\n");
         }
         match &self.upstream {
-            Upstream::Https(server) => server.forward(request).await,
+            Upstream::Https(server) => {
+                // As kubectl does. It tells the gateway that the browser is on this origin and not on its own.
+                if let Ok(address) = peer.address.ip().to_string().parse() {
+                    request.headers_mut().append("x-forwarded-for", address);
+                }
+                server.forward(request).await
+            }
             Upstream::Nats(gateway, headers) => {
                 https::add_missing(request.headers_mut(), headers);
                 gateway.handle(peer, request).await
