@@ -57,6 +57,7 @@ Troubleshooting and debugging:
   exec           Run a command in a container
   attach         Attach to the main process of a running container
   port-forward   Forward local ports to a pod
+  dashboard      Open the web dashboard in a browser
   proxy          Run a local HTTP proxy to the API server
   debug          Debug a pod or node with an extra container
   cp             Copy files between this machine and a container
@@ -185,6 +186,7 @@ pub enum Command {
     Cordon(commands::cordon::CordonArgs),
     Cp(commands::cp::CpArgs),
     Create(commands::create::CreateArgs),
+    Dashboard(commands::dashboard::DashboardArgs),
     Debug(commands::debug::DebugArgs),
     Delete(commands::delete::DeleteArgs),
     Describe(commands::describe::DescribeArgs),

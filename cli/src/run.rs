@@ -138,6 +138,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Cordon(args) => commands::cordon::run(args, true, context).await,
         Command::Cp(args) => commands::cp::run(args, context).await,
         Command::Create(args) => commands::create::run(args, context).await,
+        Command::Dashboard(args) => commands::dashboard::run(args, &global, context).await,
         Command::Debug(args) => commands::debug::run(args, context).await,
         Command::Delete(args) => commands::delete::run(args, context).await,
         Command::Describe(args) => commands::describe::run(args, context).await,
