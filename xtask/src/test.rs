@@ -14,6 +14,7 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
         );
         tools::ensure(tools::FULL_SUITE)?;
         check_scripts()?;
+        check_dashboard()?;
     }
     tidy::check()?;
     build::cargo(&["fmt", "--all", "--check"])?;
@@ -46,6 +47,15 @@ fn check_scripts() -> anyhow::Result<()> {
         "tests/tests/nodes",
         "tests/tests/routing",
     ]))
+}
+
+fn check_dashboard() -> anyhow::Result<()> {
+    let environment = tools::web_checkers();
+    let command = |binary: &str| std::process::Command::new(environment.join("bin").join(binary));
+    build::run(command("biome").args(["check", "--error-on-warnings", "gateway/dashboard"]))?;
+    // conda-forge's `tsc` works only in an activated environment.
+    let tsc = environment.join("lib/node_modules/typescript/bin/tsc");
+    build::run(command("node").arg(tsc).args(["--project", "gateway/dashboard"]))
 }
 
 /// Turns `cargo test` arguments into nextest's. `--test NAME` selects the module `NAME` of the integration binaries.

@@ -241,6 +241,24 @@ const PYTHON_GRPC: Tool = Tool {
     install: || conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"]),
 };
 
+const CHROMIUM: Tool = Tool {
+    name: "chromium and chromium-driver",
+    why: "the browser that the dashboard is tested in",
+    present: || in_path("chromedriver").is_some(),
+    install: || apt("chromium-driver"),
+};
+const WEB_CHECKERS: Tool = Tool {
+    name: "Biome 2.4 and TypeScript 5.9",
+    why: "lint and type-check the dashboard",
+    present: || web_checkers().join("lib/node_modules/typescript").exists(),
+    install: || conda("biome=2.4 typescript=5.9", &["biome"]),
+};
+
+/// The conda environment of [`WEB_CHECKERS`].
+pub fn web_checkers() -> PathBuf {
+    folder().join("biome-environment")
+}
+
 /// What the full test suite needs beyond the quick one.
 pub const FULL_SUITE: &[&Tool] = &[
     &DOCKER,
@@ -268,6 +286,8 @@ pub const FULL_SUITE: &[&Tool] = &[
     &MONGODB,
     &SSHFS,
     &PYTHON_GRPC,
+    &CHROMIUM,
+    &WEB_CHECKERS,
 ];
 
 impl Tool {
