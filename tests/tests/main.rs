@@ -9,6 +9,7 @@ mod client_patches;
 mod clients;
 mod compose;
 mod configuration;
+mod dashboard;
 mod extensions;
 mod format_1;
 mod full_disk;
