@@ -58,7 +58,8 @@ impl User {
 
     /// Fails unless the API server accepts the credentials, including their impersonation.
     pub(super) async fn require_authenticated(&self) -> Result<(), ApiError> {
-        if self.on_behalf.credential == Credential::Anonymous {
+        // Inside `kubus proxy` the connection is the administrator's, and a request needs no further credential.
+        if self.on_behalf.credential == Credential::Anonymous && self.bus.identity() != "admin" {
             return Err(unauthorized());
         }
         self.get("/version").await.map(drop)
