@@ -23,6 +23,7 @@ fn a_kubeconfig_gives_exactly_its_own_permissions() {
     cluster.wait_for("get clusterrole edit -o jsonpath={.rules}", LIMIT, |rules| rules.contains("configmaps"));
     laptop.write("jane", cluster.run("create kubeconfig jane --clusterrole=edit -n dev --duration=1h"));
     the_issued_kubeconfig_has_its_role_and_lifetime(&laptop);
+    atomic_apply_why_history_and_undo_act_as_the_user(&laptop);
     credentials_and_tls_flags_work_as_in_kubectl(&cluster, &laptop);
     a_plugin_runs_again_only_when_its_token_expires(&laptop);
     the_home_never_overrides_kubeconfig(&cluster, &laptop);
@@ -53,6 +54,26 @@ fn the_issued_kubeconfig_has_its_role_and_lifetime(laptop: &Laptop) {
         laptop.write(file, STANDARD.decode(data.as_str().unwrap()).unwrap());
     }
     laptop.kubus("c() { openssl x509 -in keys/jane.crt -checkend $1; }; c 1800 && ! c 3700");
+}
+
+fn atomic_apply_why_history_and_undo_act_as_the_user(laptop: &Laptop) {
+    let jane = |line: &str| laptop.kubus(&format!("KUBECONFIG=jane $K {line}"));
+    let service = |namespace: &str, app: &str| {
+        let spec = json!({"selector": {"app": app}, "ports": [{"port": 80}]});
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "shop", "namespace": namespace}, "spec": spec})
+    };
+    laptop.write("both.json", format!("{}{}", service("dev", "web"), service("default", "web")));
+    let refused = laptop.run(&program("kubus"), "KUBECONFIG=jane $K apply --atomic --server-side -f both.json");
+    assert!(!refused.is_ok && refused.err.contains("nothing was applied"), "{refused:?}");
+    for (app, done) in [("web", "created"), ("typo", "configured")] {
+        laptop.write("shop.json", service("dev", app).to_string());
+        assert_eq!(jane("apply --atomic -f shop.json"), format!("service/shop {done}\n"));
+    }
+    let report: Value = serde_json::from_str(&jane("why service/shop -o json")).unwrap();
+    assert_eq!((&report["health"], &report["change"]["user"]), (&json!("unhealthy"), &json!("jane")), "{report}");
+    assert!(jane("history service/shop").contains(r#"spec.selector.app: "web" -> "typo""#));
+    assert_eq!(jane("undo service/shop -o jsonpath={.spec.selector.app}"), "web");
+    jane("delete service shop");
 }
 
 fn credentials_and_tls_flags_work_as_in_kubectl(cluster: &Cluster, laptop: &Laptop) {
