@@ -138,7 +138,7 @@ pub struct Exchange<'a> {
     pub path: &'a [u8],
     /// The request for the backend.
     pub head: request::Parts,
-    /// Headers for the response, whoever generates it. `Set-Cookie` and `Vary` are appended, and the others replace.
+    /// Headers for every response, also for errors. `Set-Cookie` and `Vary` are appended, and the others replace.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     pub response_edits: Vec<Arc<HeaderEdits>>,
     /// When the response must have ended.
