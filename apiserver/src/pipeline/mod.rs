@@ -216,13 +216,18 @@ impl Api {
         drop(state);
 
         // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
-        let result = match self.acting_for(&call.caller, &call.path.subresource).dispatch(&call).await {
-            Ok(response) => self.convert_response(&call, response).await,
-            Err(error) => Err(error),
-        };
-        let mut response = convert::answer(&call.path, call.verb, result)?;
+        let mut response = self.acting_for(&call.caller, &call.path.subresource).serve_call(&call).await?;
         response.warnings.extend(call.duplicate_warnings());
         Ok(response)
+    }
+
+    /// Dispatches a request, and converts its response or error to the request's API version.
+    async fn serve_call(&self, call: &Call) -> Result<ApiResponse, ApiError> {
+        let result = match self.dispatch(call).await {
+            Ok(response) => self.convert_response(call, response).await,
+            Err(error) => Err(error),
+        };
+        convert::answer(&call.path, call.verb, result)
     }
 
     /// A pipeline whose writes commit only while the sender holds the Lease that `token` names.

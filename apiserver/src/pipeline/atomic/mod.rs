@@ -18,7 +18,6 @@ use kubus_proto::kinds::resource_quota;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_storage::state::{Action, Key, Op, Outcome, RequestId, State, Transaction};
-use kubus_validation::convert;
 use kubus_validation::strategy::FieldValidation;
 use results::Span;
 use staging::Staging;
@@ -147,12 +146,7 @@ impl Api {
         for item in items {
             let mut target = item.parse(&api).map_err(|error| item.blame(error))?;
             target.call.is_staged_dry_run = dry_run;
-            let call = &target.call;
-            let response = match api.dispatch(call).await {
-                Ok(response) => api.convert_response(call, response).await,
-                Err(error) => Err(error),
-            };
-            let response = convert::answer(&call.path, call.verb, response).map_err(|error| item.blame(error))?;
+            let response = api.serve_call(&target.call).await.map_err(|error| item.blame(error))?;
             warnings.extend(response.warnings);
             bytes += api.current().get(&target.key).map_or(0, |object| object.bytes.len());
             plan::check_size(bytes)?;
