@@ -216,7 +216,9 @@ impl Api {
         drop(state);
 
         // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
-        let mut response = self.acting_for(&call.caller, &call.path.subresource).serve_call(&call).await?;
+        let is_read = matches!(call.verb, Verb::Get | Verb::List | Verb::Watch);
+        let writer = (!is_read).then(|| self.acting_for(&call.caller, &call.path.subresource));
+        let mut response = writer.as_ref().unwrap_or(self).serve_call(&call).await?;
         response.warnings.extend(call.duplicate_warnings());
         Ok(response)
     }
