@@ -3,6 +3,9 @@
 use std::ffi::{CString, OsStr};
 use std::path::PathBuf;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> anyhow::Result<()> {
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let name = called.file_name().and_then(OsStr::to_str).unwrap_or_default();

@@ -19,12 +19,6 @@ const POLL: Duration = Duration::from_millis(10);
 /// Number of log lines shown for a process that exited.
 const LOG_TAIL_LINES: usize = 5;
 
-/// Allocations of at least this many bytes are returned to the OS when freed. It is smaller than one of sled's buffers.
-const MMAP_THRESHOLD_BYTES: &str = "1048576";
-/// Number of malloc arenas. By default glibc creates eight per core and each keeps its peak size, which adds up to a
-/// third of a busy API server's memory.
-const MALLOC_ARENAS: &str = "4";
-
 /// How to start one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
@@ -169,10 +163,6 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         .args(&process.arguments)
         // A fatal error must be the end of the log, not be followed by a backtrace. Panics keep their backtraces.
         .env("RUST_LIB_BACKTRACE", "0")
-        // Snapshots briefly need large buffers. glibc raises its mmap threshold after seeing one and then keeps such
-        // memory forever; a fixed threshold prevents that.
-        .env("MALLOC_MMAP_THRESHOLD_", MMAP_THRESHOLD_BYTES)
-        .env("MALLOC_ARENA_MAX", MALLOC_ARENAS)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
