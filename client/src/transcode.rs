@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kubus_proto::codec;
+use kubus_proto::msgpack::{Reader, Token};
 
 /// Converts JSON to MessagePack. Fails unless the input is exactly one document.
 pub fn json_to_msgpack(json: &[u8]) -> Result<Bytes, serde_json::Error> {
@@ -15,6 +16,65 @@ pub fn json_to_msgpack(json: &[u8]) -> Result<Bytes, serde_json::Error> {
 
 /// Appends a MessagePack value to `out` as JSON.
 pub fn append_json(msgpack: &[u8], out: &mut Vec<u8>) -> Result<(), serde_json::Error> {
+    let start = out.len();
+    if append_plain(&mut Reader::new(msgpack), out, codec::OBJECT_DEPTH_LIMIT).is_some() {
+        return Ok(());
+    }
+    out.truncate(start);
+    append_any(msgpack, out)
+}
+
+/// Appends the next value without serde's indirection. Returns `None` for input that [`append_any`] must handle: binary
+/// data, keys that are not strings, deep nesting and errors.
+fn append_plain(reader: &mut Reader<'_>, out: &mut Vec<u8>, depth: usize) -> Option<()> {
+    match reader.token()? {
+        Token::Text(text) => append_text(text, out)?,
+        Token::Nil => out.extend_from_slice(b"null"),
+        Token::Bool(value) => out.extend_from_slice(if value { b"true" } else { b"false" }),
+        Token::Unsigned(number) => serde_json::to_writer(out, &number).ok()?,
+        Token::Signed(number) => serde_json::to_writer(out, &number).ok()?,
+        Token::Float(number) => serde_json::to_writer(out, &number).ok()?,
+        Token::Array(length) => {
+            out.push(b'[');
+            for position in 0..length {
+                if position > 0 {
+                    out.push(b',');
+                }
+                append_plain(reader, out, depth.checked_sub(1)?)?;
+            }
+            out.push(b']');
+        }
+        Token::Map(length) => {
+            out.push(b'{');
+            for position in 0..length {
+                if position > 0 {
+                    out.push(b',');
+                }
+                append_text(reader.text()?, out)?;
+                out.push(b':');
+                append_plain(reader, out, depth.checked_sub(1)?)?;
+            }
+            out.push(b'}');
+        }
+        Token::Opaque => return None,
+    }
+    Some(())
+}
+
+fn append_text(text: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    // Without an early exit, the compiler vectorizes this loop.
+    let is_special = |byte: u8| !(b' '..0x80).contains(&byte) | (byte == b'"') | (byte == b'\\');
+    if text.iter().fold(false, |found, byte| found | is_special(*byte)) {
+        return serde_json::to_writer(out, std::str::from_utf8(text).ok()?).ok();
+    }
+    out.reserve(text.len() + 2);
+    out.push(b'"');
+    out.extend_from_slice(text);
+    out.push(b'"');
+    Some(())
+}
+
+fn append_any(msgpack: &[u8], out: &mut Vec<u8>) -> Result<(), serde_json::Error> {
     let mut reader = codec::reader(codec::DEPTH_LIMIT, msgpack);
     serde_transcode::transcode(&mut reader, &mut serde_json::Serializer::new(out))
 }
@@ -48,6 +108,25 @@ mod tests {
             assert_eq!(back, value);
         }
         assert!(msgpack_to_json(b"").expect("empty").is_empty());
+    }
+
+    #[test]
+    fn the_fast_path_writes_what_serde_writes() {
+        let object = serde_json::json!({"a\"b": [1, -2, 300, -70_000, u64::MAX, i64::MIN, 3.5, 1e300, true, false, null],
+            "text": ["", "x".repeat(40), "y".repeat(300), "\u{7f}\\", "\u{e9}\n", "\u{1}"], "empty": [{}, []]});
+        let valid = codec::encode(&object).expect("encodes");
+        assert!(append_plain(&mut Reader::new(&valid), &mut Vec::new(), codec::OBJECT_DEPTH_LIMIT).is_some());
+        let replaced = (0..valid.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))).map(|(at, byte)| {
+            let mut changed = valid.clone();
+            changed[at] = byte;
+            changed
+        });
+        let deep = [99, 100, 101, 190, 200].map(|depth| [vec![0x91; depth], vec![0xc0]].concat());
+        for input in replaced.chain((0..valid.len()).map(|end| valid[..end].to_vec())).chain(deep) {
+            let (mut fast, mut plain) = (Vec::new(), Vec::new());
+            let fast = append_json(&input, &mut fast).ok().map(|()| fast);
+            assert_eq!(fast, append_any(&input, &mut plain).ok().map(|()| plain), "{input:x?}");
+        }
     }
 
     #[test]

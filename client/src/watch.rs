@@ -29,7 +29,7 @@ use std::sync::Arc;
 pub(crate) use bookmarks::Bookmarks;
 pub(crate) use hub::Hubs;
 pub(crate) use lines::lines;
-pub use objects::objects;
+pub use objects::{objects, objects_without_managed_fields};
 pub use progress::Progress;
 
 #[doc(hidden)]

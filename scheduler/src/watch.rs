@@ -14,7 +14,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kube::Resource;
 use kube::runtime::watcher::Event;
 use kubus_client::Bus;
-use kubus_client::watch::{Progress, objects};
+use kubus_client::watch::{Progress, objects_without_managed_fields};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -88,7 +88,7 @@ async fn follow<O>(bus: &Bus, progress: Progress, inputs: mpsc::Sender<Input>, r
 where
     O: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
 {
-    let events = objects::<O>(bus, &O::url_path(&(), None), progress);
+    let events = objects_without_managed_fields::<O>(bus, &O::url_path(&(), None), progress);
     pin_mut!(events);
     while let Some(event) = events.next().await {
         let input = match event {

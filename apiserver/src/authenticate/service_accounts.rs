@@ -10,6 +10,7 @@ use super::tokens::TokenError;
 use jiff::Timestamp;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{node, pod, secret, service_account};
+use kubus_proto::msgpack::Reader;
 use kubus_proto::user::UserInfo;
 use kubus_storage::state::{Key, Object, State};
 use serde_json::{Value, json};
@@ -145,8 +146,8 @@ fn live_object(state: &State, row: &KindRow, namespace: &str, wanted: &Value, no
     if object.uid != text(wanted, "uid") {
         return None;
     }
-    let value = object.decode().ok()?;
-    let leaving = value["metadata"]["deletionTimestamp"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
+    let leaving = Reader::new(&object.bytes).at(&["metadata", "deletionTimestamp"]);
+    let leaving = leaving.and_then(|mut time| std::str::from_utf8(time.text()?).ok()?.parse::<Timestamp>().ok());
     let gone = leaving.is_some_and(|time| now.as_second() > time.as_second() + DELETION_LEEWAY_SECONDS);
     (!gone).then(|| object.clone())
 }

@@ -10,6 +10,7 @@ use futures::{Stream, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::runtime::utils::Backoff;
 use kube::runtime::watcher::Event;
+use kubus_proto::msgpack::Reader;
 use kubus_proto::path::encode;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
@@ -28,8 +29,32 @@ pub fn objects<T: DeserializeOwned + Send + 'static>(
     path: &str,
     progress: Progress,
 ) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
-    encoded(bus, path, progress).map(|event| {
-        let decode = |object: Bytes| stored::decode(&object).map_err(BusError::from);
+    decoded(encoded(bus, path, progress), |object| object)
+}
+
+/// Like [`objects`], without `metadata.managedFields`, which take about as long to decode as the rest of a pod.
+pub fn objects_without_managed_fields<T: DeserializeOwned + Send + 'static>(
+    bus: &Bus,
+    path: &str,
+    progress: Progress,
+) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
+    decoded(encoded(bus, path, progress), |object| without_managed_fields(&object).unwrap_or(object))
+}
+
+/// Replaces the managed fields with null; `None` if there are none.
+fn without_managed_fields(object: &[u8]) -> Option<Bytes> {
+    let mut reader = Reader::new(object).at(&["metadata", "managedFields"])?;
+    let before = &object[..object.len() - reader.rest().len()];
+    reader.value()?;
+    Some([before, &[rmp::Marker::Null.to_u8()], reader.rest()].concat().into())
+}
+
+fn decoded<T: DeserializeOwned>(
+    events: BoxStream<'static, Result<Event<Bytes>, WatchError>>,
+    trim: fn(Bytes) -> Bytes,
+) -> impl Stream<Item = Result<Event<T>, WatchError>> + Send + use<T> {
+    events.map(move |event| {
+        let decode = |object: Bytes| stored::decode(&trim(object)).map_err(BusError::from);
         Ok(match event? {
             Event::Init => Event::Init,
             Event::InitApply(object) => Event::InitApply(decode(object)?),
@@ -160,5 +185,25 @@ impl ListWatch {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_managed_fields_are_removed() {
+        let object = |managed| {
+            serde_json::json!({"kind": "Pod", "metadata": {"managedFields": managed, "name": "a"},
+            "spec": {"managedFields": [1]}})
+        };
+        let bytes = codec::encode(&object(serde_json::json!([{"fieldsV1": {"f:spec": {}}}]))).expect("encodes");
+        let trimmed = without_managed_fields(&bytes).expect("it has some");
+        assert_eq!(codec::decode::<serde_json::Value>(&trimmed).expect("decodes"), object(serde_json::Value::Null));
+        assert_eq!(
+            without_managed_fields(&codec::encode(&serde_json::json!({"metadata": {}})).expect("encodes")),
+            None
+        );
     }
 }
