@@ -111,12 +111,14 @@ async fn wrong_rows_are_named() {
     cluster.stop_one(1).await;
     let [data, original] = ["1", "original"].map(|name| cluster.directory.path().join(name));
     copy(&data, &original);
+    let last = SledDisk::open(&data.join("store")).expect("opens").last(b"s\0\0\0\0d", b"s\0\0\0\0e");
+    let (segment, _) = last.expect("reads").expect("a segment of changes");
     for (key, value, expected) in [
         (layout::log_key(2), None, "log entries before 3 are missing"),
         (layout::meta_key(layout::VOTE), None, "lost its last vote"),
         (layout::meta_key(layout::STORE_ID), Some(vec![7]), "another member or cluster"),
-        (b"s\0\0\0\0o/configmaps\0d\0n1".to_vec(), None, "do not match their digest"),
-        (layout::meta_key(layout::FORMAT), Some(vec![3]), "the store has format 3"),
+        (segment, None, "do not match their digest"),
+        (layout::meta_key(layout::FORMAT), Some(vec![4]), "the store has format 4"),
     ] {
         copy(&original, &data);
         let disk = SledDisk::open(&data.join("store")).expect("opens");

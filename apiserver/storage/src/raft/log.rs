@@ -4,6 +4,7 @@ use super::blocking::block_in_place;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::watermark::Watermark;
 use crate::encryption::Keyring;
+use crate::store::compression;
 use crate::store::disk::Disk;
 use crate::store::layout::{self, LoadError};
 use crate::store::writer::{Closed, Done, Write, Writer};
@@ -21,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// Size of the entry cache, in bytes. Entries that are not yet durable are kept even beyond it.
-const CACHE_BYTES: usize = 8 << 20;
+const CACHE_BYTES: usize = 4 << 20;
 /// Maximum size of the entries in one AppendEntries request, in bytes.
 const READ_BYTES: usize = 1 << 20;
 /// Size of an entry without its proposal, in bytes.
@@ -81,6 +82,11 @@ fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     rmp_serde::to_vec(value).map_err(io::Error::other)
 }
 
+/// Decodes a row of the log.
+pub(super) fn entry_of(row: &[u8]) -> Result<Entry, LoadError> {
+    Ok(rmp_serde::from_slice(&compression::unpack(row)?)?)
+}
+
 fn closed(error: Closed) -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, error)
 }
@@ -108,7 +114,7 @@ impl Log {
         let vote = read(layout::VOTE)?.map(|row| rmp_serde::from_slice(&row)).transpose()?;
         let purged: Option<LogId> = read(layout::PURGED)?.map(|row| rmp_serde::from_slice(&row)).transpose()?;
         let last = disk.last(&layout::log_key(0), &layout::log_end())?;
-        let last: Option<Entry> = last.map(|(_, row)| rmp_serde::from_slice(&row)).transpose()?;
+        let last: Option<Entry> = last.map(|(_, row)| entry_of(&row)).transpose()?;
         let last = last.map(|entry| entry.log_id()).max(purged);
         let durable = last.map_or(0, |log_id| log_id.index);
         let cache = Cache { vote, purged, last, durable, ..Cache::default() };
@@ -194,7 +200,7 @@ impl Log {
         if start < on_disk_end {
             for row in self.shared.disk.range(&layout::log_key(start), &layout::log_key(on_disk_end)) {
                 let (_, row) = row.map_err(io::Error::other)?;
-                if !take(rmp_serde::from_slice(&row).map_err(io::Error::other)?) {
+                if !take(entry_of(&row).map_err(io::Error::other)?) {
                     return Ok(out);
                 }
             }
@@ -268,7 +274,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         for entry in entries {
             let entry = self.sealed(entry)?;
             index = entry.index();
-            rows.push((layout::log_key(index), Some(encode(&entry)?)));
+            rows.push((layout::log_key(index), Some(compression::pack(encode(&entry)?))));
             let mut cache = self.cache();
             cache.last = Some(entry.log_id());
             cache.bytes += size(&entry);

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Maximum number of log entries in flight. Further transactions are batched into the next entry.
-const IN_FLIGHT: usize = 4;
+/// Maximum number of log entries in flight. Further transactions are batched into the next entry. An entry costs
+/// as much CPU time as several transactions, and two are enough to overlap a sync with the next batch.
+const IN_FLIGHT: usize = 2;
 /// Maximum transactions per entry.
 const BATCH_COUNT: usize = 512;
 /// Total object size at which a batch is closed, in bytes.

@@ -108,7 +108,7 @@ fn copy(
 
 /// Re-encrypts a log row with `keyring`.
 fn sealed(row: Vec<u8>, keyring: &Keyring) -> Result<Vec<u8>, LoadError> {
-    let entry: Entry = rmp_serde::from_slice(&row)?;
+    let entry = super::log::entry_of(&row)?;
     let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(row) };
     let proposal = proposal.renew(keyring).map_err(|error| match error {
         ProposalError::Unseal(error) => LoadError::Unseal(error),

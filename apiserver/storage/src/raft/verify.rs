@@ -1,15 +1,17 @@
 //! Verifies a store before use: format, log and watermark. `layout::load` checks the objects' digest.
 
+use super::log::entry_of;
 use super::state_machine::decode_applied;
-use super::types::{Entry, LogId};
+use super::types::LogId;
 use super::watermark::Mark;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied, LoadError};
 use openraft::entry::RaftEntry;
 
-/// The format that this release writes. Format 2 added the rows for format, store id and digest.
-const FORMAT: u32 = 2;
+/// The format that this release writes. Format 2 added the rows for format, store id and digest, and format 3 the
+/// change segments and compressed log entries.
+const FORMAT: u32 = 3;
 
 /// Returns an error message if a newer release wrote the store.
 pub(super) fn newer_format(disk: &dyn Disk) -> Result<Option<String>, LoadError> {
@@ -25,7 +27,7 @@ pub(super) fn progress(disk: &dyn Disk, applied: &Applied, watermark: Option<Mar
     let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
     let mut expected = next(purged);
     for row in disk.range(&layout::log_key(expected), &layout::log_end()) {
-        let id = rmp_serde::from_slice::<Entry>(&row?.1)?.log_id();
+        let id = entry_of(&row?.1)?.log_id();
         // After a snapshot, the log continues where the state ends.
         if (id.index != expected && id.index != next(last)) || id.index > next(last) {
             return damaged(format!("log entries before {} are missing", id.index));
@@ -38,7 +40,8 @@ pub(super) fn progress(disk: &dyn Disk, applied: &Applied, watermark: Option<Mar
 
 /// Brings a verified store to the current format, and syncs it: after a crash, part of it may be only in the page cache.
 pub(super) fn migrate(disk: &dyn Disk, state: &State, store_id: u64) -> Result<(), LoadError> {
-    if layout::digest(disk)?.is_none() || layout::meta(disk, layout::STORE_ID)? != Some(store_id) {
+    let is_current = layout::meta(disk, layout::FORMAT)? == Some(FORMAT) && layout::digest(disk)?.is_some();
+    if !is_current || layout::meta(disk, layout::STORE_ID)? != Some(store_id) {
         let mut batch = Batch::default();
         layout::put_meta(&mut batch, layout::FORMAT, &FORMAT);
         layout::put_meta(&mut batch, layout::STORE_ID, &store_id);

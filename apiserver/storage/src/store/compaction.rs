@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 pub const SLACK_BYTES: u64 = 32 << 20;
 /// Interval between checks of a file that is written but does not grow, since its live rows may have shrunk.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// A check reads the whole store, so a file of this many bytes adds one more interval.
+const INTERVAL_BYTES: u64 = 64 << 20;
 /// Maximum size of the writes kept for replay. Compaction is abandoned if the store is written faster than it is
 /// copied.
 const BACKLOG_BYTES: usize = 128 << 20;
@@ -172,7 +174,8 @@ impl Shared {
         // A check reads all rows, and is pointless until the file reaches its allowed size. The interval catches rows
         // that have shrunk.
         let size = self.disk.load().file_bytes().unwrap_or_default();
-        let next = (next_check(size, allowed_bytes, self.slack_bytes), Instant::now() + self.check_interval);
+        let scaled = self.check_interval.mul_f64(1.0 + size as f64 / INTERVAL_BYTES as f64);
+        let next = (next_check(size, allowed_bytes, self.slack_bytes), Instant::now() + scaled);
         *self.check_due.lock().unwrap_or_else(PoisonError::into_inner) = next;
     }
 

@@ -2,17 +2,19 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `l` index | an entry of the Raft log |
+//! | `l` index | an entry of the Raft log, compressed if it is large |
 //! | `m` name | vote, purged log id, [`Applied`], digest, format, store id |
 //! | `s` generation `o` resource 0 namespace 0 name | an object |
-//! | `s` generation `u` revision | an [`Undo`] record of the change log |
+//! | `s` generation `d` revision revision | a segment of changes that are newer than the other rows; see `deltas.rs` |
+//! | `s` generation `u` | the first revision of the change log |
+//! | `s` generation `u` revision | an [`Undo`] record of the change log, from a snapshot or an older format |
 //! | `s` generation `c` resource 0 scope | last revision of a scope |
 //! | `s` generation `r` resource | last revision of a resource |
 //! | `s` generation `h` | the head of [`crate::history`] |
 //! | `s` generation `i` class revision | the summary of a history segment |
 //! | `s` generation `j` class revision | its records |
 //!
-//! Objects, undo records, history and log entries are encrypted if [`crate::encryption`] covers their resource.
+//! Objects, changes, undo records, history and log entries are encrypted if [`crate::encryption`] covers their resource.
 //!
 //! A snapshot is written under a new generation and becomes current when [`Applied`] names that generation, so the
 //! switch is atomic however large the snapshot is.
@@ -35,6 +37,7 @@ const META: u8 = b'm';
 const STATE: u8 = b's';
 const OBJECT: u8 = b'o';
 const UNDO: u8 = b'u';
+pub(super) const DELTA: u8 = b'd';
 const SCOPE: u8 = b'c';
 const RESOURCE: u8 = b'r';
 pub(crate) const HISTORY_HEAD: u8 = b'h';
@@ -194,24 +197,42 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
     Ok(rmp_serde::from_slice(bytes)?)
 }
 
-/// Adds the changes in `entries` to a batch, encrypted according to `keyring`.
+/// Adds the changes in `entries` to a batch as rows of their own, encrypted according to `keyring`.
 pub fn record(batch: &mut Batch, generation: u32, entries: &[Arc<Entry>], keyring: &Keyring) {
     for entry in entries {
-        let (resource, name) = (&*entry.resource, &entry.name);
-        let object_key = joined_key(generation, OBJECT, &[resource, &name.namespace, &name.name]);
-        match &entry.after {
-            Some(object) => {
-                let value = keyring.seal(resource, &object_key, encode(&**object));
-                batch.put(object_key, value);
-            }
-            None => batch.remove(object_key),
-        }
-        let undo_key = undo_key(generation, entry.revision);
-        let undo = keyring.seal(resource, &undo_key, encode(&Undo::from(&**entry)));
+        let (undo, undo_key) = (Undo::from(&**entry), undo_key(generation, entry.revision));
+        put_object(batch, generation, &undo.key, entry.after.as_deref(), keyring);
+        let undo = keyring.seal(&entry.resource, &undo_key, encode(&undo));
         batch.put(undo_key, undo);
-        batch.put(joined_key(generation, RESOURCE, &[resource]), encode(&entry.revision));
-        batch.put(joined_key(generation, SCOPE, &[resource, entry.scope()]), encode(&entry.revision));
+        put_revision(batch, generation, &entry.resource, entry.scope(), entry.revision);
     }
+}
+
+/// Adds an object's row, or with `None` its removal.
+pub(super) fn put_object(batch: &mut Batch, generation: u32, key: &Key, object: Option<&Object>, keyring: &Keyring) {
+    let row = joined_key(generation, OBJECT, &[&key.resource, &key.namespace, &key.name]);
+    match object.map(|object| keyring.seal(&key.resource, &row, encode(object))) {
+        Some(value) => batch.put(row, value),
+        None => batch.remove(row),
+    }
+}
+
+/// Adds the last revision of a resource and of one of its scopes.
+pub(super) fn put_revision(batch: &mut Batch, generation: u32, resource: &str, scope: &str, revision: u64) {
+    batch.put(joined_key(generation, RESOURCE, &[resource]), encode(&revision));
+    batch.put(joined_key(generation, SCOPE, &[resource, scope]), encode(&revision));
+}
+
+/// Adds the revision at which the change log starts. Release 0.1.0 cannot decode this row, so it refuses the store
+/// instead of serving the objects without their recent changes.
+pub(super) fn mark_log_first(batch: &mut Batch, generation: u32, revision: u64) {
+    batch.put(kind_key(generation, UNDO), encode(&revision));
+}
+
+/// The revision after the last undo record, or 0 if there is none.
+pub(super) fn undo_end(disk: &dyn Disk, generation: u32) -> Result<u64, DiskError> {
+    let last = disk.last(&undo_key(generation, 0), &kind_end(generation, UNDO))?;
+    Ok(last.and_then(|(key, _)| key.last_chunk().map(|revision| u64::from_be_bytes(*revision) + 1)).unwrap_or_default())
 }
 
 /// Adds the removal of the undo records from revision `first` to `end` (exclusive).
@@ -332,7 +353,7 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     let prefix = kind_key(generation, 0).len();
     let rows = |kind| {
         let (start, end) = (kind_key(generation, kind), kind_end(generation, kind));
-        disk.range(&start, &end).collect::<Vec<_>>().into_iter()
+        disk.range(&start, &end)
     };
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| LoadError::Key);
     let mut resources: BTreeMap<String, ResourceRevisions> = BTreeMap::new();
@@ -355,14 +376,20 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
         let key = Key { resource: text(resource)?, namespace: text(namespace)?, name: text(name)? };
         objects.push((key, Arc::new(decode::<Object>(&keyring.open(&row, &value)?)?)));
     }
-    let mut undo = Vec::new();
+    let (mut undo, mut log_first) = (Vec::new(), 0);
     for row in rows(UNDO) {
         let (row, value) = row?;
-        undo.push(decode::<Undo>(&keyring.open(&row, &value)?)?);
+        if row.len() == prefix {
+            log_first = decode(&value)?;
+        } else {
+            undo.push(decode::<Undo>(&keyring.open(&row, &value)?)?);
+        }
     }
     let resources = resources.into_values().collect();
     let Applied { revision, now_ms, began, .. } = applied;
-    let snapshot = Snapshot { revision, now_ms, resources, objects, undo, began };
+    let mut snapshot = Snapshot { revision, now_ms, resources, objects, undo, began };
+    super::deltas::load(disk, generation, &mut snapshot, keyring)?;
+    snapshot.undo.retain(|undo| undo.revision >= log_first);
     if digest(disk)?.is_some_and(|digest| digest != snapshot.digest()) {
         return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
     }

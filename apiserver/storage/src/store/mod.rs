@@ -2,6 +2,8 @@
 //! storage engine below Raft.
 
 mod compaction;
+pub(crate) mod compression;
+mod deltas;
 mod directories;
 pub mod disk;
 pub mod fenced;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 /// Size of sled's page cache in bytes (the default is 1 GiB). Only writes and startup read pages. Actual usage also
 /// depends on [`LOOKUPS_PER_ROW`] and the page size.
-const CACHE_BYTES: u64 = 16 << 20;
+const CACHE_BYTES: u64 = 8 << 20;
 /// Size of sled's segments and write buffers, in bytes. A page larger than a quarter of this would go to a blob file,
 /// which sled never syncs. With [`PART_BYTES`] and at most twenty values per page, no page is that large.
 const SEGMENT_BYTES: usize = 2 << 20;

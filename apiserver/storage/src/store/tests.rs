@@ -87,6 +87,34 @@ async fn a_state_is_the_same_after_a_reopen() {
 }
 
 #[tokio::test]
+async fn rows_of_an_older_format_and_change_segments_load_as_one_state_at_every_step() {
+    let (disk, keyring) = (Arc::new(MemoryDisk::default()), Keyring::default());
+    let (mut state, mut batch) = (State::with_limits(LIMITS), super::disk::Batch::default());
+    for i in 0..30 {
+        let Write::Apply { entries, applied, .. } = apply(&mut state, i) else { panic!("an apply") };
+        layout::record(&mut batch, 0, &entries, &keyring);
+        layout::mark_applied(&mut batch, &applied);
+    }
+    disk.write(batch).expect("writes");
+    // Rounds of many lengths, so that some fold what an earlier writer added and some what they added themselves.
+    let mut commands = 30..;
+    for length in 1..16 {
+        let (opened, ..) = open(disk.clone());
+        for _ in 0..length {
+            for i in commands.by_ref().take(length) {
+                opened.writer.send(apply(&mut state, i)).await.expect("sends");
+            }
+            opened.sync(|done| Write::Purge { indices: 0..0, log_id: vec![1], done }).await;
+            assert_eq!(layout::load(&*disk, LIMITS, &keyring).expect("loads").0.snapshot(), state.snapshot());
+        }
+        opened.close();
+    }
+    let rows = |kind: u8| disk.range(&layout::kind_key(0, kind), &layout::kind_end(0, kind)).count();
+    assert_eq!(rows(b'u'), 1, "only the start of the change log is left");
+    assert!(rows(b'd') <= 8 && rows(b'o') > 0, "old segments are folded: {} are left", rows(b'd'));
+}
+
+#[tokio::test]
 async fn the_log_is_purged_behind_the_state_that_replaces_it() {
     let disk = Arc::new(MemoryDisk::default());
     let (opened, mut state, _) = open(disk.clone());

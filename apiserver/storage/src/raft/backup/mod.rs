@@ -4,7 +4,7 @@ mod envelope;
 
 use super::network::SnapshotMessage;
 use super::start::RaftOptions;
-use super::types::{Entry, LogId, Membership, SnapshotMeta, TypeConfig, Vote};
+use super::types::{LogId, Membership, SnapshotMeta, TypeConfig, Vote};
 use super::{Mark, state_machine, verify, wire};
 use crate::encryption::Keyring;
 use crate::history::{Archive, History};
@@ -59,7 +59,7 @@ pub fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> 
     let mark = verify::progress(disk, &applied, watermark)?;
     let first = state_machine::decode_applied(&applied.raft)?.0.map_or(0, |last| last.index + 1);
     for row in disk.range(&layout::log_key(first), &layout::log_end()) {
-        if let openraft::EntryPayload::Normal(proposal) = rmp_serde::from_slice::<Entry>(&row?.1)?.payload {
+        if let openraft::EntryPayload::Normal(proposal) = super::log::entry_of(&row?.1)?.payload {
             let (command, origin) = proposal.open_with_origin(keyring)?;
             state.apply_from(command, origin.as_ref());
         }

@@ -5,8 +5,9 @@
 mod power_loss;
 mod task;
 
+use super::deltas::Deltas;
 use super::disk::{Batch, Disk, DiskError};
-use super::layout::{self, Applied};
+use super::layout::{self, Applied, LoadError};
 use crate::encryption::Keyring;
 use crate::history::History;
 use crate::history::rows::Rows;
@@ -23,16 +24,16 @@ const QUEUE_COUNT: usize = 4_096;
 /// Maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
 /// Maximum bytes of state written before the queue is checked for log writes again.
-const STATE_BYTES: usize = 512 << 10;
+const STATE_BYTES: usize = 2 << 20;
 /// Maximum number of pending state changes while log writes keep the thread busy.
 const STATE_BACKLOG: usize = 2_048;
 /// Maximum size of their objects, in bytes.
 const STATE_BACKLOG_BYTES: usize = 8 << 20;
 /// How long applied changes are collected, unless there are [`STATE_BATCH_COUNT`] of them. Each state write slows the
 /// next sync of the log, and after a crash the log has all changes anyway.
-const STATE_DELAY: Duration = Duration::from_millis(100);
+const STATE_DELAY: Duration = Duration::from_millis(500);
 /// Number of pending changes that are written without further delay.
-const STATE_BATCH_COUNT: usize = 1_024;
+const STATE_BATCH_COUNT: usize = 512;
 /// Interval between free space checks while the disk is full.
 const SPACE_POLL: Duration = Duration::from_millis(200);
 
@@ -148,6 +149,13 @@ enum Next {
     Closed,
 }
 
+/// What is written once per batch, for the last state in it.
+struct Collected {
+    applied: Applied,
+    log_first: u64,
+    history: Option<History>,
+}
+
 struct Thread {
     disk: Arc<dyn Disk>,
     /// Encrypts state rows. Log entries arrive encrypted.
@@ -160,13 +168,15 @@ struct Thread {
     /// When the oldest of them arrived.
     pending_since: Option<Instant>,
     generation: u32,
-    undo_first: u64,
+    /// The revisions of the undo records on disk.
+    undo: Range<u64>,
+    deltas: Deltas,
     stop: Arc<AtomicBool>,
     /// Digest of the objects on the disk, if the store has one.
     digest: Option<u64>,
     history_rows: Rows,
-    /// The history and the revision of the last state in the batch that is being collected.
-    history: Option<(History, u64)>,
+    /// The last state in the batch that is being collected.
+    collected: Option<Collected>,
     /// The first write error, which every later write returns.
     failed: Option<DiskError>,
 }
@@ -180,11 +190,18 @@ impl Thread {
         undo_first: u64,
         stop: Arc<AtomicBool>,
     ) -> Self {
-        let history_rows = Rows::read(&*disk, generation).map_err(|error| DiskError::Damaged(error.to_string()));
+        let read = || {
+            let history_rows = Rows::read(&*disk, generation).map_err(|error| DiskError::Damaged(error.to_string()))?;
+            Ok((history_rows, Deltas::read(&*disk, generation)?, layout::undo_end(&*disk, generation)?))
+        };
+        let read: Result<_, DiskError> = read();
+        let failed = read.as_ref().err().cloned();
+        let (history_rows, deltas, undo_end) = read.unwrap_or_default();
         Self {
-            failed: history_rows.as_ref().err().cloned(),
-            history_rows: history_rows.unwrap_or_default(),
-            history: None,
+            failed,
+            history_rows,
+            deltas,
+            collected: None,
             digest: layout::digest(&*disk).ok().flatten(),
             disk,
             keyring,
@@ -194,7 +211,7 @@ impl Thread {
             pending_bytes: 0,
             pending_since: None,
             generation,
-            undo_first,
+            undo: undo_first..undo_end,
             stop,
         }
     }
@@ -305,26 +322,21 @@ impl Thread {
 
     /// Writes pending state, up to about `limit_bytes`.
     fn catch_up(&mut self, limit_bytes: usize) {
-        let mut batch = Batch::default();
-        while batch.bytes < limit_bytes.min(BATCH_BYTES) || limit_bytes == usize::MAX {
+        while self.deltas.added_bytes() < limit_bytes {
             let Some(Queued { write, history }) = self.pending.pop_front() else { break };
             match write {
-                Write::Apply { entries, mut applied, log_first } => {
-                    self.history = history.map(|history| (history, applied.revision));
+                Write::Apply { entries, applied, log_first } => {
                     self.pending_count -= entries.len();
                     self.pending_bytes -= object_bytes(&entries);
-                    applied.generation = self.generation;
-                    layout::record(&mut batch, self.generation, &entries, &self.keyring);
-                    layout::remove_undo(&mut batch, self.generation, self.undo_first, log_first);
-                    self.undo_first = self.undo_first.max(log_first);
-                    layout::mark_applied(&mut batch, &applied);
                     if let Some(digest) = &mut self.digest {
                         *digest = entries.iter().map(|entry| entry.digest_delta()).fold(*digest, u64::wrapping_add);
-                        layout::mark_digest(&mut batch, applied.revision, *digest);
                     }
+                    self.deltas.add(entries);
+                    let applied = Applied { generation: self.generation, ..applied };
+                    self.collected = Some(Collected { applied, log_first, history });
                 }
                 Write::Replace { image, mut applied, done } => {
-                    self.state(std::mem::take(&mut batch));
+                    self.write_state();
                     applied.generation = self.generation.wrapping_add(1);
                     self.wait_for_space();
                     let keyring = self.keyring.clone();
@@ -337,33 +349,45 @@ impl Thread {
                         self.history_rows = rows;
                         self.generation = applied.generation;
                         self.digest = Some(image.digest());
-                        self.undo_first = image.undo.first().map_or(image.revision + 1, |undo| undo.revision);
+                        self.undo = image.undo.first().map_or(0..0, |undo| undo.revision..image.revision + 1);
+                        self.deltas = Deltas::empty(self.generation);
                     }
                     done(result);
                 }
                 // Only state writes are ever pending.
                 Write::Rows { .. } | Write::Purge { .. } => break,
             }
-            if batch.bytes >= BATCH_BYTES {
-                self.state(std::mem::take(&mut batch));
+            if self.deltas.added_bytes() >= BATCH_BYTES {
+                self.write_state();
             }
         }
-        self.state(batch);
+        self.write_state();
         if self.pending.is_empty() {
             self.pending_since = None;
         }
     }
 
-    fn state(&mut self, mut batch: Batch) {
-        if let Some((history, revision)) = self.history.take() {
-            self.history_rows.update(&mut batch, &history, revision, &self.keyring);
+    /// Writes the collected changes atomically with their applied position.
+    fn write_state(&mut self) {
+        let Some(Collected { applied, log_first, history }) = self.collected.take() else { return };
+        let mut batch = Batch::default();
+        layout::mark_applied(&mut batch, &applied);
+        layout::mark_log_first(&mut batch, self.generation, log_first);
+        layout::remove_undo(&mut batch, self.generation, self.undo.start, log_first.min(self.undo.end));
+        self.undo.start = self.undo.start.max(log_first);
+        if let Some(digest) = self.digest {
+            layout::mark_digest(&mut batch, applied.revision, digest);
         }
-        if batch.is_empty() {
-            return;
+        if let Some(history) = history {
+            self.history_rows.update(&mut batch, &history, applied.revision, &self.keyring);
         }
+        let added = self.deltas.write(&*self.disk, &mut batch, log_first, &self.keyring).map_err(|error| match error {
+            LoadError::Disk(error) => error,
+            error => DiskError::Damaged(error.to_string()),
+        });
         self.wait_for_space();
         // The log still has these changes. The next append fails with the same error and stops Raft.
-        match self.change(|disk| disk.write(batch)) {
+        match self.change(|disk| added.and_then(|()| disk.write(batch))) {
             Ok(()) => self.history_rows.written(),
             Err(error) => tracing::error!(%error, "cannot write the state"),
         }

@@ -1,0 +1,183 @@
+//! Recent changes on disk, as compressed segments on top of the object rows.
+//!
+//! Writing one row costs sled far more than appending the same bytes, and most versions of an object are soon replaced. So
+//! the writer only appends changes. When a segment has left the change log, it is folded: the versions that are still
+//! current become object rows, and the segment is removed. Loading applies the remaining segments to the rows.
+
+use super::compression;
+use super::disk::{Batch, Disk, DiskError};
+use super::layout::{self, DELTA, LoadError};
+use crate::encryption::Keyring;
+use crate::state::{Entry, Key, Object, ResourceRevisions, Snapshot, Undo};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Size at which a segment is closed, in bytes before compression.
+const SEGMENT_BYTES: usize = 256 << 10;
+/// What a change takes besides its objects, in bytes.
+const CHANGE_BYTES: usize = 512;
+/// Changes that each write may fold, in addition to twice as many as it adds. Folding delays the next log write.
+const FOLD_COUNT: u64 = 64;
+
+#[derive(Serialize, Deserialize)]
+struct Delta {
+    undo: Undo,
+    after: Option<Arc<Object>>,
+}
+
+impl Delta {
+    fn scope(&self) -> &str {
+        self.after.as_ref().or(self.undo.before.as_ref()).map_or("", |object| &object.scope)
+    }
+}
+
+/// The first and the last revision of a segment.
+type Span = (u64, u64);
+
+fn segment_key(generation: u32, (first, last): Span) -> Vec<u8> {
+    [layout::kind_key(generation, DELTA).as_slice(), &first.to_be_bytes(), &last.to_be_bytes()].concat()
+}
+
+fn span_of(key: &[u8]) -> Option<Span> {
+    let (rest, last) = key.split_last_chunk()?;
+    Some((u64::from_be_bytes(*rest.last_chunk()?), u64::from_be_bytes(*last)))
+}
+
+fn segments(disk: &dyn Disk, generation: u32) -> super::disk::Rows<'_> {
+    disk.range(&layout::kind_key(generation, DELTA), &layout::kind_end(generation, DELTA))
+}
+
+fn unpack(key: &[u8], row: &[u8], keyring: &Keyring) -> Result<Vec<Delta>, LoadError> {
+    Ok(rmp_serde::from_slice(&compression::unpack(&keyring.open(key, row)?)?)?)
+}
+
+fn size(entry: &Entry) -> usize {
+    CHANGE_BYTES + entry.before.iter().chain(&entry.after).map(|object| object.bytes.len()).sum::<usize>()
+}
+
+/// Applies the segments of a generation to the `snapshot` of its other rows.
+pub(super) fn load(
+    disk: &dyn Disk,
+    generation: u32,
+    snapshot: &mut Snapshot,
+    keyring: &Keyring,
+) -> Result<(), LoadError> {
+    let mut newest: BTreeMap<Key, Option<Arc<Object>>> = BTreeMap::new();
+    let mut revisions: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
+    for row in segments(disk, generation) {
+        let (key, row) = row?;
+        for mut delta in unpack(&key, &row, keyring)? {
+            let scopes = revisions.entry(delta.undo.key.resource.clone()).or_default();
+            scopes.insert(delta.scope().to_owned(), delta.undo.revision);
+            if let Some(before) = newest.insert(delta.undo.key.clone(), delta.after) {
+                // The same version, so keep one copy.
+                delta.undo.before = before;
+            }
+            snapshot.undo.push(delta.undo);
+        }
+    }
+    snapshot.objects.retain(|(key, _)| !newest.contains_key(key));
+    snapshot.objects.extend(newest.into_iter().filter_map(|(key, object)| Some((key, object?))));
+    for rows in &mut snapshot.resources {
+        if let Some(scopes) = revisions.remove(&rows.resource) {
+            rows.last = scopes.values().copied().fold(rows.last, u64::max);
+            rows.scopes = BTreeMap::from_iter(rows.scopes.drain(..).chain(scopes)).into_iter().collect();
+        }
+    }
+    snapshot.resources.extend(revisions.into_iter().map(|(resource, scopes)| {
+        let last = scopes.values().copied().max().unwrap_or_default();
+        ResourceRevisions { resource, last, scopes: scopes.into_iter().collect() }
+    }));
+    Ok(())
+}
+
+/// The writer's record of the segments of one generation.
+#[derive(Debug, Default)]
+pub(super) struct Deltas {
+    generation: u32,
+    /// The segments on disk, oldest first.
+    stored: VecDeque<Span>,
+    /// The revisions in them that a later change has replaced. After a restart some are missing, which only costs writes.
+    replaced: BTreeSet<u64>,
+    /// The changes for the next batch.
+    added: Vec<Arc<Entry>>,
+    added_bytes: usize,
+}
+
+impl Deltas {
+    /// For a generation without segments.
+    pub fn empty(generation: u32) -> Self {
+        Self { generation, ..Self::default() }
+    }
+
+    /// Reads which segments a generation has.
+    pub fn read(disk: &dyn Disk, generation: u32) -> Result<Self, DiskError> {
+        let damaged = || DiskError::Damaged("the key of a change segment is malformed".to_owned());
+        let stored = segments(disk, generation).map(|row| span_of(&row?.0).ok_or_else(damaged));
+        Ok(Self { stored: stored.collect::<Result<_, _>>()?, ..Self::empty(generation) })
+    }
+
+    /// Collects changes for [`Deltas::write`].
+    pub fn add(&mut self, entries: Vec<Arc<Entry>>) {
+        self.added_bytes += entries.iter().map(|entry| size(entry)).sum::<usize>();
+        self.replaced.extend(entries.iter().filter_map(|entry| Some(entry.before.as_ref()?.revision)));
+        self.added.extend(entries);
+    }
+
+    /// Size of the collected changes, in bytes.
+    pub fn added_bytes(&self) -> usize {
+        self.added_bytes
+    }
+
+    /// Adds the collected changes to `batch`, and folds some of the segments that end before the revision `log_first`.
+    pub fn write(
+        &mut self,
+        disk: &dyn Disk,
+        batch: &mut Batch,
+        log_first: u64,
+        keyring: &Keyring,
+    ) -> Result<(), LoadError> {
+        let (added, _) = (std::mem::take(&mut self.added), std::mem::take(&mut self.added_bytes));
+        let mut allowance = FOLD_COUNT + 2 * added.len() as u64;
+        while let Some((first, last)) = self.stored.pop_front_if(|(_, last)| *last < log_first && allowance > 0) {
+            self.fold(disk, batch, (first, last), keyring)?;
+            allowance = allowance.saturating_sub(last - first + 1);
+        }
+        let (mut start, mut bytes) = (0, 0);
+        for (position, entry) in added.iter().enumerate() {
+            bytes += size(entry);
+            if bytes >= SEGMENT_BYTES || position + 1 == added.len() {
+                self.append(batch, &added[start..=position], keyring);
+                (start, bytes) = (position + 1, 0);
+            }
+        }
+        self.replaced = self.replaced.split_off(&self.stored.front().map_or(u64::MAX, |(first, _)| *first));
+        Ok(())
+    }
+
+    fn append(&mut self, batch: &mut Batch, entries: &[Arc<Entry>], keyring: &Keyring) {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
+        let delta = |entry: &Arc<Entry>| Delta { undo: Undo::from(&**entry), after: entry.after.clone() };
+        let packed = compression::pack(layout::encode(&entries.iter().map(delta).collect::<Vec<_>>()));
+        let key = segment_key(self.generation, (first.revision, last.revision));
+        let is_covered = entries.iter().any(|entry| keyring.covers(&entry.resource));
+        let row = if is_covered { keyring.seal_mixed(&key, packed) } else { packed };
+        batch.put(key, row);
+        self.stored.push_back((first.revision, last.revision));
+    }
+
+    fn fold(&self, disk: &dyn Disk, batch: &mut Batch, span: Span, keyring: &Keyring) -> Result<(), LoadError> {
+        let key = segment_key(self.generation, span);
+        let row = disk.get(&key)?.ok_or_else(|| DiskError::Damaged("a change segment is missing".to_owned()))?;
+        for delta in unpack(&key, &row, keyring)? {
+            let Undo { key, revision, .. } = &delta.undo;
+            if !self.replaced.contains(revision) {
+                layout::put_object(batch, self.generation, key, delta.after.as_deref(), keyring);
+            }
+            layout::put_revision(batch, self.generation, &key.resource, delta.scope(), *revision);
+        }
+        batch.remove(key);
+        Ok(())
+    }
+}
