@@ -6,7 +6,7 @@ use kubus_proto::gateway_api;
 use kubus_proto::ingress::names_secret;
 use kubus_proto::kinds::{self, ingress, persistent_volume, pod, volume_attachment};
 use kubus_proto::pod_references::refers;
-use kubus_storage::state::{Key, State};
+use kubus_storage::state::{Key, State, Term};
 use serde_json::Value;
 
 /// Whether `claim` belongs to a generic ephemeral volume of the pod. Such a claim is named `<pod>-<volume>`.
@@ -71,8 +71,8 @@ impl Relations for State {
             };
             return self.node_uses(node, "persistentvolumeclaims", namespace, name);
         }
-        let pods = pod::ROW.resource_key();
-        let mut own = self.list(&pods, Some(namespace), None).filter(|(_, pod)| pod.scope == node);
+        let (pods, terms) = (self.view(&pod::ROW.resource_key()), Term::field("spec.nodeName", node));
+        let mut own = pods.candidates(terms.as_slice(), Some(namespace), None).filter(|(_, pod)| pod.scope == node);
         let is_used = own.any(|(_, pod)| {
             pod.decode().is_ok_and(|pod| {
                 refers(&pod["spec"], resource, name) || resource == "persistentvolumeclaims" && is_ephemeral(&pod, name)

@@ -6,7 +6,7 @@ use super::options::{Freshness, ListOptions};
 use super::{Api, response};
 use kubus_proto::event::{Change, ChangeType, Changes};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
-use kubus_storage::state::State;
+use kubus_storage::state::{State, Term};
 
 /// Maximum size of one response. A watcher that is further behind sends another request.
 const CATCH_UP_BYTES: usize = 8 << 20;
@@ -73,8 +73,8 @@ fn too_old(after: u64, state: &State) -> ApiError {
 
 /// An ADDED event for each existing object.
 fn initial_events(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &State) -> Changes {
-    let resource = row.resource_key();
-    let objects = state.list(&resource, None, None);
+    let (view, term) = (state.view(&row.resource_key()), row.scope_field().zip(scope));
+    let objects = view.candidates(term.and_then(|(field, scope)| Term::field(field, scope)).as_slice(), None, None);
     let changes = objects.filter(|(name, object)| {
         scope.is_none_or(|scope| object.scope == scope) && filter.matches(&name.namespace, &name.name)
     });

@@ -69,7 +69,8 @@ impl State {
     }
 
     fn operate(&mut self, op: Op, request: RequestId, entries: &mut Vec<Arc<Entry>>) -> Result<u64, Conflict> {
-        let current = self.get(&op.key).cloned();
+        let stored = self.resource(&op.key.resource).and_then(|rows| rows.objects.get(&op.key.namespace, &op.key.name));
+        let (name, current) = stored.map(|(name, object)| (name.clone(), object.clone())).unzip();
         check(&op.require, current.as_deref())?;
         let revision = self.revision + 1;
         let after = match op.action {
@@ -90,9 +91,9 @@ impl State {
             Some((resource, _)) => resource.clone(),
             None => op.key.resource.into(),
         };
-        let name = Arc::new(Name { namespace: op.key.namespace.into(), name: op.key.name.into() });
+        let name =
+            name.unwrap_or_else(|| Arc::new(Name { namespace: op.key.namespace.into(), name: op.key.name.into() }));
         let rows = self.resources.entry(resource.clone()).or_default();
-        let name = rows.objects.get_key_value(&name).map_or(name, |(stored, _)| stored.clone());
         let scope = after.as_ref().or(current.as_ref()).map_or("", |object| &object.scope);
         // A watcher whose revision predates the restore must detect a gap.
         let began = self.began.unwrap_or_default();
@@ -104,10 +105,7 @@ impl State {
             }
         };
         let previous = std::mem::replace(&mut rows.last, revision).max(began);
-        match &after {
-            Some(object) => rows.objects.insert(name.clone(), object.clone()),
-            None => rows.objects.remove(&name),
-        };
+        rows.objects.set(&name, after.clone());
         let at_ms = self.now_ms;
         let entry =
             Entry { revision, previous, previous_in_scope, request, at_ms, resource, name, before: current, after };

@@ -23,8 +23,8 @@ impl Snapshot {
 impl State {
     /// Reads every object.
     pub(crate) fn digest(&self) -> u64 {
-        let objects = self.resources.values().flat_map(|rows| rows.objects.values());
-        objects.map(|object| of_object(object)).fold(0, u64::wrapping_add)
+        let objects = self.resources.values().flat_map(|rows| rows.objects.list(None, None));
+        objects.map(|(_, object)| of_object(object)).fold(0, u64::wrapping_add)
     }
 
     /// The digest at `revision`, unless that is in the future or older than the change log.

@@ -10,6 +10,7 @@ mod digest;
 mod key;
 mod log;
 mod object;
+mod objects;
 mod snapshot;
 mod view;
 
@@ -23,12 +24,12 @@ pub use command::{Action, Command, Conflict, Op, Outcome, RequestId, Require, Tr
 pub use key::{Key, Name};
 pub use log::{Entry, LOG_AGE_MS, LOG_BYTES, LOG_COUNT, LOG_FLOOR, Limits};
 pub use object::{Draft, DraftError, Object, PackedSelectable};
+pub use objects::Term;
 pub use snapshot::{ResourceRevisions, Snapshot, SnapshotError, SnapshotPart, Undo};
 pub use view::View;
 
 use crate::history::History;
 use imbl::OrdMap;
-use key::NameRef;
 use kubus_proto::event::Changes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ pub struct Compacted;
 /// One resource's objects and last revisions.
 #[derive(Clone, Debug, Default)]
 struct Resource {
-    objects: view::Objects,
+    objects: objects::Objects,
     /// Revision of the last change, 0 if none.
     last: u64,
     /// The same for each scope.
@@ -141,7 +142,7 @@ impl State {
 
     /// One object.
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.resource(&key.resource)?.objects.get(&NameRef { namespace: &key.namespace, name: &key.name })
+        self.resource(&key.resource)?.objects.get(&key.namespace, &key.name).map(|(_, object)| object)
     }
 
     /// Lists a resource ordered by namespace and name, optionally within one namespace and starting behind `after`.
@@ -152,7 +153,7 @@ impl State {
         after: Option<(&'a str, &'a str)>,
     ) -> impl Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + use<'a> {
         let rows = self.resource(resource);
-        rows.into_iter().flat_map(move |rows| view::list(&rows.objects, namespace, after))
+        rows.into_iter().flat_map(move |rows| rows.objects.list(namespace, after))
     }
 
     /// A resource at the current revision.
@@ -167,10 +168,7 @@ impl State {
         view.revision = revision.min(self.revision);
         for entry in self.newer(self.resource_revision(resource), revision, |entry| entry.previous) {
             let entry = entry?;
-            match &entry.before {
-                Some(object) => view.objects.insert(entry.name.clone(), object.clone()),
-                None => view.objects.remove(&entry.name),
-            };
+            view.objects.set(&entry.name, entry.before.clone());
         }
         Ok(view)
     }

@@ -168,6 +168,11 @@ impl Object {
         self.packed.decode()
     }
 
+    /// The encoded form of [`Object::selectable`].
+    pub(super) fn packed(&self) -> &[u8] {
+        &self.packed.0
+    }
+
     /// The object with another resourceVersion, as published for a deletion at `revision`.
     pub fn bytes_at(&self, revision: u64) -> Bytes {
         splice(&self.bytes, self.hole as usize, revision)

@@ -120,7 +120,7 @@ impl State {
         };
         let objects = self.resources.iter().flat_map(|(resource, rows)| {
             rows.objects
-                .iter()
+                .list(None, None)
                 .map(move |(name, object)| (Key::new(&**resource, &*name.namespace, &*name.name), object.clone()))
         });
         Snapshot {
@@ -146,7 +146,7 @@ impl State {
             state.hold(&key, &[], &object.claims);
             let resource = state.interned(&key.resource);
             let name = Arc::new(Name { namespace: key.namespace.into(), name: key.name.into() });
-            state.resources.entry(resource).or_default().objects.insert(name, object);
+            state.resources.entry(resource).or_default().objects.set(&name, Some(object));
         }
         let mut expected = snapshot.revision;
         // Walk back in time. `past` holds the earlier version of each object whose change has been undone so far.
@@ -160,7 +160,7 @@ impl State {
             let now = state.get(&undo.key).cloned();
             let resource = state.interned(&undo.key.resource);
             let name = Arc::new(Name { namespace: undo.key.namespace.into(), name: undo.key.name.into() });
-            let stored = state.resources.get(&*resource).and_then(|rows| rows.objects.get_key_value(&name));
+            let stored = state.resources.get(&*resource).and_then(|rows| rows.objects.get(&name.namespace, &name.name));
             let name = stored.map_or(name, |(stored, _)| stored.clone());
             let slot = past.entry((resource.clone(), name.clone())).or_insert(now);
             let after = std::mem::replace(slot, undo.before.clone());

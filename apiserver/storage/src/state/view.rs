@@ -1,12 +1,8 @@
 //! One resource at one revision: a consistent source for a list, unaffected by later writes.
 
-use super::key::NameRef;
+use super::objects::{Objects, Term};
 use super::{Name, Object};
-use imbl::OrdMap;
-use std::ops::Bound;
 use std::sync::Arc;
-
-pub(super) type Objects = OrdMap<Arc<Name>, Arc<Object>>;
 
 /// All objects of one resource at one revision. Immutable and cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -28,12 +24,12 @@ impl View {
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.objects.is_empty()
+        self.len() == 0
     }
 
     /// One object.
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.objects.get(&NameRef { namespace, name })
+        self.objects.get(namespace, name).map(|(_, object)| object)
     }
 
     /// Lists objects ordered by namespace and name, optionally within one namespace and starting behind `after`.
@@ -42,23 +38,20 @@ impl View {
         namespace: Option<&'a str>,
         after: Option<(&'a str, &'a str)>,
     ) -> impl Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + use<'a> {
-        list(&self.objects, namespace, after)
+        self.objects.list(namespace, after)
     }
-}
 
-pub(super) fn list<'a>(
-    objects: &'a Objects,
-    namespace: Option<&'a str>,
-    after: Option<(&'a str, &'a str)>,
-) -> impl Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + use<'a> {
-    let head = namespace.map(|namespace| NameRef { namespace, name: "" });
-    let after = after.map(|(namespace, name)| NameRef { namespace, name });
-    let start = match (head, after) {
-        (None, None) => Bound::Unbounded,
-        (Some(head), Some(after)) if after < head => Bound::Included(head),
-        (_, Some(after)) => Bound::Excluded(after),
-        (Some(head), None) => Bound::Included(head),
-    };
-    let range = objects.range::<_, NameRef<'_>>((start, Bound::Unbounded));
-    range.take_while(move |(key, _)| namespace.is_none_or(|namespace| *key.namespace == *namespace))
+    /// Like [`View::list`], but uses the index to skip objects that lack one of `terms`. Some of those may remain, so
+    /// the caller must still apply its selectors.
+    pub fn candidates<'a>(
+        &'a self,
+        terms: &[Term],
+        namespace: Option<&'a str>,
+        after: Option<(&'a str, &'a str)>,
+    ) -> Box<dyn Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + 'a> {
+        match self.objects.rarest(terms, namespace) {
+            Some(term) => Box::new(self.objects.with_term(term, namespace, after)),
+            None => Box::new(self.list(namespace, after)),
+        }
+    }
 }
