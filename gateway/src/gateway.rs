@@ -2,6 +2,7 @@
 
 use crate::credentials::{self, Peer};
 use crate::dashboard::{self, Isolation, Sessions};
+use crate::list_cache::ListCache;
 use crate::metrics::{self, Metrics};
 use crate::response;
 use crate::route::{self, Route};
@@ -12,6 +13,7 @@ use hyper::body::Incoming;
 use kubus_client::metrics::Subject;
 use kubus_client::{Bus, BusError};
 use kubus_http::Body;
+use kubus_proto::list_cache::CachedList;
 use kubus_proto::request::Method;
 use kubus_proto::user::OnBehalf;
 use kubus_proto::{ApiError, ApiRequest, Reason};
@@ -41,6 +43,7 @@ struct Inner {
     bus: OnceLock<Bus>,
     certificate: OnceLock<Arc<ServingCertificate>>,
     sessions: OnceLock<Sessions>,
+    lists: ListCache,
     metrics: Metrics,
     in_flight: Semaphore,
     stop: CancellationToken,
@@ -54,6 +57,7 @@ impl Gateway {
                 bus: OnceLock::new(),
                 certificate: OnceLock::new(),
                 sessions: OnceLock::new(),
+                lists: ListCache::default(),
                 metrics: Metrics::new(),
                 in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
                 stop,
@@ -108,6 +112,7 @@ impl Gateway {
     }
 
     /// Handles a request. Errors become `Status` responses.
+    // The rarer handlers are boxed, or every request would allocate and copy their state.
     pub async fn handle(&self, peer: &Peer, mut request: Request<Incoming>) -> Response<Body> {
         credentials::move_websocket_token(request.headers_mut());
         let audit_id = audit_id(request.headers());
@@ -115,7 +120,7 @@ impl Gateway {
         request.headers_mut().insert(AUDIT_ID, audit_id.clone());
         let caller = dashboard::authenticate(self.sessions(), peer, &mut request);
         let mut response = if dashboard::owns(request.uri().path()) {
-            dashboard::handle(self, caller, request).await
+            Box::pin(dashboard::handle(self, caller, request)).await
         } else {
             let isolation = self.sessions().map(|_| Isolation::of(caller.as_ref().ok(), request.headers()));
             let result = self.dispatch(peer, caller, request).await;
@@ -150,7 +155,7 @@ impl Gateway {
                 peer.paced.disable();
                 let guard = requests.begin_long(&subject);
                 let result = match caller {
-                    Ok(on_behalf) => upgrade::handle(self, on_behalf, request).await,
+                    Ok(on_behalf) => Box::pin(upgrade::handle(self, on_behalf, request)).await,
                     Err(error) => Err(error),
                 };
                 requests.end(&subject, None, code(&result));
@@ -160,7 +165,7 @@ impl Gateway {
                 let subject = Subject::of(method, &path, true, false);
                 let guard = requests.begin_long(&subject);
                 let result = match caller {
-                    Ok(on_behalf) => watch::handle(self, on_behalf, &mut request, &path, &query).await,
+                    Ok(on_behalf) => Box::pin(watch::handle(self, on_behalf, &mut request, &path, &query)).await,
                     Err(error) => Err(error),
                 };
                 requests.end(&subject, None, code(&result));
@@ -194,14 +199,19 @@ impl Gateway {
             body::check_applied(&api, &content.bytes)?;
         }
         if api.method == Method::Get && is_metrics(&api.path) {
-            return metrics::handle(self, api).await;
+            return Box::pin(metrics::handle(self, api)).await;
         }
         let use_etag = api.method == Method::Get && is_document(&api.path);
         if use_etag && parts.headers.contains_key(header::IF_NONE_MATCH) {
             let known = kubus_proto::path::encode(&header_text(&parts.headers, header::IF_NONE_MATCH));
             api.query = format!("{}={known}&{}", kubus_client::etag::IF_NONE_MATCH, api.query);
         }
-        let response = self.bus()?.request(api).await.map_err(bus_error)?;
+        let lookup =
+            (form == response::Format::Json && !use_etag).then(|| self.inner.lists.look_up(&mut api)).flatten();
+        let mut response = self.bus()?.request(api).await.map_err(bus_error)?;
+        if let Some(lookup) = lookup {
+            response = self.inner.lists.complete(lookup, response).await?;
+        }
         response::from_api(response, form, &parts.headers, use_etag).await
     }
 }
@@ -235,6 +245,10 @@ pub fn api_request<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRe
     let mut api = ApiRequest::new(route::method(request.method())?, request.uri().path());
     api.query = request.uri().query().unwrap_or_default().to_owned();
     api.content_type = header_text(request.headers(), header::CONTENT_TYPE);
+    // Only this gateway may say what it has cached.
+    if CachedList::from_content_type(&api.content_type).is_some() {
+        api.content_type.clear();
+    }
     api.accept = header_text(request.headers(), header::ACCEPT);
     api.user_agent = header_text(request.headers(), header::USER_AGENT);
     api.trace_id = rand::random();

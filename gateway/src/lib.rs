@@ -13,6 +13,7 @@ pub mod dashboard;
 pub mod document;
 pub mod gateway;
 pub mod health;
+mod list_cache;
 pub mod listen;
 pub mod metrics;
 pub mod protobuf;

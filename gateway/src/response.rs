@@ -94,14 +94,8 @@ pub async fn from_api(
     let code = StatusCode::from_u16(response.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let (warnings, gzip) = (response.warnings.clone(), accepts_gzip(headers));
     let retry_after = retry_after(&response);
-    // Encoding a large response must not block other requests.
-    let encoded = if response.body.len() > INLINE_BYTES {
-        tokio::task::spawn_blocking(move || encode(response, format, gzip))
-            .await
-            .map_err(|error| encoding_error(&error))??
-    } else {
-        encode(response, format, gzip)?
-    };
+    let bytes = if response.content_type.is_empty() || gzip { response.body.len() } else { 0 };
+    let encoded = run_encoder(bytes, move || encode(response, format, gzip)).await?;
     let mut out = Response::new(full(encoded.body));
     *out.status_mut() = code;
     set_content_type(&mut out, &encoded.content_type);
@@ -118,6 +112,27 @@ pub async fn from_api(
     }
     add_warnings(&mut out, &warnings);
     Ok(out)
+}
+
+/// Runs `encode` over an input of `bytes`, on a blocking thread if it would hold up other requests.
+pub(crate) async fn run_encoder<T: Send + 'static>(
+    bytes: usize,
+    encode: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    if bytes <= INLINE_BYTES {
+        return encode();
+    }
+    tokio::task::spawn_blocking(encode).await.map_err(|error| encoding_error(&error))?
+}
+
+/// Converts a MessagePack body to one line of JSON.
+pub(crate) fn to_json(msgpack: &[u8]) -> Result<Bytes, ApiError> {
+    let mut json = Vec::with_capacity(msgpack.len() + msgpack.len() / 4 + 1);
+    if !msgpack.is_empty() {
+        transcode::append_json(msgpack, &mut json).map_err(|error| encoding_error(&error))?;
+        json.push(b'\n');
+    }
+    Ok(json.into())
 }
 
 /// The quoted `ETag` of a body, computed before transcoding and compression.
@@ -144,12 +159,7 @@ fn encode(response: ApiResponse, format: Format, gzip: bool) -> Result<Encoded, 
         let value: serde_json::Value = codec::decode(&response.body).map_err(|error| encoding_error(&error))?;
         (serde_saphyr::to_string(&value).map_err(|error| encoding_error(&error))?.into(), YAML.to_owned())
     } else {
-        let mut json = Vec::with_capacity(response.body.len() + response.body.len() / 4 + 1);
-        if !response.body.is_empty() {
-            transcode::append_json(&response.body, &mut json).map_err(|error| encoding_error(&error))?;
-            json.push(b'\n');
-        }
-        (json.into(), JSON.to_owned())
+        (to_json(&response.body)?, JSON.to_owned())
     };
     let gzip = gzip && body.len() > GZIP_BYTES;
     let body = if gzip { compress(&body).map_err(|error| encoding_error(&error))? } else { body };
@@ -180,7 +190,7 @@ fn retry_after(response: &ApiResponse) -> Option<u32> {
     ApiError::from_status(&status).retry_after_seconds
 }
 
-fn encoding_error(error: &dyn std::fmt::Display) -> ApiError {
+pub(crate) fn encoding_error(error: &dyn std::fmt::Display) -> ApiError {
     ApiError::new(Reason::InternalError, format!("Internal error occurred: cannot encode the response: {error}"))
 }
 

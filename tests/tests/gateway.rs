@@ -2,6 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
+use kubus_proto::list_cache::{CachedList, UNCHANGED};
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec};
 use kubus_tests::Cluster;
 use kubus_tests::cluster::program;
 use kubus_tests::https::{Http, Https, Identity, request};
@@ -510,4 +513,50 @@ async fn health_metrics_and_more_than_one_gateway() {
     assert_eq!(answer.code, 500);
     assert!(answer.text().contains("[-]apiserver failed: reason withheld\n"), "{}", answer.text());
     assert_eq!(second.get("/livez").await.code, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_list_is_current_and_authorized() {
+    let cluster = cluster(&[]);
+    let (https, bus, json) = (cluster.https(1), cluster.bus().await, "content-type: application/json");
+    // Large enough for the gateway to cache any list of them.
+    let large = |name: &str, app: &str| json!({"metadata": {"name": name, "labels": {"app": app}}, "data": {"key": "\",\"items\":[".repeat(4_000)}});
+    let mut changes = vec![("POST", String::new(), large("b", "web")), ("POST", String::new(), large("c", "web"))];
+    changes.extend([
+        ("PUT", "/b".to_owned(), large("b", "db")),
+        ("POST", String::new(), large("a", "web")),
+        ("POST", String::new(), large("d", "web")),
+        ("DELETE", "/a".to_owned(), json!({})),
+        ("DELETE", "/d".to_owned(), json!({})),
+    ]);
+    for (method, name, body) in changes {
+        let written = https.ask(method, &format!("{CONFIG_MAPS}{name}"), &[json], body.to_string()).await;
+        assert!(written.code < 300, "{}", written.text());
+        for query in ["", "labelSelector=app%3Dweb", "labelSelector=app&limit=2"].repeat(2) {
+            let elsewhere = json!({"metadata": {"generateName": "other-"}});
+            let newest = version(&https.create("/api/v1/namespaces/kube-public/configmaps", &elsewhere).await);
+            let list = https.get(&format!("{CONFIG_MAPS}?{query}")).await.json();
+            let direct = ApiRequest { query: query.to_owned(), ..ApiRequest::new(Method::Get, CONFIG_MAPS) };
+            let direct: Value = codec::decode(&bus.request_ok(direct).await.unwrap()).unwrap();
+            // The root CA's ConfigMap may appear at any moment.
+            let own = |list: &Value| {
+                let items = list["items"].as_array().unwrap().iter();
+                items.filter(|item| item["data"]["key"].is_string()).cloned().collect::<Vec<_>>()
+            };
+            assert!(own(&list) == own(&direct), "{method} {name} {query}");
+            assert_eq!(list["metadata"]["continue"].is_null(), direct["metadata"]["continue"].is_null());
+            assert!(version(&list).parse::<u64>().unwrap() >= newest.parse().unwrap(), "{method} {name} {query}");
+        }
+    }
+    let stranger = Identity::signed(https.pki(), "stranger", "others", (-1, 1));
+    assert_eq!(https.showing(Some(stranger)).get(&format!("{CONFIG_MAPS}?")).await.code, 403);
+
+    let selected = "labelSelector=app%3Dweb";
+    let list = https.get(&format!("{CONFIG_MAPS}?{selected}")).await.json();
+    let content_type = CachedList { revision: version(&list).parse().unwrap(), count: 1 }.content_type();
+    let (uncached, forged) = (format!("{CONFIG_MAPS}?{selected}&limit=9"), format!("content-type: {content_type}"));
+    assert!(https.ask("GET", &uncached, &[&forged], "").await.json()["items"] == list["items"]);
+    let conditional =
+        ApiRequest { query: selected.to_owned(), content_type, ..ApiRequest::new(Method::Get, CONFIG_MAPS) };
+    assert_eq!(bus.request(conditional).await.unwrap().content_type, UNCHANGED);
 }

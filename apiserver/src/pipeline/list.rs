@@ -8,8 +8,9 @@ use super::options::{Freshness, ListOptions};
 use super::response::{self, Accept};
 use super::{Api, table};
 use bytes::Bytes;
+use kubus_proto::list_cache::{CachedList, UNCHANGED};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
-use kubus_storage::state::{Name, Object, State, View};
+use kubus_storage::state::{Name, Object, State, Term, View};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -27,6 +28,20 @@ pub(super) struct Page {
     pub metadata: Value,
     /// The lowest revision among the items, or the list's revision if there are none.
     pub oldest: u64,
+    /// The highest revision among the items, or 0 if there are none.
+    newest: u64,
+    /// The list's revision.
+    revision: u64,
+}
+
+impl Page {
+    /// Whether an earlier, complete response to the same request had the same items. Each item that has not changed
+    /// since was in that response, so with equal counts the two sets are equal.
+    fn has_items_of(&self, cached: CachedList) -> bool {
+        (self.newest..=self.revision).contains(&cached.revision)
+            && self.items.len() == cached.count
+            && self.metadata.get("continue").is_none()
+    }
 }
 
 impl Api {
@@ -48,8 +63,14 @@ impl Api {
         if call.custom.is_some() {
             return self.list_custom(call, &state, freshness, options, position).await;
         }
+        let is_plain = accept == Accept::Objects && call.path.served.is_none() && position.is_none();
+        let cached = CachedList::from_content_type(&call.content_type)
+            .filter(|cached| is_plain && state.began().is_none_or(|began| began <= cached.revision));
         // A long list would block the runtime's worker threads.
         let work = move || match select_page(row, &namespace, &state, freshness, &options, position.as_ref()) {
+            Some(page) if cached.is_some_and(|cached| page.has_items_of(cached)) => {
+                Ok(ApiResponse { content_type: UNCHANGED.to_owned(), ..response::list(row, &page.metadata, &[])? })
+            }
             Some(page) => respond(row, accept, &page),
             None => Ok(expired(position)),
         };
@@ -67,7 +88,7 @@ impl Api {
     ) -> Result<ApiResponse, ApiError> {
         let late = call.take_late_selector(&mut options);
         let page = select_page(call.row(), &call.path.namespace, state, freshness, &options, position.as_ref());
-        let Some(Page { items, mut metadata, oldest }) = page else { return Ok(expired(position)) };
+        let Some(Page { items, mut metadata, oldest, newest, revision }) = page else { return Ok(expired(position)) };
         let mut items = self.convert_for_request(call, items, oldest).await?;
         if let Some(selector) = late {
             // The API allows a page with fewer items than its limit.
@@ -75,7 +96,7 @@ impl Api {
             metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
         }
         let (row, accept) = (call.row(), call.accept);
-        let work = move || respond(row, accept, &Page { items, metadata, oldest });
+        let work = move || respond(row, accept, &Page { items, metadata, oldest, newest, revision });
         run_blocking("a list failed", work).await?
     }
 }
@@ -126,11 +147,18 @@ pub(super) fn selects(options: &ListOptions, object: &Object) -> bool {
     options.labels.matches(&selectable.labels) && options.fields.matches(&selectable.fields)
 }
 
+/// The indexed labels and fields that every selected object has.
+fn terms(options: &ListOptions) -> Vec<Term> {
+    let labels = options.labels.equalities().map(|(key, value)| Term::label(key, value));
+    let fields = options.fields.paths().filter_map(|path| Term::field(path, options.fields.required(path)?));
+    labels.chain(fields).collect()
+}
+
 /// The next page of a view, over one namespace or (with an empty one) all.
 pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, position: Option<&Continuation>) -> Page {
     let namespace = (!namespace.is_empty()).then_some(namespace);
     let after = position.map(|position| (position.namespace.as_str(), position.name.as_str()));
-    let mut rest = view.list(namespace, after).filter(|(_, object)| selects(options, object));
+    let mut rest = view.candidates(&terms(options), namespace, after).filter(|(_, object)| selects(options, object));
     let limit = if options.limit == 0 { usize::MAX } else { options.limit };
     let taken: Vec<(&Arc<Name>, &Arc<Object>)> = rest.by_ref().take(limit).collect();
     let mut metadata = json!({"resourceVersion": view.revision().to_string()});
@@ -143,5 +171,7 @@ pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, position
         }
     }
     let oldest = taken.iter().map(|(_, object)| object.revision).min().unwrap_or(view.revision());
-    Page { items: taken.into_iter().map(|(_, object)| object.bytes.clone()).collect(), metadata, oldest }
+    let newest = taken.iter().map(|(_, object)| object.revision).max().unwrap_or_default();
+    let items = taken.into_iter().map(|(_, object)| object.bytes.clone()).collect();
+    Page { items, metadata, oldest, newest, revision: view.revision() }
 }
