@@ -60,6 +60,7 @@ use crate::openapi::OpenApi;
 use crate::usage::UsageCache;
 use crate::webhook::Webhooks;
 use call::{Call, Parsed};
+use futures::future::{BoxFuture, FutureExt};
 use kubus_client::election::LEASE_LOST;
 use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
@@ -175,7 +176,7 @@ impl Api {
 
     /// Serves a request from `identity`, which NATS has authenticated. Every failure becomes a `Status`.
     pub async fn handle(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
-        if let Some(response) = self.aggregated_watch(&mut request).await {
+        if let Some(response) = self.aggregated_watch(&mut request).boxed().await {
             return response;
         }
 
@@ -201,11 +202,11 @@ impl Api {
         let state = self.state_for_path(&request.path).await;
         let call = match Call::parse(caller, self.access.clone(), request, &state)? {
             Parsed::Resource(call) => call,
-            Parsed::Path(path) if history::serves(&path.path) => return self.serve_history(&path, trail).await,
+            Parsed::Path(path) if history::serves(&path.path) => return self.serve_history(&path, trail).boxed().await,
             Parsed::Path(path) => {
                 trail.set_path(path.target());
                 let _seat = self.admit_path(&path, &state).await?;
-                return self.acting_for(&path.caller, "").path(*path).await;
+                return self.acting_for(&path.caller, "").path(*path).boxed().await;
             }
         };
         trail.set_resource(&call.path, call.verb, &call.attributes());
@@ -237,40 +238,41 @@ impl Api {
         Self { fencing_token: Some(Arc::new(token)), ..self.clone() }
     }
 
-    /// Calls the handler of the request's verb and subresource.
-    async fn dispatch(&self, call: &Call) -> Result<ApiResponse, ApiError> {
+    /// Calls the handler of the request's verb and subresource. Its future is boxed, or every request would
+    /// allocate and copy the largest one.
+    fn dispatch<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<ApiResponse, ApiError>> {
         match (call.path.subresource.as_str(), call.verb) {
-            ("", Verb::Get | Verb::List) if computed::is_computed(call.row()) => self.computed(call).await,
-            ("" | "status" | "approval", Verb::Get) => self.get(call).await,
-            ("ephemeralcontainers" | "resize", Verb::Get) => self.get(call).await,
-            ("", Verb::List) => self.list(call).await,
-            ("", Verb::Watch) => self.watch(call).await,
-            ("", Verb::Create) if is_binding(call.row()) => self.bind_named(call).await,
-            ("", Verb::Create) if review::is_one(call.row()) => self.review(call).await,
-            ("", Verb::Create) => self.create(call).await,
-            ("", Verb::Update) => self.update(call, Part::Whole).await,
-            ("", Verb::Patch) => self.patch(call, Part::Whole).await,
-            ("", Verb::Delete) => self.delete(call).await,
-            ("", Verb::DeleteCollection) => self.delete_collection(call).await,
-            ("status", Verb::Update) => self.update(call, Part::Status).await,
-            ("status", Verb::Patch) => self.patch(call, Part::Status).await,
-            ("approval", Verb::Update) => self.update(call, Part::Approval).await,
-            ("approval", Verb::Patch) => self.patch(call, Part::Approval).await,
-            ("ephemeralcontainers", Verb::Update) => self.update(call, Part::EphemeralContainers).await,
-            ("ephemeralcontainers", Verb::Patch) => self.patch(call, Part::EphemeralContainers).await,
-            ("resize", Verb::Update) => self.update(call, Part::Resize).await,
-            ("resize", Verb::Patch) => self.patch(call, Part::Resize).await,
-            ("finalize", Verb::Update) => self.update(call, Part::Finalizers).await,
-            ("scale", Verb::Get) => self.get_scale(call).await,
-            ("scale", Verb::Update) => self.update_scale(call).await,
-            ("scale", Verb::Patch) => self.patch_scale(call).await,
-            ("binding", Verb::Create) => self.bind_one(call).await,
-            ("token", Verb::Create) => self.request_token(call).await,
-            ("eviction", Verb::Create) => self.evict(call).await,
+            ("", Verb::Get | Verb::List) if computed::is_computed(call.row()) => self.computed(call).boxed(),
+            ("" | "status" | "approval", Verb::Get) => self.get(call).boxed(),
+            ("ephemeralcontainers" | "resize", Verb::Get) => self.get(call).boxed(),
+            ("", Verb::List) => self.list(call).boxed(),
+            ("", Verb::Watch) => self.watch(call).boxed(),
+            ("", Verb::Create) if is_binding(call.row()) => self.bind_named(call).boxed(),
+            ("", Verb::Create) if review::is_one(call.row()) => self.review(call).boxed(),
+            ("", Verb::Create) => self.create(call).boxed(),
+            ("", Verb::Update) => self.update(call, Part::Whole).boxed(),
+            ("", Verb::Patch) => self.patch(call, Part::Whole).boxed(),
+            ("", Verb::Delete) => self.delete(call).boxed(),
+            ("", Verb::DeleteCollection) => self.delete_collection(call).boxed(),
+            ("status", Verb::Update) => self.update(call, Part::Status).boxed(),
+            ("status", Verb::Patch) => self.patch(call, Part::Status).boxed(),
+            ("approval", Verb::Update) => self.update(call, Part::Approval).boxed(),
+            ("approval", Verb::Patch) => self.patch(call, Part::Approval).boxed(),
+            ("ephemeralcontainers", Verb::Update) => self.update(call, Part::EphemeralContainers).boxed(),
+            ("ephemeralcontainers", Verb::Patch) => self.patch(call, Part::EphemeralContainers).boxed(),
+            ("resize", Verb::Update) => self.update(call, Part::Resize).boxed(),
+            ("resize", Verb::Patch) => self.patch(call, Part::Resize).boxed(),
+            ("finalize", Verb::Update) => self.update(call, Part::Finalizers).boxed(),
+            ("scale", Verb::Get) => self.get_scale(call).boxed(),
+            ("scale", Verb::Update) => self.update_scale(call).boxed(),
+            ("scale", Verb::Patch) => self.patch_scale(call).boxed(),
+            ("binding", Verb::Create) => self.bind_one(call).boxed(),
+            ("token", Verb::Create) => self.request_token(call).boxed(),
+            ("eviction", Verb::Create) => self.evict(call).boxed(),
             ("log", Verb::Get) | ("exec" | "attach" | "portforward", Verb::Get | Verb::Create) | ("proxy", _) => {
-                self.connect(call).await
+                self.connect(call).boxed()
             }
-            _ => Err(call::not_allowed()),
+            _ => std::future::ready(Err(call::not_allowed())).boxed(),
         }
     }
 }
