@@ -3,6 +3,7 @@
 mod dial;
 mod leader_change;
 mod link;
+mod local_reads;
 mod recent;
 mod replies;
 mod request;
@@ -66,17 +67,22 @@ pub struct Bus {
 impl Bus {
     /// Connects, or fails within 5 s.
     pub async fn connect(credentials: &Credentials) -> Result<Self, BusError> {
-        Ok(Self::over(dial::connect(credentials, None).await?))
+        Ok(Self::over(dial::connect(credentials, None, Duration::ZERO).await?))
     }
 
     /// Retries until connected. Daemons use it because they may start before the NATS servers.
     pub async fn connect_retrying(credentials: &Credentials) -> Self {
-        Self::over(dial::connect_retrying(credentials, None).await)
+        Self::over(dial::connect_retrying(credentials, None, Duration::ZERO).await)
     }
 
     /// Like [`Bus::connect_retrying`], but every reconnect reads `file` again and so picks up a renewed token.
     pub async fn connect_renewing(credentials: &Credentials, file: &std::path::Path) -> Self {
-        Self::over(dial::connect_retrying(credentials, Some(file)).await)
+        Self::connect_node(credentials, file, Duration::ZERO).await
+    }
+
+    /// Like [`Bus::connect_renewing`], for a node agent. It pings no more often than it sends a `heartbeat`.
+    pub async fn connect_node(credentials: &Credentials, file: &std::path::Path, heartbeat: Duration) -> Self {
+        Self::over(dial::connect_retrying(credentials, Some(file), heartbeat).await)
     }
 
     fn over(connection: dial::Connection) -> Self {

@@ -3,6 +3,7 @@
 //! | subject | published by | received by |
 //! |---|---|---|
 //! | `kubus.api.<identity>.read`, `.write` | that identity | API servers (queue group), the leader alone for `write` |
+//! | `kubus.api.<identity>.read@<NATS server>` | gateways | API servers on that NATS server (queue group) |
 //! | `kubus.ev.<group>.<resource>._.<scope>._` | leader | watchers |
 //! | `kubus.bm` | leader | watchers, and pending requests, to detect a leader change |
 //! | `kubus.bm.<group>.<resource>.<scope>` | leader | watchers |
@@ -74,6 +75,16 @@ pub fn api_all(route: Route) -> &'static str {
         Route::Read => "kubus.api.*.read",
         Route::Write => "kubus.api.*.write",
     }
+}
+
+/// Where `identity` publishes reads for the API servers that are connected to the NATS server named `server`.
+pub fn api_local(identity: &str, server: &str) -> String {
+    format!("kubus.api.{}.read@{}", token(identity), token(server))
+}
+
+/// [`api_local`] for all identities.
+pub fn api_local_all(server: &str) -> String {
+    format!("kubus.api.*.read@{}", token(server))
 }
 
 /// The identity in a request's subject, or `None` where the subject is not a request's.

@@ -54,25 +54,30 @@ impl Server {
     /// Serves reads, and writes while `leadership` is true, until `stop`. Then waits for the requests in flight.
     pub async fn serve(&self, leadership: watch::Receiver<bool>, stop: CancellationToken) {
         let (_always, reading) = watch::channel(true);
-        tokio::join!(self.route(Route::Read, reading, &stop), self.route(Route::Write, leadership, &stop));
+        // After a reconnect to another NATS server this subject is no longer local, but it still works.
+        let local = subject::api_local_all(&self.nats.server_info().server_name);
+        tokio::join!(
+            self.route(Route::Read, &local, reading.clone(), &stop),
+            self.route(Route::Read, subject::api_all(Route::Read), reading, &stop),
+            self.route(Route::Write, subject::api_all(Route::Write), leadership, &stop)
+        );
         if tokio::time::timeout(Duration::from_millis(DRAIN_MS), self.dispatcher.wait_idle()).await.is_err() {
             tracing::warn!("stopping with requests still in flight");
         }
     }
 
-    /// Subscribes to the requests of `route` while `enabled` is true.
-    async fn route(&self, route: Route, mut enabled: watch::Receiver<bool>, stop: &CancellationToken) {
+    /// Subscribes to the requests on `subject` while `enabled` is true.
+    async fn route(&self, route: Route, subject: &str, mut enabled: watch::Receiver<bool>, stop: &CancellationToken) {
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = enabled.wait_for(|enabled| *enabled) => if changed.is_err() { return },
             }
-            let subject = subject::api_all(route);
             let subscribed = match route {
-                Route::Read => self.nats.queue_subscribe(subject, APISERVER_QUEUE.to_owned()).await,
+                Route::Read => self.nats.queue_subscribe(subject.to_owned(), APISERVER_QUEUE.to_owned()).await,
                 // No queue group: if two servers both believe they lead, the real leader must still receive every
                 // write.
-                Route::Write => self.nats.subscribe(subject).await,
+                Route::Write => self.nats.subscribe(subject.to_owned()).await,
             };
             let mut messages = match subscribed {
                 Ok(messages) => messages,

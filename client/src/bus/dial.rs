@@ -2,6 +2,7 @@
 
 use super::BusError;
 use super::link::{Link, LinkEvents};
+use super::local_reads::LocalReads;
 use super::recent::Recent;
 use super::replies::Replies;
 use super::transport::Transport;
@@ -49,6 +50,7 @@ pub(crate) struct Connection {
     pub(super) replies: Arc<Replies>,
     /// When a read last timed out.
     pub(super) read_timed_out: Recent,
+    pub(super) local_reads: LocalReads,
     pub(super) link: watch::Sender<Link>,
     dispatcher: tokio::task::AbortHandle,
     bookmarks: tokio::sync::OnceCell<Bookmarks>,
@@ -94,6 +96,7 @@ impl Connection {
             servers: servers.to_owned(),
             replies,
             read_timed_out: Recent::default(),
+            local_reads: LocalReads::default(),
             link,
             bookmarks: tokio::sync::OnceCell::new(),
             hubs: crate::watch::Hubs::default(),
@@ -117,15 +120,19 @@ pub(super) async fn join(transport: Arc<dyn Transport>, identity: &str) -> Resul
 }
 
 /// Connects, trying the servers for [`CONNECT_TIMEOUT_MS`] or two handshake timeouts, whichever is longer. Every
-/// attempt reloads the key and token from `file`.
-pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> Result<Connection, BusError> {
+/// attempt reloads the key and token from `file`. Pings are at least `min_ping` apart.
+pub(super) async fn connect(
+    credentials: &Credentials,
+    file: Option<&Path>,
+    min_ping: Duration,
+) -> Result<Connection, BusError> {
     let servers = credentials.servers.join(",");
     let unreachable = |reason: String| BusError::Unreachable { servers: servers.clone(), reason };
     let identity = &credentials.identity;
     let replies = replies_to(identity);
     let (link, _) = watch::channel(Link { connected: true, losses: 0 });
     let events = Arc::new(LinkEvents::new(link.clone(), replies.clone()));
-    let options = options(credentials, file).map_err(&unreachable)?.event_callback(move |event| {
+    let options = options(credentials, file, min_ping).map_err(&unreachable)?.event_callback(move |event| {
         events.handle(&event);
         std::future::ready(())
     });
@@ -147,10 +154,10 @@ pub(super) async fn connect(credentials: &Credentials, file: Option<&Path>) -> R
 }
 
 /// Retries [`connect`] until it succeeds, logging each distinct error once.
-pub(super) async fn connect_retrying(credentials: &Credentials, file: Option<&Path>) -> Connection {
+pub(super) async fn connect_retrying(credentials: &Credentials, file: Option<&Path>, min_ping: Duration) -> Connection {
     let mut last_error = String::new();
     loop {
-        match connect(credentials, file).await {
+        match connect(credentials, file, min_ping).await {
             Ok(connection) => return connection,
             Err(error) => {
                 let text = error.to_string();
@@ -194,17 +201,18 @@ fn authentication(credentials: &Credentials, file: Option<&Path>) -> Result<Conn
     }))
 }
 
-fn options(credentials: &Credentials, file: Option<&Path>) -> Result<ConnectOptions, String> {
+fn options(credentials: &Credentials, file: Option<&Path>, min_ping: Duration) -> Result<ConnectOptions, String> {
     let encrypted = credentials.servers.iter().any(|server| server.starts_with("tls://"));
     let identity = &credentials.identity;
     let is_local_daemon = file.is_some() && credentials.names_all_servers();
     let may_be_slow = is_local_daemon
         || subject::node_of(identity).is_some()
         || [RENEWER, JOIN_NODE].iter().any(|prefix| identity.starts_with(prefix));
+    let ping = Duration::from_millis(if may_be_slow { SLOW_PING_INTERVAL_MS } else { PING_INTERVAL_MS });
     let mut options = authentication(credentials, file)?
         .name(&credentials.identity)
         .custom_inbox_prefix(subject::inbox(&credentials.identity))
-        .ping_interval(Duration::from_millis(if may_be_slow { SLOW_PING_INTERVAL_MS } else { PING_INTERVAL_MS }))
+        .ping_interval(ping.max(min_ping))
         .connection_timeout(Duration::from_millis(handshake_ms(credentials, file)))
         .reconnect_delay_callback(|attempt| reconnect_pause(attempt, rng::fraction()))
         .subscription_capacity(SUBSCRIPTION_CAPACITY)

@@ -17,6 +17,10 @@ const LEADER_READS: Duration = Duration::from_secs(10);
 /// The longest gap between chunks on a slow link that still counts as progress.
 const CHUNK_GAP: Duration = Duration::from_secs(3);
 
+/// How often a node doubles its attempt timeout. Otherwise the retries of thousands of nodes keep an overloaded API server
+/// from ever catching up.
+const DOUBLINGS_LIMIT: u32 = 3;
+
 /// Why the last attempt got no successful response.
 enum Failure {
     /// There was no responder, or the attempt timed out.
@@ -68,13 +72,15 @@ async fn send_with_retries(
     check_size(&request.path, request.body.len(), payload.len(), connection.transport.max_payload())?;
     let slot = connection.replies.register();
     let mut leader_change = LeaderChange::of(connection, request.method.is_write());
-    let (mut attempt, mut pauses, mut tried_leader) = (0, 0, false);
+    let (mut attempt, mut pauses, mut timeouts, mut tried_leader) = (0, 0, 0, false);
     loop {
         let failure = if wait_connected(connection, started + deadline).await {
             let (reply, response) = slot.attempt(attempt);
             let to_leader =
                 request.method.is_write() || (!tried_leader && connection.read_timed_out.is_within(LEADER_READS));
+            let local = if attempt == 0 && !to_leader { connection.local_read_subject() } else { None };
             let subject = if to_leader { &connection.write_subject } else { &connection.read_subject };
+            let subject = local.as_ref().unwrap_or(subject);
             tried_leader = to_leader;
             let exchange = async {
                 connection.transport.publish(subject.clone(), Some(reply.into()), payload.clone()).await.ok()?;
@@ -84,23 +90,32 @@ async fn send_with_retries(
                 // `biased` keeps simulations deterministic.
                 biased;
                 result = exchange => Ok(result),
-                () = attempt_timeout(connection, started + deadline) => {
+                () = attempt_timeout(connection, timeouts, started + deadline) => {
+                    timeouts += 1;
                     if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
                     Err(())
                 }
                 () = leader_change.next() => Ok(Some(Reply::Interrupted)),
             };
             match result {
+                Ok(Some(Reply::NoResponders)) if local.is_some() => {
+                    connection.local_reads.pause();
+                    attempt += 1;
+                    continue;
+                }
                 Ok(Some(Reply::Payload(payload))) => {
                     let response = ApiResponse::decode(&payload)?;
                     if response.code < 400 {
                         return Ok(response);
                     }
+                    if local.is_some() && response.code >= 500 {
+                        connection.local_reads.pause();
+                    }
                     Failure::Rejected(response)
                 }
                 // After a reconnect or a leader change, retry at once.
                 Ok(Some(Reply::Interrupted)) => {
-                    (attempt, pauses) = (attempt + 1, 0);
+                    (attempt, pauses, timeouts) = (attempt + 1, 0, 0);
                     continue;
                 }
                 Ok(Some(Reply::NoResponders)) | Err(_) => Failure::NoResponse,
@@ -135,14 +150,18 @@ async fn send_with_retries(
 
 /// Completes when an attempt times out. A node keeps waiting while a large response is arriving: its own response is
 /// queued behind that one, and a retry would add to the backlog.
-async fn attempt_timeout(connection: &Connection, deadline: Instant) {
+async fn attempt_timeout(connection: &Connection, earlier_timeouts: u32, deadline: Instant) {
     let is_node = kubus_proto::subject::node_of(&connection.identity).is_some();
     loop {
-        tokio::time::sleep_until(deadline.min(Instant::now() + Duration::from_millis(ATTEMPT_TIMEOUT_MS))).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + attempt_duration(is_node, earlier_timeouts))).await;
         if Instant::now() >= deadline || !(is_node && connection.replies.progress.is_within(CHUNK_GAP)) {
             return;
         }
     }
+}
+
+fn attempt_duration(is_node: bool, earlier_timeouts: u32) -> Duration {
+    Duration::from_millis(ATTEMPT_TIMEOUT_MS << if is_node { earlier_timeouts.min(DOUBLINGS_LIMIT) } else { 0 })
 }
 
 fn is_throttled(response: &ApiResponse) -> bool {
@@ -211,6 +230,13 @@ mod tests {
             assert_eq!(error.reason, Reason::RequestEntityTooLarge);
             assert_eq!(error.message, format!("Request entity too large: limit is {limit}"));
         }
+    }
+
+    #[test]
+    fn only_nodes_back_off_after_timeouts() {
+        let milliseconds = |is_node| [0, 1, 3, 99].map(|timeouts| attempt_duration(is_node, timeouts).as_millis());
+        assert_eq!(milliseconds(true), [1_500, 3_000, 12_000, 12_000]);
+        assert_eq!(milliseconds(false), [1_500; 4]);
     }
 
     #[test]
