@@ -106,8 +106,8 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     if !o.in_flight.is_empty() || object::is_deleting(&budget.metadata) {
         return Plan::nothing();
     }
-    let mut pods = o.caches.pods.select(&Index::Namespace(key.namespace.clone()));
-    pods.retain(|pod| selects(&budget, &pod.metadata));
+    let namespace = Index::Namespace(key.namespace.clone());
+    let pods = selector(&budget).map(|selector| o.caches.pods.matching(&namespace, &selector)).unwrap_or_default();
     let mut lookups = Vec::new();
     let wanted = wanted(o.caches, o.live, &pods, &mut lookups);
     if !lookups.is_empty() {

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>
 
 use crate::controller::{Controller, Observation, Watch};
-use crate::informer::{Caches, Change};
+use crate::informer::{Caches, Change, Index};
 use crate::node_lifecycle::taints::OUT_OF_SERVICE;
 use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Now, Plan, Target};
@@ -11,6 +11,7 @@ use crate::settings::Settings;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubus_proto::kinds::{node, pod};
 use serde_json::json;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -52,7 +53,19 @@ fn reconcile(o: &Observation<'_>, _: &Key) -> Plan {
     let exists = |n: &String| o.caches.nodes.get(&Key::new("", n)).is_some();
     let missing = o.caches.pods.nodes().into_iter().filter(|n| !exists(n)).collect();
     let absent = o.absences.note(missing, o.now.monotonic);
-    plan(o.now, &o.caches.pods.all(), &o.caches.nodes.all(), &absent, o.live, o.settings)
+    // Finished pods matter only beyond the threshold, so they are counted before they are decoded.
+    let finished = Cell::new(0);
+    let mut pods = o.caches.pods.filter(None, |_, pod| {
+        finished.set(finished.get() + usize::from(pod.is_finished));
+        pod.is_deleting
+    });
+    if finished.get() > o.settings.terminated_pod_threshold {
+        pods.extend(o.caches.pods.filter(None, |_, pod| pod.is_finished && !pod.is_deleting));
+    }
+    pods.extend(absent.keys().flat_map(|node| o.caches.pods.select(&Index::Node(node.clone()))));
+    pods.sort_by_cached_key(|pod| Key::of(&pod.metadata));
+    pods.dedup_by_key(|pod| Key::of(&pod.metadata));
+    plan(o.now, &pods, &o.caches.nodes.all(), &absent, o.live, o.settings)
 }
 
 /// Removes pods whose node is gone, that were deleted before they had a node, that are terminating on a node an

@@ -140,9 +140,7 @@ impl<A: ApiServer> Runtime<A> {
         }
         // Later changes enqueue their own keys, and earlier ones are in the caches.
         self.has_begun.store(true, Ordering::SeqCst);
-        for change in self.caches.everything() {
-            self.enqueue(&change);
-        }
+        self.caches.for_everything(|change| self.enqueue(&change));
         for lane in &self.lanes {
             for key in (lane.controller.first_keys)() {
                 lock(&lane.queue).add(key);

@@ -66,11 +66,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         let row = o.caches.kind(api_version, kind)?;
         Some(if row.group.is_empty() { row.plural.to_owned() } else { format!("{}.{}", row.plural, row.group) })
     };
-    let pods = |selector: &Selector| {
-        let mut pods = o.caches.pods.select(&Index::Namespace(key.namespace.clone()));
-        pods.retain(|pod| selector.matches(&pod.metadata.labels.clone().unwrap_or_default()));
-        pods
-    };
+    let pods = |selector: &Selector| o.caches.pods.matching(&Index::Namespace(key.namespace.clone()), selector);
     let mut rivals = o.caches.horizontal_pod_autoscalers.select(&Index::Namespace(key.namespace.clone()));
     rivals.retain(|other| other.spec.scale_target_ref == *reference && !object::is_deleting(&other.metadata));
     let mut rivals: Vec<Key> = rivals.iter().map(|other| Key::of(&other.metadata)).collect();

@@ -132,7 +132,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let observed = Observed {
         nodes: o.caches.nodes.all(),
         waits: failed.map(wait).collect(),
-        pods: (pods, o.caches.pods.select(&orphans)),
+        pods: (pods, o.caches.pods.adoptable(&key.namespace, selector(&set).as_ref())),
         revisions: (o.caches.controller_revisions.select(&owned), o.caches.controller_revisions.select(&orphans)),
         in_flight: o.in_flight,
         live: o.live,

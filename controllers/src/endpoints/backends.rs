@@ -49,11 +49,9 @@ pub fn address<'p>(pod: &'p Pod, family: &str) -> Option<&'p str> {
 pub fn of(caches: &Caches, service: &Service) -> Vec<Arc<Pod>> {
     let Some(selector) = super::selector(service) else { return Vec::new() };
     let namespace = object::namespace(&service.metadata).to_owned();
-    let selects = |pod: &Arc<Pod>| {
-        pod.metadata.labels.as_ref().is_some_and(|l| selector.iter().all(|(key, value)| l.get(key) == Some(value)))
-    };
-    let mut pods = caches.pods.select(&Index::Namespace(namespace));
-    pods.retain(|pod| !pods::is_finished(pod) && selects(pod));
+    let selects = |labels: &BTreeMap<_, _>| selector.iter().all(|(key, value)| labels.get(key) == Some(value));
+    let mut pods =
+        caches.pods.filter(Some(&Index::Namespace(namespace)), |_, pod| !pod.is_finished && selects(pod.labels()));
     pods.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
     pods
 }

@@ -2,6 +2,7 @@
 
 pub mod custom;
 pub(crate) mod kinds;
+mod packed;
 #[cfg(test)]
 mod populated;
 pub mod store;
@@ -171,17 +172,16 @@ impl Caches {
     /// Every cached object as a creation, for a new leader's first reconciliation.
     pub fn everything(&self) -> Vec<Change> {
         let mut all = Vec::new();
-        for row in self.rows() {
-            with_store!(
-                self,
-                row,
-                |s| {
-                    all.extend(s.all().into_iter().map(|o| Change { row, before: None, after: Some(Object::from(o)) }));
-                },
-                ()
-            );
-        }
+        self.for_everything(|change| all.push(change));
         all
+    }
+
+    /// Visits [`Caches::everything`] without holding all of it in memory.
+    pub(crate) fn for_everything(&self, mut visit: impl FnMut(Change)) {
+        for row in self.rows() {
+            let mut visit = |object: Object| visit(Change { row, before: None, after: Some(object) });
+            with_store!(self, row, |store| store.each().map(Object::from).for_each(&mut visit), ());
+        }
     }
 
     /// Whether the namespace is known and is being deleted.

@@ -1,5 +1,6 @@
 //! The cache of one kind, fed by a watch, with indexes by owner, namespace and node.
 
+use super::packed::{PackedPod, Packer};
 use crate::expectations::Seen;
 use crate::object::{self, Key};
 use crate::pods;
@@ -7,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
 use kube::runtime::watcher::Event;
 use kubus_proto::rng::{HashMap, HashSet};
+use kubus_proto::selector::Selector;
 use std::any::Any;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
@@ -42,6 +44,47 @@ fn node_of<K: Cacheable>(object: &K) -> Option<&str> {
     (object as &dyn Any).downcast_ref::<Pod>().and_then(pods::node_name)
 }
 
+/// An object as the cache holds it. Only pods are packed.
+#[derive(Clone, Debug)]
+pub(super) enum Held<K> {
+    Decoded(Arc<K>),
+    Packed(Arc<PackedPod>),
+}
+
+impl<K: Cacheable> Held<K> {
+    /// The object, decoded for this caller alone if it is packed.
+    pub(super) fn object(&self) -> Arc<K> {
+        match self {
+            Held::Decoded(object) => object.clone(),
+            Held::Packed(packed) => from_pod(packed.decode()),
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        match self {
+            Held::Decoded(object) => object::revision(object.meta()),
+            Held::Packed(packed) => packed.revision,
+        }
+    }
+}
+
+fn as_pod<K: Cacheable>(object: &Arc<K>) -> Option<Arc<Pod>> {
+    (object.clone() as Arc<dyn Any + Send + Sync>).downcast().ok()
+}
+
+fn from_pod<K: Cacheable>(pod: Arc<Pod>) -> Arc<K> {
+    (pod as Arc<dyn Any + Send + Sync>).downcast().expect("only the cache of pods packs its objects")
+}
+
+/// A [`Difference`] whose objects may be packed, so that a large list is never decoded all at once.
+pub(super) struct Transition<K>(Option<Held<K>>, Option<Held<K>>);
+
+impl<K: Cacheable> Transition<K> {
+    pub(super) fn difference(&self) -> Difference<K> {
+        Difference { before: self.0.as_ref().map(Held::object), after: self.1.as_ref().map(Held::object) }
+    }
+}
+
 /// The cache of one kind.
 #[derive(Debug)]
 pub struct Store<K> {
@@ -50,11 +93,12 @@ pub struct Store<K> {
 
 #[derive(Debug)]
 struct Inner<K> {
-    objects: HashMap<Key, Arc<K>>,
-    index: HashMap<Index, HashSet<Key>>,
+    objects: HashMap<Arc<Key>, Held<K>>,
+    index: HashMap<Index, HashSet<Arc<Key>>>,
+    packer: Packer,
     revision: u64,
     /// The start time and objects of a list in progress.
-    listing: Option<(Duration, HashMap<Key, Arc<K>>)>,
+    listing: Option<(Duration, HashMap<Key, Held<K>>)>,
     /// The start time of a completed list that the ownership graph may not reflect yet.
     unlearned: Option<Duration>,
     listed: Option<Duration>,
@@ -65,6 +109,7 @@ impl<K> Default for Store<K> {
         let inner = Inner {
             objects: HashMap::default(),
             index: HashMap::default(),
+            packer: Packer::default(),
             revision: 0,
             listing: None,
             unlearned: None,
@@ -77,33 +122,34 @@ impl<K> Default for Store<K> {
 impl<K: Cacheable> Store<K> {
     /// Applies a watch event at the monotonic time `now` and returns the differences, deletions first.
     pub fn apply(&self, event: Event<K>, now: Duration) -> Vec<Difference<K>> {
+        self.update(event, now).iter().map(Transition::difference).collect()
+    }
+
+    /// [`Store::apply`] without decoding the results.
+    pub(super) fn update(&self, event: Event<K>, now: Duration) -> Vec<Transition<K>> {
         let mut inner = self.write();
         match event {
-            Event::Apply(object) => inner.put(Arc::new(object)),
+            Event::Apply(object) => {
+                let object = Arc::new(object);
+                let held = inner.hold(&object);
+                inner.put(held, object, true)
+            }
             Event::Delete(object) => {
                 inner.revision = inner.revision.max(object::revision(object.meta()));
-                inner.remove(&Key::of(object.meta()))
+                inner.remove(&Key::of(object.meta())).into_iter().collect()
             }
             Event::Init => {
                 inner.listing = Some((now, HashMap::default()));
                 Vec::new()
             }
             Event::InitApply(object) => {
+                let (key, held) = (Key::of(object.meta()), inner.hold(&Arc::new(object)));
                 if let Some((_, listing)) = &mut inner.listing {
-                    listing.insert(Key::of(object.meta()), Arc::new(object));
+                    listing.insert(key, held);
                 }
                 Vec::new()
             }
-            Event::InitDone => {
-                let Some((began, listing)) = inner.listing.take() else {
-                    return Vec::new();
-                };
-                inner.unlearned = Some(began);
-                let gone: Vec<Key> = inner.objects.keys().filter(|k| !listing.contains_key(*k)).cloned().collect();
-                let mut differences: Vec<_> = gone.iter().flat_map(|k| inner.remove(k)).collect();
-                differences.extend(listing.into_values().flat_map(|object| inner.put(object)));
-                differences
-            }
+            Event::InitDone => inner.finish_list(),
         }
     }
 
@@ -118,19 +164,26 @@ impl<K: Cacheable> Store<K> {
 
     /// The object of that key.
     pub fn get(&self, key: &Key) -> Option<Arc<K>> {
-        self.read().objects.get(key).cloned()
+        let inner = self.read();
+        inner.objects.get(key).map(|held| inner.object(held))
     }
 
     /// Every object.
     pub fn all(&self) -> Vec<Arc<K>> {
-        self.read().objects.values().cloned().collect()
+        self.each().collect()
+    }
+
+    /// Every object, decoded one at a time.
+    pub(crate) fn each(&self) -> impl Iterator<Item = Arc<K>> + use<K> {
+        let all: Vec<Held<K>> = self.read().objects.values().cloned().collect();
+        all.into_iter().map(|held| held.object())
     }
 
     /// The objects of an index.
     pub fn select(&self, index: &Index) -> Vec<Arc<K>> {
         let inner = self.read();
         let keys = inner.index.get(index).into_iter().flatten();
-        keys.filter_map(|k| inner.objects.get(k).cloned()).collect()
+        keys.filter_map(|k| inner.objects.get(k)).map(|held| inner.object(held)).collect()
     }
 
     /// How many objects an index has.
@@ -169,7 +222,7 @@ impl<K: Cacheable> Store<K> {
 
     /// The object's state for checking expectations.
     pub fn seen(&self, key: &Key) -> Option<Seen> {
-        self.read().objects.get(key).map(|object| Seen {
+        self.get(key).map(|object| Seen {
             uid: object::uid(object.meta()).to_owned(),
             revision: object::revision(object.meta()),
             deleting: object::is_deleting(object.meta()),
@@ -185,38 +238,105 @@ impl<K: Cacheable> Store<K> {
     }
 }
 
+impl Store<Pod> {
+    /// The pods that `wanted` accepts, within an index or among all. The others are not decoded.
+    pub(crate) fn filter(&self, index: Option<&Index>, wanted: impl Fn(&Key, &PackedPod) -> bool) -> Vec<Arc<Pod>> {
+        let inner = self.read();
+        let accept = |(key, held): (&Arc<Key>, &Held<Pod>)| match held {
+            Held::Packed(packed) if !wanted(key, packed) => None,
+            held => Some(inner.object(held)),
+        };
+        let Some(index) = index else { return inner.objects.iter().filter_map(accept).collect() };
+        let keys = inner.index.get(index).into_iter().flatten();
+        keys.filter_map(|key| inner.objects.get_key_value(key)).filter_map(accept).collect()
+    }
+
+    /// The pods of an index whose labels match.
+    pub(crate) fn matching(&self, index: &Index, selector: &Selector) -> Vec<Arc<Pod>> {
+        self.filter(Some(index), |_, pod| selector.matches(pod.labels()))
+    }
+
+    /// The pods of a namespace that have no controller and whose labels match, if there is a selector.
+    pub(crate) fn adoptable(&self, namespace: &str, selector: Option<&Selector>) -> Vec<Arc<Pod>> {
+        selector.map(|selector| self.matching(&Index::Orphans(namespace.to_owned()), selector)).unwrap_or_default()
+    }
+
+    /// The pods of a namespace that use PersistentVolumeClaims.
+    pub(crate) fn with_claims(&self, namespace: &str) -> Vec<Arc<Pod>> {
+        self.filter(Some(&Index::Namespace(namespace.to_owned())), |_, pod| pod.has_claims)
+    }
+}
+
 impl<K: Cacheable> Inner<K> {
-    fn put(&mut self, object: Arc<K>) -> Vec<Difference<K>> {
+    fn hold(&mut self, object: &Arc<K>) -> Held<K> {
+        as_pod(object).map_or_else(|| Held::Decoded(object.clone()), |pod| Held::Packed(self.packer.pack(&pod).into()))
+    }
+
+    fn object(&self, held: &Held<K>) -> Arc<K> {
+        match held {
+            Held::Decoded(object) => object.clone(),
+            Held::Packed(packed) => from_pod(self.packer.read(packed)),
+        }
+    }
+
+    fn finish_list(&mut self) -> Vec<Transition<K>> {
+        let Some((began, listing)) = self.listing.take() else { return Vec::new() };
+        self.unlearned = Some(began);
+        let gone: Vec<Arc<Key>> = self.objects.keys().filter(|key| !listing.contains_key(&***key)).cloned().collect();
+        let mut transitions: Vec<_> = gone.iter().filter_map(|key| self.remove(key)).collect();
+        for (key, held) in listing {
+            // A revision belongs to one version of one object.
+            if held.revision() == 0 || self.objects.get(&key).is_none_or(|old| old.revision() != held.revision()) {
+                let object = held.object();
+                transitions.extend(self.put(held, object, false));
+            }
+        }
+        transitions
+    }
+
+    /// Stores `held`, which is `object`. The result has decoded objects if `is_single`.
+    fn put(&mut self, held: Held<K>, object: Arc<K>, is_single: bool) -> Vec<Transition<K>> {
         let key = Key::of(object.meta());
-        let revision = object::revision(object.meta());
+        let revision = held.revision();
         self.revision = self.revision.max(revision);
-        let mut differences = Vec::new();
-        let mut before = self.objects.get(&key).cloned();
-        if let Some(old) = &before {
+        let (mut transitions, mut before) = (Vec::new(), None);
+        let stored = self.objects.get_key_value(&key).map(|(key, old)| (key.clone(), old.clone()));
+        let (key, old) = stored.map_or_else(|| (Arc::new(key), None), |(key, old)| (key, Some(old)));
+        if let Some(old_held) = old {
+            let was_read = self.take_decoded(&old_held);
+            let old = was_read.clone().unwrap_or_else(|| old_held.object());
             if object::uid(old.meta()) != object::uid(object.meta()) {
                 // The object was deleted and recreated between events.
-                differences = self.remove(&key);
-                before = None;
-            } else if object::revision(old.meta()) >= revision && revision > 0 {
-                return differences;
+                transitions.extend(self.remove(&key));
+            } else if old_held.revision() >= revision && revision > 0 {
+                return transitions;
             } else {
-                self.unindex(&key, &old.clone());
+                self.unindex(&key, &old);
+                before = Some(if is_single { Held::Decoded(old) } else { old_held });
+            }
+            // A controller that read the old version will read the new one.
+            if let (Some(_), Held::Packed(packed), Some(pod)) = (was_read, &held, as_pod(&object)) {
+                self.packer.keep(packed, pod);
             }
         }
         for index in indexes(object.as_ref()) {
             self.index.entry(index).or_default().insert(key.clone());
         }
-        self.objects.insert(key, object.clone());
-        differences.push(Difference { before, after: Some(object) });
-        differences
+        self.objects.insert(key, held.clone());
+        transitions.push(Transition(before, Some(if is_single { Held::Decoded(object) } else { held })));
+        transitions
     }
 
-    fn remove(&mut self, key: &Key) -> Vec<Difference<K>> {
-        let Some(old) = self.objects.remove(key) else {
-            return Vec::new();
-        };
+    fn take_decoded(&self, held: &Held<K>) -> Option<Arc<K>> {
+        let Held::Packed(packed) = held else { return None };
+        self.packer.take(packed).map(from_pod)
+    }
+
+    fn remove(&mut self, key: &Key) -> Option<Transition<K>> {
+        let held = self.objects.remove(key)?;
+        let old = self.take_decoded(&held).unwrap_or_else(|| held.object());
         self.unindex(key, &old);
-        vec![Difference { before: Some(old), after: None }]
+        Some(Transition(Some(Held::Decoded(old)), None))
     }
 
     fn unindex(&mut self, key: &Key, old: &Arc<K>) {

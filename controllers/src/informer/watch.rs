@@ -1,7 +1,7 @@
 //! The watches that fill the caches: one task per kind, which relists after an error.
 
 use super::kinds::typed_kinds;
-use super::store::{Cacheable, Difference};
+use super::store::{Cacheable, Difference, Transition};
 use super::{Caches, Change, Object, Store, custom, is_followed};
 use futures::StreamExt;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet};
@@ -19,7 +19,7 @@ use kube::Resource;
 use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 use kubus_client::Bus;
-use kubus_client::watch::{Progress, objects};
+use kubus_client::watch::{Progress, objects_without_managed_fields};
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{KIND_TABLE, custom_resource_definition};
 use kubus_proto::path::ResourcePath;
@@ -90,7 +90,8 @@ pub async fn follow<T, K, L>(
     Object: From<Arc<K>>,
     L: Listener,
 {
-    let mut events = std::pin::pin!(objects::<T>(bus, &ResourcePath::of(row, "", "", ""), progress));
+    let mut events =
+        std::pin::pin!(objects_without_managed_fields::<T>(bus, &ResourcePath::of(row, "", "", ""), progress));
     while let Some(event) = events.next().await {
         let event = match event {
             Ok(Event::Init) => Event::Init,
@@ -115,16 +116,18 @@ where
     L: Listener,
 {
     let now = listener.monotonic();
-    let change = |difference: Difference<K>| Change {
-        row,
-        before: difference.before.map(Object::from),
-        after: difference.after.map(Object::from),
+    let transitions = store.update(event, now);
+    let changes = || {
+        transitions.iter().map(Transition::difference).map(|Difference { before, after }| Change {
+            row,
+            before: before.map(Object::from),
+            after: after.map(Object::from),
+        })
     };
-    let changes: Vec<Change> = store.apply(event, now).into_iter().map(change).collect();
     // A list is unordered, and an owner must not be reconciled before its dependents are known.
-    changes.iter().for_each(|change| caches.learn(change, now));
+    changes().for_each(|change| caches.learn(&change, now));
     store.learned();
-    changes.into_iter().for_each(|change| listener.changed(change));
+    changes().for_each(|change| listener.changed(change));
 }
 
 /// Drops `managedFields`, which no controller reads.

@@ -96,9 +96,10 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(job) = o.caches.jobs.get(key) else {
         return Plan::nothing();
     };
+    let selector = job.spec.as_ref().and_then(|spec| Selector::from_label_selector(spec.selector.as_ref()?).ok());
     let observed = Observed {
         owned: o.caches.pods.select(&Index::Owner(object::uid(&job.metadata).to_owned())),
-        orphans: o.caches.pods.select(&Index::Orphans(key.namespace.clone())),
+        orphans: o.caches.pods.adoptable(&key.namespace, selector.as_ref()),
         in_flight: o.in_flight,
         live: o.live,
         failure: o.failure,

@@ -69,12 +69,22 @@ pub struct Observed<'a> {
 impl<'a> Observed<'a> {
     /// Gathers from the caches what concerns the set with this metadata.
     pub fn gather(o: &'a Observation<'_>, metadata: &ObjectMeta, related: Option<Vec<Arc<Pod>>>) -> Self {
+        Self::gather_matching(o, metadata, &Selector::everything(), related)
+    }
+
+    /// The same, with only the orphans that `selector` matches.
+    fn gather_matching(
+        o: &'a Observation<'_>,
+        metadata: &ObjectMeta,
+        selector: &Selector,
+        related: Option<Vec<Arc<Pod>>>,
+    ) -> Self {
         let namespace = object::namespace(metadata);
         let owned = o.caches.pods.select(&Index::Owner(object::uid(metadata).to_owned()));
         let related = related.unwrap_or_else(|| owned.clone());
         Self {
             owned,
-            orphans: o.caches.pods.select(&Index::Orphans(namespace.to_owned())),
+            orphans: o.caches.pods.adoptable(namespace, Some(selector)),
             related,
             in_flight: o.in_flight,
             live: o.live,

@@ -91,7 +91,8 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(desired) = desired(&set) else {
         return Plan::nothing();
     };
-    super::plan(o.now, &desired, &Observed::gather(o, &set.metadata, related(o.caches, &set)))
+    let observed = Observed::gather_matching(o, &set.metadata, &desired.selector, related(o.caches, &set));
+    super::plan(o.now, &desired, &observed)
 }
 
 /// Pods of all ReplicaSets with the same controller: what a Deployment spreads over nodes.

@@ -100,8 +100,9 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return Plan::nothing();
     };
     let (owned, orphans) = (Index::Owner(object::uid(&set.metadata).to_owned()), Index::Orphans(key.namespace.clone()));
+    let selector = set.spec.as_ref().and_then(|spec| Selector::from_label_selector(&spec.selector).ok());
     let observed = Observed {
-        pods: (o.caches.pods.select(&owned), o.caches.pods.select(&orphans)),
+        pods: (o.caches.pods.select(&owned), o.caches.pods.adoptable(&key.namespace, selector.as_ref())),
         revisions: (o.caches.controller_revisions.select(&owned), o.caches.controller_revisions.select(&orphans)),
         claims: &|key| o.caches.persistent_volume_claims.get(key),
         in_flight: o.in_flight,

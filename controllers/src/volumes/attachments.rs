@@ -4,7 +4,7 @@
 use super::annotation;
 use super::protection::claims_of;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
-use crate::informer::{Caches, Change, Index, Object};
+use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use crate::pods;
@@ -130,7 +130,7 @@ fn users(caches: &Caches, volume: &PersistentVolume) -> Vec<Arc<Pod>> {
     if caches.persistent_volume_claims.get(&key).is_some_and(|claim| !super::is_kept_for(volume, &claim)) {
         return Vec::new();
     }
-    let mut pods = caches.pods.select(&Index::Namespace(key.namespace));
+    let mut pods = caches.pods.with_claims(&key.namespace);
     pods.retain(|pod| !pods::is_finished(pod) && claims_of(pod).any(|name| name == key.name));
     pods
 }

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#generic-ephemeral-volumes>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
-use crate::informer::{Caches, Change, Index, Object};
+use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Plan, Severity, Step};
 use k8s_openapi::api::core::v1::{Pod, Volume};
@@ -47,7 +47,7 @@ fn keys_of_pod(_: &Caches, change: &Change) -> Vec<Key> {
 fn keys_of_claim(caches: &Caches, change: &Change) -> Vec<Key> {
     let (Some(claim), None) = (&change.before, &change.after) else { return Vec::new() };
     let claim = Key::of(claim.metadata());
-    let pods = caches.pods.select(&Index::Namespace(claim.namespace));
+    let pods = caches.pods.with_claims(&claim.namespace);
     let needs = |pod: &&Arc<Pod>| ephemeral_volumes(pod).any(|volume| claim_name(pod, volume) == claim.name);
     pods.iter().filter(needs).map(|pod| Key::of(&pod.metadata)).collect()
 }

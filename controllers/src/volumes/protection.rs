@@ -3,7 +3,7 @@
 
 use super::ephemeral::claim_name;
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
-use crate::informer::{Caches, Change, Index, Object};
+use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
 use crate::plan::{Action, Found, Live, Lookup, Plan, Target};
 use crate::pods;
@@ -25,7 +25,7 @@ pub static CLAIMS: Controller = Controller {
     ],
     plan: |o, key| {
         let claim = o.caches.persistent_volume_claims.get(key);
-        let pods = || o.caches.pods.select(&Index::Namespace(key.namespace.clone()));
+        let pods = || o.caches.pods.with_claims(&key.namespace);
         claim.map_or_else(Plan::nothing, |claim| {
             let used = pods().iter().any(|p| uses(p, &key.name));
             protect_claim(&claim.metadata, used, o.live)
