@@ -66,13 +66,17 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     else {
         return plan;
     };
-    let pods: Vec<Member> = o.caches.pods.all().iter().map(|pod| Member::of(pod)).collect();
-    let rules = Rules::new(&policy, &pods, &namespaces(o.caches));
+    let namespaces = namespaces(o.caches);
+    let pods = o.caches.pods.filter(None, |key, pod| {
+        let member = Member { namespace: key.namespace.clone(), labels: pod.labels().clone(), ..Member::default() };
+        concerns(&policy, &member, &namespaces)
+    });
+    let pods: Vec<Member> = pods.iter().map(|pod| Member::of(pod)).collect();
+    let rules = Rules::new(&policy, &pods, &namespaces);
     let known = policy.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
-    let is_known = known.and_then(|text| serde_json::from_str::<Rules>(text).ok()).is_some_and(|known| known == rules);
+    let is_known = known.and_then(|text| Rules::from_annotation(text)).is_some_and(|known| known == rules);
     if !is_known {
-        // As text, since that is what an annotation is.
-        let patch = json!({"metadata": {"annotations": {ANNOTATION: json!(rules).to_string()}}});
+        let patch = json!({"metadata": {"annotations": {ANNOTATION: rules.to_annotation()}}});
         // The precondition guards against a concurrent change of the rules.
         plan.act(Action::Patch {
             target: Target::exact(&network_policy::ROW, &policy.metadata),

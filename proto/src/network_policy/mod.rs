@@ -2,6 +2,8 @@
 //! in an annotation. Nodes, which see only their own pods, read it from there.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
+mod annotation;
+
 use crate::selector::Selector;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Annotation of a policy with its [`Rules`] as JSON.
+/// Annotation of a policy with its [`Rules`]; see [`Rules::to_annotation`].
 pub const ANNOTATION: &str = "network.kubus.io/rules";
 
 /// The parts of a pod that policies depend on.
@@ -117,7 +119,7 @@ impl Rules {
     /// Reads the rules from a policy's annotation. Until it is written, selectors match no pod.
     pub fn of(policy: &NetworkPolicy) -> Self {
         let text = policy.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
-        let known = text.and_then(|text| serde_json::from_str(text).ok());
+        let known = text.and_then(|text| Self::from_annotation(text));
         known.unwrap_or_else(|| Self::new(policy, &[], &Namespaces::new()))
     }
 }
@@ -147,9 +149,7 @@ fn peer_cidrs(peers: &[NetworkPolicyPeer], own: &str, pods: &[Member], namespace
 /// Converts CIDRs to peers. Returns `None` if there are no CIDRs, because an empty peer list would allow all.
 fn peers(peer_cidrs: Option<Vec<IpNet>>) -> Option<Option<Vec<NetworkPolicyPeer>>> {
     let Some(ranges) = peer_cidrs else { return Some(None) };
-    let block = |range: IpNet| IPBlock { cidr: range.to_string(), except: None };
-    let peer = |range| NetworkPolicyPeer { ip_block: Some(block(range)), ..NetworkPolicyPeer::default() };
-    (!ranges.is_empty()).then(|| Some(ranges.into_iter().map(peer).collect()))
+    (!ranges.is_empty()).then(|| Some(ranges.iter().map(|range| annotation::peer(range.to_string())).collect()))
 }
 
 /// Resolves a named port into one rule for each number that it has in the destination pods.
