@@ -30,7 +30,10 @@ impl UsageCache {
     /// Records a report that was received at `now`.
     pub fn put(&self, usage: NodeUsage, now: Instant) {
         let mut nodes = self.lock();
-        nodes.retain(|_, (received, _)| now.duration_since(*received) < MAX_AGE);
+        // Only a new node makes the map grow.
+        if !nodes.contains_key(&usage.node) {
+            nodes.retain(|_, (received, _)| now.duration_since(*received) < MAX_AGE);
+        }
         nodes.insert(usage.node.clone(), (now, Arc::new(usage)));
     }
 

@@ -122,7 +122,9 @@ impl Agent {
             watch::channel(Health { images: images.unwrap_or_default(), ..Health::default() });
         let (leaving, left) = watch::channel(false);
         let pods = Pods::new(context.mirrors.clone());
-        let heartbeat = tokio::spawn(heartbeat::beat(api.clone(), config.node, health.clone(), left));
+        let heartbeat =
+            heartbeat::beat_every(managers.heartbeat_interval, api.clone(), config.node, health.clone(), left);
+        let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
         tasks.spawn(usage::publish(context.clone(), newest));

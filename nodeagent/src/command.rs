@@ -90,6 +90,10 @@ async fn run() -> anyhow::Result<()> {
         .with_context(|| format!("cannot create the data directory {}", arguments.data_dir.display()))?;
     let data_dir = arguments.data_dir.canonicalize().context("cannot find the data directory")?;
     let all = credentials(&arguments)?;
+    // Each simulated node has its own connection.
+    if all.len() > 1 {
+        kubus_client::open_files::raise_limit().context("cannot raise the open file limit")?;
+    }
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     // Init systems send SIGPWR on a power failure; a shutdown script may send it too.
     let mut power = signal(SignalKind::from_raw(nix::sys::signal::Signal::SIGPWR as i32))?;
@@ -179,7 +183,7 @@ async fn start(
             ..SimConfig::default()
         })),
     };
-    let bus = Bus::connect_renewing(&credentials, &file).await;
+    let bus = Bus::connect_node(&credentials, &file, options.heartbeat_interval.unwrap_or_default()).await;
     let witness = SecondaryConnection::start(bus.clone(), file.clone());
     if !credentials.names_all_servers() {
         tokio::spawn(follow_servers(bus.clone(), file));
@@ -232,7 +236,7 @@ async fn start(
     let problem =
         problem.map(|error| format!("Secrets are written to disk, and NFS, CSI and device plugins are off: {error:#}"));
     let host = host.and_then(Result::ok);
-    let managers = Managers { policy, host, ..Managers::default() };
+    let managers = Managers { policy, host, heartbeat_interval: options.heartbeat_interval, ..Managers::default() };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");

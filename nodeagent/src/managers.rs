@@ -17,6 +17,8 @@ pub struct Managers {
     pub allocations: Mutex<Allocations>,
     /// `None` for simulated nodes and for an agent that may not mount.
     pub host: Option<HostManagers>,
+    /// `None` for the default.
+    pub heartbeat_interval: Option<std::time::Duration>,
 }
 
 /// What needs root on the host of the Docker daemon.

@@ -28,6 +28,9 @@ pub struct NodeOptions {
     /// How long an image pull may make no progress
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = deadline)]
     pub image_pull_progress_deadline: std::time::Duration,
+    /// Time between heartbeats; keep it below a quarter of the cluster's --node-grace-ms [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = deadline)]
+    pub heartbeat_interval: Option<std::time::Duration>,
     /// Unsafe sysctls that pods may set, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,

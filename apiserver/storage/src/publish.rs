@@ -19,6 +19,9 @@ use tokio::time::Instant;
 const QUEUE_COUNT: usize = 1_024;
 /// Interval between bookmarks that cover all resources.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(1);
+/// Every node receives them, so the interval is that much longer for each this many nodes, up to [`INTERVALS_LIMIT`].
+const NODES_PER_INTERVAL: usize = 1_000;
+const INTERVALS_LIMIT: usize = 5;
 /// Number of bookmarks sent for a scope after its last change, at 1, 2, 4 … seconds.
 const SCOPE_BOOKMARKS: u32 = 6;
 /// Interval between checks for due scope bookmarks.
@@ -63,6 +66,10 @@ impl Outbox {
             self.dropped.store(true, Ordering::Relaxed);
         }
     }
+}
+
+fn bookmark_interval(nodes: usize) -> Duration {
+    BOOKMARK_INTERVAL * nodes.div_ceil(NODES_PER_INTERVAL).clamp(1, INTERVALS_LIMIT) as u32
 }
 
 /// The changes of the last [`RECENT_MS`], newest first.
@@ -180,7 +187,10 @@ impl Publisher {
                         }
                     }
                 }
-                _ = bookmarks.tick() => self.bookmark(&mut inbox, &mut scopes).await,
+                _ = bookmarks.tick() => {
+                    self.bookmark(&mut inbox, &mut scopes).await;
+                    bookmarks.reset_after(bookmark_interval(self.shown.state.load().view("/nodes").len()));
+                }
                 _ = scope_bookmarks.tick() => self.scope_bookmarks(&mut inbox, &mut scopes).await,
                 entries = inbox.queue.recv() => match entries {
                     Some(entries) => self.publish(&entries, &mut scopes).await,

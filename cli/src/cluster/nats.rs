@@ -35,8 +35,8 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
          listen: \"{listen}\"\n\
          tls {{\n  {tls}\n}}\n\
          # On a slow link, a ping waits behind everything else that is queued for the client.\n\
-         ping_interval: \"2s\"\n\
-         ping_max: 15\n\
+         ping_interval: \"6s\"\n\
+         ping_max: 5\n\
          write_deadline: \"30s\"\n\
          max_payload: 4MB\n\
          max_pending: 256MB\n\

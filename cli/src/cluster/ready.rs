@@ -22,6 +22,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the nodes to become Ready.
 const NODES_TIMEOUT: Duration = Duration::from_secs(120);
+/// Simulated nodes start one after the other. At this rate, a large number of them gets a longer timeout.
+const NODES_PER_SECOND: u64 = 10;
 /// Timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a new cluster to create its default roles.
@@ -216,7 +218,8 @@ pub async fn status(bus: &Bus) -> anyhow::Result<ServerStatus> {
 async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::Result<()> {
     let wanted: Vec<&str> = spec.nodes.iter().filter(|n| !n.stopped).map(|n| n.name.as_str()).collect();
     let progress = step(format!("Waiting for {} node(s)", wanted.len()));
-    let deadline = Instant::now() + NODES_TIMEOUT;
+    let timeout = NODES_TIMEOUT.max(Duration::from_secs(wanted.len() as u64 / NODES_PER_SECOND));
+    let deadline = Instant::now() + timeout;
     let mut missing = wanted.clone();
     let mut pause = POLL;
     while Instant::now() < deadline {
@@ -234,7 +237,8 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::R
             false => is_ready(bus, wanted.first().copied().unwrap_or_default()).await,
         };
         if let Ok(ready) = ready {
-            missing.retain(|name| !ready.iter().any(|r| r == name));
+            let ready: std::collections::HashSet<String> = ready.into_iter().collect();
+            missing.retain(|name| !ready.contains(*name));
             if missing.is_empty() {
                 progress.done(format!("{} node(s) Ready", wanted.len()));
                 return Ok(());
@@ -248,7 +252,7 @@ async fn wait_for_nodes(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow::R
     let name = missing.first().copied().unwrap_or_default();
     bail!(
         "not Ready after {} s: {}; see {}",
-        NODES_TIMEOUT.as_secs(),
+        timeout.as_secs(),
         missing.join(", "),
         home.log(&format!("nodeagent-{name}")).display()
     )

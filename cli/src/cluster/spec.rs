@@ -27,6 +27,8 @@ const GATEWAY_PORT: u16 = 6443;
 const GATEWAY_LIMIT: u8 = 9;
 /// Maximum number of nodes on one machine.
 const NODE_LIMIT: u16 = 1_000;
+/// The same for simulated nodes: the largest cluster that Kubernetes supports.
+const SIM_NODE_LIMIT: u16 = 5_000;
 
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,14 +204,15 @@ impl ClusterSpec {
             self.name.clone_from(name);
         }
         let nodes = args.nodes.unwrap_or(if exists { u16::try_from(self.nodes.len())? } else { 1 });
-        if nodes > NODE_LIMIT {
-            bail!("--nodes: {nodes} is more than one machine can start; at most {NODE_LIMIT}");
+        let limit = if self.runtime == Runtime::Sim { SIM_NODE_LIMIT } else { NODE_LIMIT };
+        if nodes > limit {
+            bail!("--nodes: {nodes} is more than one machine can start; at most {limit}");
         }
         if usize::from(nodes) < self.nodes.len() {
             bail!("--nodes: this cluster has {}; remove one with: kubus node delete NAME", self.nodes.len());
         }
-        while self.nodes.len() < usize::from(nodes) {
-            self.add_node()?;
+        for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
+            self.add_named_node(&name)?;
         }
         self.change_ingress(args, &mut free_port)
     }
@@ -334,21 +337,28 @@ impl ClusterSpec {
     /// Adds a node under the next free name (`kubus`, `kubus-m02`, …) and returns that name. Only the host that created
     /// the cluster may do so, since others do not know which names are taken.
     pub fn add_node(&mut self) -> anyhow::Result<String> {
+        let name = self.free_node_names().next().expect("names never run out");
+        self.add_named_node(&name).map(|()| name)
+    }
+
+    fn free_node_names(&self) -> impl Iterator<Item = String> + use<> {
+        let taken: std::collections::HashSet<String> = self.nodes.iter().map(|node| node.name.clone()).collect();
+        let cluster = self.name.clone();
+        let names = (1u32..).map(move |i| if i == 1 { cluster.clone() } else { format!("{cluster}-m{i:02}") });
+        names.filter(move |name| !taken.contains(name))
+    }
+
+    fn add_named_node(&mut self, name: &str) -> anyhow::Result<()> {
         if self.joined {
             bail!(
                 "this host joined the cluster as a single node; to add a node, join another host with: kubus token create"
             );
         }
         self.network.check_capacity(self.nodes.len() + 1)?;
-        let free = |name: &String| !self.nodes.iter().any(|n| n.name == *name);
-        let name = std::iter::once(self.name.clone())
-            .chain((2u32..).map(|i| format!("{}-m{i:02}", self.name)))
-            .find(free)
-            .expect("names never run out");
         // Such an address is on Docker's default bridge, which pods with a CIDR of their own cannot reach.
         let own_address = !self.nodes.is_empty() && self.network.pods(self.address).is_none();
-        self.nodes.push(NodeSpec { own_address, ..NodeSpec::new(&name) });
-        Ok(name)
+        self.nodes.push(NodeSpec { own_address, ..NodeSpec::new(name) });
+        Ok(())
     }
 
     /// The node with this name, or an error that lists the existing names.

@@ -1,4 +1,4 @@
-//! Sends the node's heartbeat every second, and checks the container runtime's health for it.
+//! Sends the node's heartbeats, and checks the container runtime's health for them.
 
 use super::object::Health;
 use crate::api::NodeApi;
@@ -39,9 +39,20 @@ pub async fn beat(
     api: Arc<dyn NodeApi>,
     node: String,
     health: watch::Receiver<Health>,
+    leaving: watch::Receiver<bool>,
+) {
+    beat_every(None, api, node, health, leaving).await;
+}
+
+/// Like [`beat`], with another interval than the default.
+pub(crate) async fn beat_every(
+    interval: Option<Duration>,
+    api: Arc<dyn NodeApi>,
+    node: String,
+    health: watch::Receiver<Health>,
     mut leaving: watch::Receiver<bool>,
 ) {
-    let mut interval = tokio::time::interval(Duration::from_millis(HEARTBEAT_INTERVAL_MS));
+    let mut interval = tokio::time::interval(interval.unwrap_or(Duration::from_millis(HEARTBEAT_INTERVAL_MS)));
     // Do not catch up on missed ticks after the process was suspended.
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let boot_id = uuid::Uuid::new_v4();
