@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
+/// How long the idle timeout and eviction ignore a connection after they saw a request on it. Following every request of a
+/// busy connection would cost more than many of the requests do.
+pub(crate) const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
 /// The in-flight requests of one connection.
 #[derive(Debug)]
 pub struct Activity {
@@ -50,13 +54,14 @@ impl Activity {
         let _ = self.in_flight.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    /// Waits until the connection has been continuously idle for `limit`.
+    /// Waits until the connection has been continuously idle for `limit`, or up to a tenth of a second longer.
     pub async fn idle_for(&self, limit: Duration) {
         loop {
             self.until_idle().await;
             if tokio::time::timeout(limit, self.until_busy()).await.is_err() {
                 return;
             }
+            tokio::time::sleep(BUSY_PAUSE).await;
         }
     }
 }

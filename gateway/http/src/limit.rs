@@ -1,7 +1,7 @@
 //! The connection limit. At the limit, a new connection evicts the one that has been idle longest, so idle clients
 //! cannot lock others out.
 
-use crate::activity::Activity;
+use crate::activity::{Activity, BUSY_PAUSE};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -52,7 +52,7 @@ impl ConnectionLimit {
                     // A request has just arrived. Pass the eviction on to another connection.
                     self.eviction.notify_one();
                 }
-                () = activity.until_busy() => {}
+                () = activity.until_busy() => tokio::time::sleep(BUSY_PAUSE).await,
             }
         }
     }
