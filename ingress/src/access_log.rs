@@ -4,6 +4,7 @@
 
 use kubus_client::log_file::{FileLimits, LogFile, OpenError};
 use prometheus_client::metrics::counter::Counter;
+use std::cell::RefCell;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,6 +13,8 @@ use std::time::Duration;
 
 /// Maximum number of queued lines.
 const QUEUE_COUNT: usize = 10_000;
+/// Initial size of the buffer for a line, in bytes.
+const LINE_BYTES: usize = 256;
 /// Delay between writes, which batches lines.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 /// Rotation: files of 32 MiB, with two backups.
@@ -42,32 +45,49 @@ pub struct Line {
     pub id: String,
 }
 
-/// Escapes quotes, backslashes and control characters. An empty string becomes `-`.
-fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '"' | '\\' | '\0'..='\x1f' | '\x7f' => drop(write!(out, "\\x{:02X}", character as u32)),
-            other => out.push(other),
-        }
+/// Appends `text` with quotes, backslashes and control characters escaped. An empty string becomes `-`.
+fn push_escaped(out: &mut String, mut text: &str) {
+    if text.is_empty() {
+        out.push('-');
     }
-    if out.is_empty() { "-".to_owned() } else { out }
+    while let Some(at) = text.bytes().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f | 0x7f)) {
+        _ = write!(out, "{}\\x{:02X}", &text[..at], text.as_bytes()[at]);
+        text = &text[at + 1..];
+    }
+    out.push_str(text);
+}
+
+/// Appends the time. Each thread formats it once per second.
+fn push_time(out: &mut String, now: jiff::Timestamp) {
+    thread_local!(static FORMATTED: RefCell<(Option<i64>, String)> = RefCell::default());
+    FORMATTED.with_borrow_mut(|(second, text)| {
+        if second.replace(now.as_second()) != *second {
+            *text = now.strftime("%d/%b/%Y:%H:%M:%S +0000").to_string();
+        }
+        out.push_str(text);
+    });
 }
 
 impl Line {
+    // Writing to a string cannot fail.
     fn text(&self, now: jiff::Timestamp) -> String {
-        let time = now.strftime("%d/%b/%Y:%H:%M:%S +0000");
-        let [request, referrer, agent, id] =
-            [&self.request, &self.referrer, &self.agent, &self.id].map(|text| quoted(text));
-        let backend = self.backend.map_or_else(|| "-".to_owned(), |backend| backend.to_string());
-        format!(
-            "{} - - [{time}] \"{request}\" {} {} \"{referrer}\" \"{agent}\" {:.3} [{}] {backend} {id}\n",
-            self.client,
-            self.code,
-            self.bytes,
-            self.duration.as_secs_f64(),
-            self.service,
-        )
+        let mut out = String::with_capacity(LINE_BYTES);
+        out.extend([&self.client, " - - ["]);
+        push_time(&mut out, now);
+        out.push_str("] \"");
+        push_escaped(&mut out, &self.request);
+        _ = write!(out, "\" {} {} \"", self.code, self.bytes);
+        push_escaped(&mut out, &self.referrer);
+        out.push_str("\" \"");
+        push_escaped(&mut out, &self.agent);
+        _ = write!(out, "\" {}.{:03} [{}] ", self.duration.as_secs(), self.duration.subsec_millis(), self.service);
+        match self.backend {
+            Some(backend) => _ = write!(out, "{backend} "),
+            None => out.push_str("- "),
+        }
+        push_escaped(&mut out, &self.id);
+        out.push('\n');
+        out
     }
 }
 

@@ -6,7 +6,7 @@ use crate::controller::Controller;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::ports::Ports;
-use crate::proxy::Proxy;
+use crate::proxy::{Proxy, Workers};
 use crate::record::Recorder;
 use crate::table::Table;
 use anyhow::Context;
@@ -78,7 +78,8 @@ async fn run() -> anyhow::Result<()> {
     let tls = certificates::configuration(certificates.clone()).context("cannot configure TLS")?;
     let stop = CancellationToken::new();
     let records = Recorder { metrics: metrics.clone(), log };
-    let proxy = Proxy::new(table.clone(), records, arguments.https_port, stop.clone());
+    let workers = Workers::start().context("cannot start the worker threads")?;
+    let proxy = Proxy::with_workers(table.clone(), records, arguments.https_port, stop.clone(), workers);
     let (places, connections) = (Arc::new(ConnectionLimit::new(max.max(1))), TaskTracker::new());
 
     let listener = |port, tls| {

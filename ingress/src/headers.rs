@@ -5,7 +5,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use std::net::IpAddr;
 
 /// Hop-by-hop headers, in addition to those that `Connection` lists.
-const HOP_BY_HOP: [HeaderName; 8] = [
+static HOP_BY_HOP: [HeaderName; 8] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
     HeaderName::from_static("proxy-connection"),
@@ -17,6 +17,7 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 ];
 /// The header that correlates the log entries of one request.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 /// Maximum length of a client-supplied request ID. A longer one is replaced.
 const REQUEST_ID_BYTES: usize = 128;
 
@@ -35,14 +36,16 @@ pub struct Origin<'a> {
 
 /// Removes hop-by-hop headers. Returns the upgrade protocol, if any.
 pub fn strip(headers: &mut HeaderMap) -> Option<HeaderValue> {
-    let names = |headers: &HeaderMap| -> Vec<String> {
-        let values = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
-        values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
-    };
-    let named = names(headers);
+    if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
+        return None;
+    }
+    let options = headers.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let options = options.flat_map(|value| value.split(',')).map(str::trim);
+    let others = options.filter(|name| !name.eq_ignore_ascii_case("keep-alive"));
+    let named: Vec<HeaderName> = others.filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok()).collect();
     let takes_trailers = headers.get(header::TE).is_some_and(|value| value.as_bytes().starts_with(b"trailers"));
-    let protocol = headers.remove(header::UPGRADE).filter(|_| named.iter().any(|name| name == "upgrade"));
-    for name in named.iter().filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok()).chain(HOP_BY_HOP) {
+    let protocol = headers.remove(header::UPGRADE).filter(|_| named.contains(&header::UPGRADE));
+    for name in named.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
     if takes_trailers {
@@ -60,37 +63,53 @@ pub fn upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
 
 /// Prepares request headers for the backend. Forwarding headers from the client are not trusted and are replaced.
 pub fn forward(headers: &mut HeaderMap, origin: &Origin<'_>) {
-    // hyper sends `100 Continue` itself when the body is read.
-    headers.remove(header::EXPECT);
-    // HTTP/2 clients may split cookies across headers, but HTTP/1.1 allows only one.
-    let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
-    if cookies.len() > 1
-        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
-    {
-        headers.insert(header::COOKIE, joined);
+    Forwarding::new(origin.address, origin.port, origin.is_tls).apply(headers, origin.host);
+}
+
+/// The forwarding headers that all requests of a connection share.
+pub(crate) struct Forwarding(Vec<(HeaderName, HeaderValue)>);
+
+impl Forwarding {
+    pub fn new(address: IpAddr, port: u16, is_tls: bool) -> Self {
+        let (scheme, address, port) = (if is_tls { "https" } else { "http" }, address.to_string(), port.to_string());
+        let all = [
+            ("x-forwarded-for", address.as_str()),
+            ("x-real-ip", &address),
+            ("x-forwarded-port", &port),
+            ("x-forwarded-proto", scheme),
+            ("x-forwarded-scheme", scheme),
+        ];
+        let header = |(name, value)| Some((HeaderName::from_static(name), HeaderValue::from_str(value).ok()?));
+        Self(all.into_iter().filter_map(header).collect())
     }
-    let scheme = if origin.is_tls { "https" } else { "http" };
-    let address = origin.address.to_string();
-    let port = origin.port.to_string();
-    headers.remove(header::FORWARDED);
-    for (name, value) in [
-        ("host", origin.host),
-        ("x-forwarded-for", &address),
-        ("x-real-ip", &address),
-        ("x-forwarded-host", origin.host),
-        ("x-forwarded-port", &port),
-        ("x-forwarded-proto", scheme),
-        ("x-forwarded-scheme", scheme),
-    ] {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            headers.insert(HeaderName::from_static(name), value);
+
+    /// See [`forward`].
+    pub fn apply(&self, headers: &mut HeaderMap, host: &str) {
+        // hyper sends `100 Continue` itself when the body is read.
+        headers.remove(header::EXPECT);
+        // HTTP/2 clients may split cookies across headers, but HTTP/1.1 allows only one.
+        let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
+        if cookies.len() > 1
+            && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
+        {
+            headers.insert(header::COOKIE, joined);
         }
-    }
-    if headers.get(REQUEST_ID).is_none_or(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES)
-        && let Ok(id) =
-            HeaderValue::from_str(&uuid::Builder::from_random_bytes(rand::random()).into_uuid().simple().to_string())
-    {
-        headers.insert(REQUEST_ID, id);
+        headers.remove(header::FORWARDED);
+        // Failing to reserve is harmless, unlike the panic of `reserve`.
+        _ = headers.try_reserve(self.0.len() + 3);
+        if let Ok(host) = HeaderValue::from_str(host) {
+            headers.insert(header::HOST, host.clone());
+            headers.insert(FORWARDED_HOST, host);
+        }
+        for (name, value) in &self.0 {
+            headers.insert(name, value.clone());
+        }
+        if headers.get(REQUEST_ID).is_none_or(|id| id.is_empty() || id.len() > REQUEST_ID_BYTES) {
+            let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid().simple();
+            if let Ok(id) = HeaderValue::from_str(id.encode_lower(&mut uuid::Uuid::encode_buffer())) {
+                headers.insert(REQUEST_ID, id);
+            }
+        }
     }
 }
 

@@ -97,22 +97,41 @@ impl Listener {
     /// Accepts connections forever.
     pub(crate) async fn accept(&self, socket: &TcpListener, serves_ingresses: bool) {
         tracing::info!(address = %self.address, "listening");
-        let serve = |stream, address, place| self.clone().serve(stream, address, place, serves_ingresses);
+        let serve = |stream, address, place| self.clone().hand_over(stream, address, place, serves_ingresses);
         accept(socket, &self.connections, &self.places, serve).await;
     }
 
-    async fn serve(
+    /// Serves a connection on one of the proxy's workers, or here if it has none.
+    async fn hand_over(
         self,
         stream: TcpStream,
         address: SocketAddr,
         place: Option<OwnedSemaphorePermit>,
         serves_ingresses: bool,
     ) {
-        let activity = Arc::new(Activity::new());
         let (port, is_tls) = (self.address.port(), self.tls.is_some());
-        let peer = Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place });
+        let mut connection =
+            Connection::new(Arc::new(Peer { address: address.ip().to_canonical(), port, is_tls, place }));
+        connection.serves_ingresses = serves_ingresses;
+        let proxy = self.proxy.clone();
+        let Some(worker) = proxy.workers().choose() else {
+            return Box::pin(self.serve(stream, address, connection)).await;
+        };
+        connection.pool = Some(worker.pool.clone());
+        let (stream, connections) = (stream.into_std(), self.connections.clone());
+        let serve = async move {
+            match stream.and_then(TcpStream::from_std) {
+                Ok(stream) => self.serve(stream, address, connection).await,
+                Err(error) => tracing::warn!(%address, %error, "failed to hand a connection to a worker"),
+            }
+        };
+        connections.spawn_on(serve, &worker.runtime);
+    }
+
+    async fn serve(self, stream: TcpStream, address: SocketAddr, mut connection: Connection) {
+        let activity = Arc::new(Activity::new());
+        let (port, serves_ingresses) = (self.address.port(), connection.serves_ingresses);
         let stream = WriteTimeout::new(stream, Duration::from_millis(WRITE_TIMEOUT_MS), TimeoutSwitch::default());
-        let mut connection = Connection { serves_ingresses, ..Connection::new(peer) };
         let Some(base) = &self.tls else { return self.serve_http(stream, address, connection, activity).await };
         let mut asks_for_certificate = false;
         let choose = |name: Option<&str>| {

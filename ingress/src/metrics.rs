@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 /// Labels that identify a route. Their values come only from Ingresses, so clients cannot increase cardinality.
@@ -24,6 +24,23 @@ struct RequestLabels {
     labels: RouteLabels,
     status: u16,
 }
+
+/// The series of one route and status code.
+struct Series {
+    duration: Histogram,
+    requests: Counter,
+}
+
+impl Series {
+    fn record(&self, duration: Duration) {
+        self.duration.observe(duration.as_secs_f64());
+        self.requests.inc();
+    }
+}
+
+/// The route, status code and series of a connection's last request.
+#[derive(Default)]
+pub(crate) struct RecentSeries(Mutex<Option<(Weak<Route>, u16, Series)>>);
 
 /// The controller's metrics.
 pub struct Metrics {
@@ -59,14 +76,27 @@ impl Metrics {
 
     /// Records a finished request. `route` is `None` if no route matched.
     pub fn record_request(&self, route: Option<&Route>, status: u16, duration: Duration) {
+        self.series(route, status).record(duration);
+    }
+
+    /// The same, but looks up the series only if they are not those of the connection's previous request.
+    pub(crate) fn record_with(&self, recent: &RecentSeries, route: &Arc<Route>, status: u16, duration: Duration) {
+        let mut recent = recent.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.take_if(|(known, code, _)| known.as_ptr() != Arc::as_ptr(route) || *code != status);
+        let (.., series) =
+            recent.get_or_insert_with(|| (Arc::downgrade(route), status, self.series(Some(route), status)));
+        series.record(duration);
+    }
+
+    fn series(&self, route: Option<&Route>, status: u16) -> Series {
         let labels = route.map(|route| RouteLabels {
             namespace: route.ingress.0.clone(),
             ingress: route.ingress.1.clone(),
             service: route.service.clone(),
         });
         let labels = labels.unwrap_or_default();
-        self.duration.get_or_create(&labels).observe(duration.as_secs_f64());
-        self.requests.get_or_create(&RequestLabels { labels, status }).inc();
+        let duration = self.duration.get_or_create(&labels).clone();
+        Series { duration, requests: self.requests.get_or_create(&RequestLabels { labels, status }).clone() }
     }
 
     /// The registry, which is served over NATS.

@@ -2,9 +2,10 @@
 
 use crate::access_log::{AccessLog, Line};
 use crate::filters::limits::Permit;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, RecentSeries};
 use crate::table::Route;
 use http::{HeaderMap, Request, header};
+use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,6 +15,9 @@ pub use crate::compat::record::*;
 
 /// nginx's status code for a client that disconnected before the response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
+
+/// Initial size of the buffer for a request line, in bytes.
+const REQUEST_LINE_BYTES: usize = 128;
 
 /// The destinations of request records.
 #[derive(Clone)]
@@ -31,6 +35,7 @@ pub struct Record {
     line: Line,
     route: Option<Arc<Route>>,
     permit: Option<Permit>,
+    series: Option<Arc<RecentSeries>>,
 }
 
 impl Recorder {
@@ -39,11 +44,13 @@ impl Recorder {
         let mut line = Line { code: CLIENT_CLOSED_REQUEST, ..Line::default() };
         if self.log.is_some() {
             line.client = client.to_string();
-            line.request = format!("{} {} {:?}", request.method(), request.uri(), request.version());
+            line.request = String::with_capacity(REQUEST_LINE_BYTES);
+            // Writing to a string cannot fail.
+            _ = write!(line.request, "{} {} {:?}", request.method(), request.uri(), request.version());
             line.referrer = text(request.headers(), &header::REFERER);
             line.agent = text(request.headers(), &header::USER_AGENT);
         }
-        Record { records: self.clone(), begun: Instant::now(), line, route: None, permit: None }
+        Record { records: self.clone(), begun: Instant::now(), line, route: None, permit: None, series: None }
     }
 }
 
@@ -55,10 +62,15 @@ impl Record {
     /// Sets the matched route, and the request ID from `headers`.
     pub fn set_route(&mut self, route: &Arc<Route>, headers: &HeaderMap) {
         if self.records.log.is_some() {
-            self.line.service = format!("{}-{}", route.ingress.0, route.service.replace(':', "-"));
+            self.line.service = [&route.ingress.0, "-", &route.service.replace(':', "-")].concat();
             self.line.id = text(headers, &crate::headers::REQUEST_ID);
         }
         self.route = Some(route.clone());
+    }
+
+    /// Records the metrics through the series that the connection remembers.
+    pub(crate) fn set_series(&mut self, series: Arc<RecentSeries>) {
+        self.series = Some(series);
     }
 
     /// Keeps `permit` until the request ends.
@@ -85,7 +97,11 @@ impl Record {
 impl Drop for Record {
     fn drop(&mut self) {
         self.line.duration = self.begun.elapsed();
-        self.records.metrics.record_request(self.route.as_deref(), self.line.code, self.line.duration);
+        let (metrics, Line { code, duration, .. }) = (&self.records.metrics, &self.line);
+        match self.series.as_ref().zip(self.route.as_ref()) {
+            Some((series, route)) => metrics.record_with(series, route, *code, *duration),
+            None => metrics.record_request(self.route.as_deref(), *code, *duration),
+        }
         if let Some(log) = &self.records.log {
             log.append(&self.line);
         }

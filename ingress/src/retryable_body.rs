@@ -63,6 +63,11 @@ impl<B: Body> RetryableBody<B> {
         self.lock().allowance = Some(bytes);
     }
 
+    /// Whether the request has no body.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty
+    }
+
     pub(crate) fn is_too_large(&self) -> bool {
         self.lock().allowance.is_none()
     }

@@ -223,3 +223,49 @@ async fn a_connection_changes_its_protocol() {
     stream.shutdown().await.unwrap();
     assert_eq!(stream.read(&mut echo).await.unwrap(), 0, "the end is passed on too");
 }
+
+/// A backend that responds to each request with the next of `responses`, and counts its connections.
+async fn scripted_pod(responses: Vec<String>, connections: Arc<AtomicUsize>) -> SocketAddr {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    tokio::spawn(async move {
+        let mut responses = responses.into_iter();
+        while let Ok((mut stream, _)) = socket.accept().await {
+            connections.fetch_add(1, Ordering::Relaxed);
+            while stream.read(&mut [0; 4_096]).await.is_ok_and(|count| count > 0) {
+                // An empty response closes the connection.
+                let Some(response) = responses.next().filter(|response| !response.is_empty()) else { break };
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_backend_connection_is_reused_only_after_a_complete_response() {
+    let large = "x".repeat(3 << 20);
+    let plain = |body: &str| format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nb\r\n1\r\nc\r\n0\r\n\r\n".to_owned();
+    let head = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n".to_owned();
+    let closing = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1\r\n\r\nf".to_owned();
+    // Each request's method, the backend's responses to it, the expected body, and the connections so far.
+    let steps = [
+        (Method::GET, vec![plain("a")], "a", 1),
+        (Method::GET, vec![chunked], "bc", 1),
+        (Method::HEAD, vec![head], "", 1),
+        (Method::GET, vec![plain(&large)], &large, 1),
+        (Method::GET, vec![plain("d") + &plain("for another client")], "d", 1),
+        (Method::GET, vec![plain("e")], "e", 2),
+        (Method::GET, vec![String::new(), closing], "f", 3),
+        (Method::GET, vec![plain("g")], "g", 4),
+    ];
+    let connections = Arc::new(AtomicUsize::new(0));
+    let pod = scripted_pod(steps.iter().flat_map(|step| step.1.clone()).collect(), connections.clone()).await;
+    let front = Front::new(vec![("/", vec![pod], Settings::default())]).await;
+    for (number, (method, _, body, count)) in steps.into_iter().enumerate() {
+        assert!(front.ask(method, "/", Version::HTTP_11, "").await == (200, body.to_owned()), "request {number}");
+        assert_eq!(connections.load(Ordering::Relaxed), count, "request {number}");
+    }
+    assert_eq!(front.metrics.retries.get(), 0, "a closed idle connection is not a failed backend");
+}

@@ -21,7 +21,7 @@ impl Proxy {
         body: RetryableBody<Incoming>,
         rule: &Rule,
         filters: &Filters,
-    ) -> Result<Response<Incoming>, Reply> {
+    ) -> Result<Response<kubus_http::Body>, Reply> {
         let mut cookies = self.admit(record, exchange, &rule.route, filters).await?;
         if let Some(limit) = filters.body_limit {
             if body.size_hint().lower() > limit {

@@ -2,8 +2,10 @@
 
 mod authenticate;
 mod deadline;
+mod direct;
 mod filtered;
 mod upstream;
+mod workers;
 
 use crate::backend_tls::TlsClients;
 use crate::balancer::Balancer;
@@ -11,8 +13,9 @@ use crate::filters::client_certificate::Presented;
 use crate::filters::limits::Limiter;
 use crate::filters::url::origin;
 use crate::filters::{Exchange, Reply};
-use crate::headers::{self, Origin};
+use crate::headers::{self, Forwarding};
 use crate::http2::Clients;
+use crate::metrics::RecentSeries;
 use crate::path::normalize;
 use crate::record::{Record, Recorder};
 use crate::retryable_body::RetryableBody;
@@ -38,6 +41,10 @@ use upstream::Upstream;
 
 #[doc(hidden)]
 pub use crate::compat::proxy::*;
+pub(crate) use direct::Pool;
+#[doc(hidden)]
+pub use direct::decode_response;
+pub(crate) use workers::Workers;
 
 /// Timeout for connecting to a backend.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,11 +79,16 @@ pub(crate) struct Connection {
     pub server_name: Option<String>,
     /// False on a port that only Gateways have.
     pub serves_ingresses: bool,
+    /// The backend connections of the worker that serves it, if one does.
+    pub pool: Option<Arc<Pool>>,
+    forwarding: Forwarding,
+    series: Arc<RecentSeries>,
 }
 
 impl Connection {
     pub fn new(peer: Arc<Peer>) -> Self {
-        Self { peer, presented: None, server_name: None, serves_ingresses: true }
+        let (forwarding, series) = (Forwarding::new(peer.address, peer.port, peer.is_tls), Arc::default());
+        Self { peer, presented: None, server_name: None, serves_ingresses: true, pool: None, forwarding, series }
     }
 }
 
@@ -90,6 +102,9 @@ struct Inner {
     table: Arc<ArcSwap<Table>>,
     http1: Client<HttpConnector, RetryableBody<Incoming>>,
     http2: Clients,
+    /// For connections that no worker serves.
+    pool: Arc<Pool>,
+    workers: Workers,
     tls: TlsClients<RetryableBody<Incoming>>,
     balancer: Mutex<Balancer>,
     limiter: Mutex<Limiter>,
@@ -103,7 +118,20 @@ struct Inner {
 impl Proxy {
     /// Creates a proxy that routes by the current contents of `table`.
     pub fn new(table: Arc<ArcSwap<Table>>, records: Recorder, tls_port: u16, stop: CancellationToken) -> Self {
+        Self::with_workers(table, records, tls_port, stop, Workers::default())
+    }
+
+    /// Like [`Proxy::new`], but its listeners hand their connections to `workers`.
+    pub(crate) fn with_workers(
+        table: Arc<ArcSwap<Table>>,
+        records: Recorder,
+        tls_port: u16,
+        stop: CancellationToken,
+        workers: Workers,
+    ) -> Self {
         let inner = Inner {
+            pool: Pool::new(),
+            workers,
             table,
             http1: client_builder().build(connector()),
             http2: Clients::default(),
@@ -128,6 +156,10 @@ impl Proxy {
         &self.inner.stop
     }
 
+    pub(crate) fn workers(&self) -> &Workers {
+        &self.inner.workers
+    }
+
     pub(crate) fn table(&self) -> Guard<Arc<Table>> {
         self.inner.table.load()
     }
@@ -139,6 +171,7 @@ impl Proxy {
 
     pub(crate) async fn serve(&self, connection: &Connection, mut request: Request<Incoming>) -> Response<Body> {
         let mut record = self.inner.records.begin(connection.peer.address, &request);
+        record.set_series(connection.series.clone());
         let client = hyper::upgrade::on(&mut request);
         let (head, body) = request.into_parts();
         let (uri, host_header) = (head.uri.clone(), head.headers.get(header::HOST).cloned());
@@ -174,7 +207,7 @@ impl Proxy {
         record: &mut Record,
         exchange: &mut Exchange<'_>,
         body: Incoming,
-    ) -> Result<Response<Incoming>, Reply> {
+    ) -> Result<Response<Body>, Reply> {
         let rule = self.route(record, exchange)?;
         // HTTP/2 streams may be quiet for a long time, and pings detect a dead client.
         let body = RetryableBody::new(body, (exchange.head.version != Version::HTTP_2).then_some(CLIENT_BODY_TIMEOUT));
@@ -203,8 +236,7 @@ impl Proxy {
         // In an h2c tunnel, a client could request any path of the pod, past the other rules' access control.
         let is_tunnel = |name: &HeaderValue| String::from_utf8_lossy(name.as_bytes()).to_lowercase().contains("h2c");
         let protocol = headers::strip(request_headers).filter(|name| !is_tunnel(name));
-        let source = Origin { address: peer.address, port: peer.port, is_tls: peer.is_tls, host: exchange.authority };
-        headers::forward(request_headers, &source);
+        exchange.connection.forwarding.apply(request_headers, exchange.authority);
         if let Some(protocol) = protocol {
             headers::upgrade(request_headers, protocol);
         }
@@ -256,7 +288,7 @@ fn proxy_response(
     peer: &Arc<Peer>,
     mut record: Record,
     client: OnUpgrade,
-    mut response: Response<Incoming>,
+    mut response: Response<Body>,
     stop: &CancellationToken,
 ) -> Response<Body> {
     record.set_status(response.status().as_u16());
@@ -266,7 +298,7 @@ fn proxy_response(
     // Let hyper use the client's HTTP version.
     head.version = Version::default();
     let Some(pod) = pod else {
-        let body = body.map_err(Into::into).map_frame(move |frame| {
+        let body = body.map_frame(move |frame| {
             record.add_bytes_sent(frame.data_ref().map_or(0, |data| data.len() as u64));
             frame
         });

@@ -1,6 +1,7 @@
 //! Sends a request to a pod. If the pod is unreachable, the request is retried on another.
 
 use super::Proxy;
+use super::direct::{self, Failure};
 use crate::backend_tls::BackendTls;
 use crate::balancer::Balancer;
 use crate::filters::{Exchange, Reply};
@@ -9,7 +10,9 @@ use crate::retryable_body::RetryableBody;
 use crate::settings::BackendProtocol;
 use crate::table::Route;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header, request, uri};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use kubus_http::Body;
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
@@ -48,7 +51,7 @@ impl Proxy {
         exchange: &Exchange<'_>,
         body: RetryableBody<Incoming>,
         upstream: Upstream<'_>,
-    ) -> Result<(Response<Incoming>, SocketAddr), Reply> {
+    ) -> Result<(Response<Body>, SocketAddr), Reply> {
         let Upstream { mut route, tls, mut pinned } = upstream;
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
@@ -72,34 +75,54 @@ impl Proxy {
             tried.push(backend);
             record.set_backend(backend);
             let is_http2 = route.settings.speech == Some(BackendProtocol::Http2);
-            let request = backend_request(&exchange.head, body.clone(), backend, is_http2, tls.is_some());
-            let response = match tls {
-                Some(tls) => {
-                    let client = self.inner.tls.of(backend, tls, is_http2, Instant::now());
-                    client.map_err(|error| broken(&error))?.request(request)
+            let response = async {
+                if !is_http2 && tls.is_none() && body.is_empty() && direct::supports(&exchange.head) {
+                    let pool = exchange.connection.pool.as_ref().unwrap_or(&self.inner.pool);
+                    return direct::send(pool, backend, &exchange.head).await;
                 }
-                None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request),
-                None => self.inner.http1.request(request),
+                let request = backend_request(&exchange.head, body.clone(), backend, is_http2, tls.is_some());
+                // Boxed, so that direct requests do not carry its state.
+                Box::pin(self.send_with_hyper(request, backend, tls)).await
             };
             let result = tokio::select! {
                 biased;
                 result = response => result,
                 () = body.backend_timeout(route.settings.answer_limit) => return Err(timed_out()),
             };
-            let error = match result {
+            let Failure { is_connect, error } = match result {
                 Ok(response) => return Ok((response, backend)),
                 Err(_) if body.is_too_large() => return Err(too_large()),
                 Err(error) => error,
             };
-            failure = broken(&error);
-            if error.is_connect() {
+            failure = broken(&*error);
+            if is_connect {
                 self.balancer(|balancer| balancer.mark_failed(backend, Instant::now()));
             }
-            if !body.can_retry() || !(error.is_connect() || is_repeatable(&exchange.head.method)) {
+            if !body.can_retry() || !(is_connect || is_repeatable(&exchange.head.method)) {
                 break;
             }
         }
         Err(failure)
+    }
+
+    async fn send_with_hyper(
+        &self,
+        request: Request<RetryableBody<Incoming>>,
+        backend: SocketAddr,
+        tls: Option<&BackendTls>,
+    ) -> Result<Response<Body>, Failure> {
+        let is_http2 = request.version() == Version::HTTP_2;
+        let response = match tls {
+            Some(tls) => {
+                let client = self.inner.tls.of(backend, tls, is_http2, Instant::now());
+                client.map_err(|error| Failure { is_connect: false, error: error.into() })?.request(request)
+            }
+            None if is_http2 => self.inner.http2.of(backend, Instant::now()).request(request),
+            None => self.inner.http1.request(request),
+        };
+        let response =
+            response.await.map_err(|error| Failure { is_connect: error.is_connect(), error: error.into() })?;
+        Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
     }
 
     /// `route` with its current endpoints. The request must not move to another route, whose filters it has not passed.

@@ -1,0 +1,102 @@
+//! An HTTP/1.1 client for the most common request: no body, no upgrade, no TLS. It runs in the request's own task, where
+//! hyper's client passes each request and response through channels to a task per connection.
+
+mod body;
+mod pool;
+mod response;
+
+pub use pool::Pool;
+pub use response::decode_response;
+
+use body::ResponseBody;
+use http::{Method, Response, header, request};
+use http_body_util::BodyExt;
+use kubus_http::{Body, full};
+use pool::Link;
+use response::Framing;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+
+/// Initial size of a request's buffer, in bytes.
+const REQUEST_BYTES: usize = 1_024;
+
+/// An attempt failed.
+pub struct Failure {
+    /// Whether no connection could be opened, so that the backend has not seen the request.
+    pub is_connect: bool,
+    pub error: kubus_http::BoxError,
+}
+
+/// Whether this client can send a request that has no body.
+pub fn supports(head: &request::Parts) -> bool {
+    let special = [header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION, header::UPGRADE, header::TE];
+    matches!(head.method, Method::GET | Method::HEAD)
+        && head.headers.contains_key(header::HOST)
+        && !head.headers.keys().any(|name| special.contains(name))
+}
+
+/// Sends a request that [`supports`] accepts.
+pub async fn send(pool: &Arc<Pool>, backend: SocketAddr, head: &request::Parts) -> Result<Response<Body>, Failure> {
+    let (request, is_head) = (encode(head), head.method == Method::HEAD);
+    let mut pooled = pool.take(backend);
+    loop {
+        let is_reused = pooled.is_some();
+        let mut link = match pooled.take() {
+            Some(link) => link,
+            // Boxed, so that requests on a pooled connection do not carry its state.
+            None => {
+                Box::pin(Link::connect(backend)).await.map_err(|e| Failure { is_connect: true, error: e.into() })?
+            }
+        };
+        match exchange(&mut link, &request, is_head).await {
+            Ok(head) => return Ok(attach_body(head, link, pool)),
+            // The backend closed an idle connection just as it was reused.
+            Err(_) if is_reused && link.buffer.is_empty() => {}
+            Err(error) => return Err(Failure { is_connect: false, error: error.into() }),
+        }
+    }
+}
+
+/// The types of the `http` crate cannot hold a line break, so no part can end its line early.
+fn encode(head: &request::Parts) -> Vec<u8> {
+    let mut out = Vec::with_capacity(REQUEST_BYTES);
+    let path = Some(head.uri.path()).filter(|path| !path.is_empty()).unwrap_or("/");
+    let query = head.uri.query().map_or(["", ""], |query| ["?", query]);
+    for part in [head.method.as_str(), " ", path, query[0], query[1], " HTTP/1.1\r\n"] {
+        out.extend_from_slice(part.as_bytes());
+    }
+    for (name, value) in &head.headers {
+        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
+            out.extend_from_slice(part);
+        }
+    }
+    out.extend_from_slice(b"\r\n");
+    out
+}
+
+async fn exchange(link: &mut Link, request: &[u8], is_head: bool) -> io::Result<response::Head> {
+    link.stream.write_all(request).await?;
+    loop {
+        if std::future::poll_fn(|context| link.poll_fill(context)).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Some(head) = response::take_head(&mut link.buffer, is_head)? {
+            return Ok(head);
+        }
+    }
+}
+
+fn attach_body(head: response::Head, mut link: Link, pool: &Arc<Pool>) -> Response<Body> {
+    let pool = head.is_reusable.then_some(pool);
+    let body = match head.framing {
+        Framing::Length(length) if length == link.buffer.len() as u64 => {
+            let body = full(link.buffer.split().freeze());
+            pool.into_iter().zip([link]).for_each(|(pool, link)| pool.put(link));
+            body
+        }
+        framing => ResponseBody::new(link, framing, pool.cloned()).boxed_unsync(),
+    };
+    head.response.map(|()| body)
+}
