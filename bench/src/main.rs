@@ -10,7 +10,10 @@ mod memory;
 mod network;
 mod nodes;
 mod pods;
+mod processes;
+mod scale;
 mod scheduler;
+mod versus;
 
 use clap::{Parser, Subcommand};
 use std::time::Duration;
@@ -89,6 +92,34 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         seconds: u64,
     },
+    /// A large cluster of simulated nodes and Running pods: memory, CPU per pod, API latency during a rollout, and with
+    /// three control planes, recovery times
+    Scale {
+        /// Number of simulated nodes
+        #[arg(long, default_value_t = 5_000)]
+        nodes: u16,
+        /// Number of pods, a multiple of 5,000
+        #[arg(long, default_value_t = 150_000)]
+        pods: usize,
+        /// Number of API servers
+        #[arg(long, default_value_t = 1)]
+        control_planes: u8,
+    },
+    /// The same HTTPS load on Kubus and on Kubernetes: throughput, p99 latency, watch delivery and memory
+    Versus {
+        /// Number of runs on each system, in alternating order
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+        runs: u8,
+        /// Number of pods to create and bind
+        #[arg(long, default_value_t = 5_000)]
+        pods: usize,
+        /// Number of API servers, and of etcd members
+        #[arg(long, default_value_t = 3)]
+        control_planes: u8,
+        /// Measure only Kubus, for profiling
+        #[arg(long)]
+        alone: bool,
+    },
     /// Scheduling throughput, in isolation and end to end
     Scheduler {
         /// Number of simulated nodes; the scheduling cycle is also measured with a fifth of them
@@ -117,6 +148,10 @@ fn main() -> anyhow::Result<()> {
                 memory::measure(Duration::from_secs(seconds), control_planes, object_bytes).await
             }
             Command::Nodes { count, seconds } => nodes::measure(count, Duration::from_secs(seconds)).await,
+            Command::Scale { nodes, pods, control_planes } => scale::measure(nodes, pods, control_planes).await,
+            Command::Versus { runs, pods, control_planes, alone } => {
+                versus::compare(runs, pods, control_planes, alone).await
+            }
             Command::Scheduler { nodes, pods, only } => scheduler::measure(nodes, pods, only).await,
             Command::Gateway { seconds, control_planes } => {
                 gateway::measure(Duration::from_secs(seconds), control_planes).await

@@ -4,10 +4,10 @@
 use crate::api::{CONFIG_MAPS, cluster, create_one, expect_ok, megabytes};
 use crate::load;
 use crate::measurement::print_value;
+use crate::processes::Processes;
 use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
-use kubus_tests::Cluster;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub async fn measure(span: Duration, control_planes: u8, object_bytes: usize) ->
         let bus = bus.clone();
         let change = move |_, i| change(bus.clone(), format!("temporary-{sample}-{i}"), i, object_bytes);
         changes += load::run(CLIENTS, span / SAMPLES, change).await?.latencies().len();
-        let now = resident(&cluster)?;
+        let now = Processes::of(&cluster, |_| true)?.memory()?;
         let all: Vec<String> = now.iter().map(|(name, bytes)| format!("{name} {}", megabytes(*bytes))).collect();
         println!("resident memory after {changes:>9} operations: {}", all.join(", "));
         now.into_iter().for_each(|(name, bytes)| seen.entry(name).or_default().push(bytes));
@@ -58,15 +58,4 @@ async fn change(bus: Bus, temporary: String, i: u64, object_bytes: usize) -> any
     let request = ApiRequest::new(Method::Patch, format!("{CONFIG_MAPS}/kept-{}", i % OBJECTS));
     let body = codec::encode(&json!({"data": {"text": format!("{i:object_bytes$}")}}))?.into();
     expect_ok(bus, ApiRequest { body, content_type: "application/merge-patch+json".to_owned(), ..request }).await
-}
-
-/// The resident memory of each process in bytes.
-fn resident(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, u64>> {
-    let mut all = BTreeMap::new();
-    for entry in std::fs::read_dir(cluster.home().join("run"))? {
-        let file = entry?.file_name().to_string_lossy().into_owned();
-        let Some(name) = file.strip_suffix(".pid") else { continue };
-        all.insert(name.to_owned(), cluster.memory_bytes(name));
-    }
-    Ok(all)
 }

@@ -79,6 +79,15 @@ impl Cluster {
 
     /// The same, in a home that `prepare` does something to before.
     pub fn up_prepared(prepare: impl FnOnce(&Path), arguments: &[&str]) -> Self {
+        Self::start(prepare, &[], arguments)
+    }
+
+    /// Like [`Cluster::up`], with environment variables.
+    pub fn up_with_variables(variables: &[(&str, &str)], arguments: &[&str]) -> Self {
+        Self::start(|_| (), variables, arguments)
+    }
+
+    fn start(prepare: impl FnOnce(&Path), variables: &[(&str, &str)], arguments: &[&str]) -> Self {
         let cluster = Self { home: new_home() };
         prepare(&cluster.home);
         // Tests run beside each other: none may take the ports that everyone expects.
@@ -90,7 +99,7 @@ impl Cluster {
         all.extend(arguments);
         // Free ports are looked for before they are taken; two clusters that begin at once would find the same ones.
         let turn = start_lock();
-        let output = cluster.kubus(&all);
+        let output = cluster.command(&all).envs(variables.iter().copied()).output().expect("kubus runs");
         drop(turn);
         assert!(output.status.success(), "kubus {all:?}:\n{}\n{}", text(&output.stderr), cluster.logs());
         cluster

@@ -153,6 +153,11 @@ impl Https {
         Self { port: cluster.gateway_port(number), pki, identity: Some(identity), http: Http::One }
     }
 
+    /// A client without a certificate, for any server on `port` that `ca.crt` in `pki` vouches for.
+    pub fn anonymous(port: u16, pki: &Path) -> Self {
+        Self { port, pki: pki.to_owned(), identity: None, http: Http::One }
+    }
+
     /// The same client with another certificate, or none.
     pub fn showing(&self, identity: Option<Identity>) -> Self {
         Self { identity, ..self.clone() }
@@ -293,6 +298,13 @@ impl Lines {
                 }
             }
         }
+    }
+
+    /// Waits for more of the stream and returns the number of events that ended in it, without decoding them.
+    pub async fn count_next(&mut self) -> usize {
+        let frame = tokio::time::timeout(PATIENCE, self.body.frame()).await.expect("an event in time");
+        let data = frame.expect("an open watch").expect("a frame").into_data().unwrap_or_default();
+        memchr::memchr_iter(b'\n', &data).count()
     }
 
     /// Types and names of the next events.

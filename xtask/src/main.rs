@@ -81,8 +81,10 @@ fn main() -> anyhow::Result<()> {
         Command::Test { arguments } => test::run(&arguments),
         Command::Bench { arguments } => {
             tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX, &tools::ETCD])?;
-            if arguments.first().is_some_and(|name| name == "ingress") {
-                tools::ensure(tools::INGRESS_BENCHMARK)?;
+            match arguments.first().map(String::as_str) {
+                Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
+                Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
+                _ => {}
             }
             let directory = build::programs(build::Profile::Dist)?;
             // Benchmarks with containers need the sandbox's Docker daemon; the others also run without root.

@@ -195,6 +195,20 @@ const WRK: Tool = Tool {
 };
 /// What the Ingress benchmark needs beyond the others.
 pub const INGRESS_BENCHMARK: &[&Tool] = &[&NGINX, &TRAEFIK, &WRK];
+const H2LOAD: Tool = Tool {
+    name: "h2load",
+    why: "the client of the comparison with Kubernetes",
+    present: || in_path("h2load").is_some(),
+    install: || apt("nghttp2-client"),
+};
+/// What the comparison with Kubernetes needs beyond the other benchmarks.
+pub const VERSUS_BENCHMARK: &[&Tool] = &[&H2LOAD, &KUBERNETES, &CURRENT_ETCD];
+const CURRENT_ETCD: Tool = Tool {
+    name: "a current etcd",
+    why: "Debian's is older than Kubernetes 1.34 supports",
+    present: || folder().join("etcd").exists(),
+    install: || conda("etcd", &["etcd"]),
+};
 const KUBERNETES: Tool = Tool {
     name: "the control plane of Kubernetes 1.34",
     why: "the reference that the API is compared with",

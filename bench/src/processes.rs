@@ -1,0 +1,79 @@
+//! The memory and CPU time of a set of processes, from `/proc`.
+
+use anyhow::Context;
+use kubus_tests::Cluster;
+use std::collections::BTreeMap;
+
+/// Clock ticks per second in `/proc`.
+const TICKS: f64 = 100.0;
+const PAGE_BYTES: u64 = 4_096;
+
+/// Process ids by name.
+pub struct Processes(pub BTreeMap<String, i32>);
+
+/// CPU seconds by process name.
+pub type CpuTimes = BTreeMap<String, f64>;
+
+impl Processes {
+    /// The processes of `cluster` whose names `wanted` accepts.
+    pub fn of(cluster: &Cluster, wanted: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
+        let mut all = BTreeMap::new();
+        for entry in std::fs::read_dir(cluster.home().join("run"))? {
+            let file = entry?.file_name().to_string_lossy().into_owned();
+            if let Some(name) = file.strip_suffix(".pid").filter(|name| wanted(name)) {
+                all.insert(name.to_owned(), cluster.pid(name));
+            }
+        }
+        Ok(Self(all))
+    }
+
+    /// The resident memory of each, in bytes.
+    pub fn memory(&self) -> anyhow::Result<BTreeMap<String, u64>> {
+        self.read("statm", |text| Some(text.split(' ').nth(1)?.parse::<u64>().ok()? * PAGE_BYTES))
+    }
+
+    /// The memory of all together in bytes, with each shared page counted once.
+    pub fn proportional_memory(&self) -> anyhow::Result<u64> {
+        let kilobytes = |text: &str| text.split_once("\nPss:")?.1.split_whitespace().next()?.parse::<u64>().ok();
+        Ok(self.read("smaps_rollup", kilobytes)?.values().sum::<u64>() * 1_024)
+    }
+
+    /// The user and system time of each.
+    pub fn cpu(&self) -> anyhow::Result<CpuTimes> {
+        self.read("stat", |text| {
+            let ticks = text.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+            Some(ticks.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS)
+        })
+    }
+
+    /// The time that each has used since `before` was read.
+    pub fn cpu_since(&self, before: &CpuTimes) -> anyhow::Result<CpuTimes> {
+        let mut used = self.cpu()?;
+        used.iter_mut().for_each(|(name, seconds)| *seconds -= before.get(name).unwrap_or(&0.0));
+        Ok(used)
+    }
+
+    fn read<T>(&self, file: &str, extract: impl Fn(&str) -> Option<T>) -> anyhow::Result<BTreeMap<String, T>> {
+        let one = |(name, id): (&String, &i32)| {
+            let path = format!("/proc/{id}/{file}");
+            let text = std::fs::read_to_string(&path).with_context(|| format!("{name} is not running"))?;
+            Ok((name.clone(), extract(&text).with_context(|| format!("malformed {path}"))?))
+        };
+        self.0.iter().map(one).collect()
+    }
+}
+
+/// Formats CPU time per operation in microseconds: the total, then each process with at least 1% of it.
+pub fn cpu_per_operation(used: &CpuTimes, operations: usize) -> String {
+    let total: f64 = used.values().sum();
+    let each = |seconds: f64| seconds * 1e6 / operations as f64;
+    let large = used.iter().filter(|(_, seconds)| **seconds >= total / 100.0);
+    let parts: Vec<String> = large.map(|(name, seconds)| format!("{name} {:.0}", each(*seconds))).collect();
+    format!("{:.0} µs ({})", each(total), parts.join(", "))
+}
+
+/// Formats memory in megabytes: the total, then each process.
+pub fn memory_summary(memory: &BTreeMap<String, u64>) -> String {
+    let parts: Vec<String> = memory.iter().map(|(name, bytes)| format!("{name} {}", bytes / 1_000_000)).collect();
+    format!("{} MB ({})", memory.values().sum::<u64>() / 1_000_000, parts.join(", "))
+}

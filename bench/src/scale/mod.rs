@@ -1,0 +1,155 @@
+//! A large cluster: simulated nodes with live agents, and Deployments whose pods are all Running.
+
+mod recovery;
+
+use crate::api::{self, CONFIG_MAPS, create_one, expect_ok};
+use crate::measurement::{Measurement, print_value};
+use crate::processes::{Processes, cpu_per_operation, memory_summary};
+use crate::versus::objects;
+use anyhow::ensure;
+use kubus_client::Bus;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec};
+use kubus_tests::Cluster;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// Pods are added in steps of this many, each step in its own namespace.
+const STEP: usize = 5_000;
+const REPLICAS: usize = 250;
+/// Number of Deployments that are created or rolled out at the same time.
+const CONCURRENT: usize = 3;
+/// Number of Deployments in the rollout.
+const ROLLED_OUT: usize = 4;
+/// The process that runs all node agents. It is not part of the control plane.
+const AGENTS: &str = "nodeagent-sim";
+/// The heartbeat interval and the grace period of Kubernetes.
+const HEARTBEAT: &str = "--heartbeat-interval=10s";
+const NODE_GRACE: &str = "--node-grace-ms=50000";
+const STEP_TIMEOUT: Duration = Duration::from_secs(900);
+const POLL: Duration = Duration::from_millis(200);
+/// How long the cost of idle nodes is measured.
+const IDLE: Duration = Duration::from_secs(10);
+/// Pause between the rounds of the latency probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Grows a cluster to `pods` pods, rolls out a change, and with several control planes, measures their recovery.
+pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Result<()> {
+    ensure!(pods > 0 && pods.is_multiple_of(STEP), "--pods must be a positive multiple of {STEP}");
+    println!("{nodes} simulated nodes, {pods} pods, {control_planes} API server(s)");
+    let started = Instant::now();
+    let (nodes, replicas) = (nodes.to_string(), control_planes.to_string());
+    let arguments = ["--runtime", "sim", "--nodes", &nodes, "--control-planes", &replicas, NODE_GRACE];
+    let cluster = Cluster::up_with_variables(&[("KUBUS_NODE_ARGUMENTS", HEARTBEAT)], &arguments);
+    print_value("All nodes ready", format!("{:.0?}", started.elapsed()));
+    let (bus, processes) = (cluster.bus().await, Processes::of(&cluster, |name| name != AGENTS)?);
+    tokio::time::sleep(IDLE).await;
+    let before = processes.cpu()?;
+    tokio::time::sleep(IDLE).await;
+    print_value("CPU per second, idle", cpu_per_operation(&processes.cpu_since(&before)?, IDLE.as_secs() as usize));
+    print_value("Memory, idle", memory_summary(&processes.memory()?));
+    let mut costs = Vec::new();
+    for step in 1..=pods / STEP {
+        let (before, started) = (processes.cpu()?, Instant::now());
+        add_pods(&bus, &format!("step-{step}")).await?;
+        let (used, memory) = (processes.cpu_since(&before)?, processes.memory()?.values().sum());
+        costs.push(used.values().sum::<f64>());
+        let (cpu, memory) = (cpu_per_operation(&used, STEP), api::megabytes(memory));
+        println!(
+            "{:>7} pods Running, {:.1?} for the step, {memory}; CPU per pod {cpu}",
+            step * STEP,
+            started.elapsed()
+        );
+    }
+    print_value("CPU per pod, last step over first", format!("{:.2}x", costs[costs.len() - 1] / costs[0]));
+    print_value("Memory, loaded", memory_summary(&processes.memory()?));
+    print_value("Memory of the simulated agents", api::megabytes(cluster.memory_bytes(AGENTS)));
+    roll_out(&bus, "step-1").await?;
+    print_value("Memory, after the rollout", memory_summary(&processes.memory()?));
+    if control_planes >= 3 { recovery::measure(&cluster, &bus).await } else { Ok(()) }
+}
+
+fn deployments(namespace: &str) -> String {
+    format!("/apis/apps/v1/namespaces/{namespace}/deployments")
+}
+
+fn names() -> impl Iterator<Item = String> {
+    (0..STEP / REPLICAS).map(|number| format!("app-{number}"))
+}
+
+async fn add_pods(bus: &Bus, namespace: &str) -> anyhow::Result<()> {
+    api::namespace(bus, namespace).await?;
+    for (number, name) in names().enumerate() {
+        let mut deployment = objects::deployment(&name, REPLICAS);
+        let spec = &mut deployment["spec"]["template"]["spec"];
+        // The agents would write a token volume for each pod to this machine's disk.
+        (spec["tolerations"], spec["automountServiceAccountToken"]) = (json!([]), json!(false));
+        let body = codec::encode(&deployment)?.into();
+        expect_ok(bus.clone(), ApiRequest { body, ..ApiRequest::new(Method::Post, deployments(namespace)) }).await?;
+        wait_until_available(bus, namespace, (number + 2).saturating_sub(CONCURRENT)).await?;
+    }
+    wait_until_available(bus, namespace, names().count()).await
+}
+
+/// Waits until `count` Deployments have only current pods, all of them available.
+async fn wait_until_available(bus: &Bus, namespace: &str, count: usize) -> anyhow::Result<()> {
+    let is_complete = |deployment: &Value| {
+        let status = &deployment["status"];
+        status["observedGeneration"] == deployment["metadata"]["generation"]
+            && ["replicas", "updatedReplicas", "availableReplicas"].iter().all(|count| status[count] == REPLICAS)
+    };
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    loop {
+        let list: Value = codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, deployments(namespace))).await?)?;
+        if list["items"].as_array().is_some_and(|items| items.iter().filter(|item| is_complete(item)).count() >= count)
+        {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "the Deployments of {namespace} were not available within {STEP_TIMEOUT:?}");
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn merge_patch(path: String, patch: &Value) -> anyhow::Result<ApiRequest> {
+    let (body, content_type) = (codec::encode(patch)?.into(), "application/merge-patch+json".to_owned());
+    Ok(ApiRequest { body, content_type, ..ApiRequest::new(Method::Patch, path) })
+}
+
+/// Replaces the pods of some Deployments, while one client measures the latency of single-object requests.
+async fn roll_out(bus: &Bus, namespace: &str) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let change = json!({"spec": {"template": {"metadata": {"annotations": {"rollout": "1"}}}}});
+    let rollout = async {
+        for (number, name) in names().take(ROLLED_OUT).enumerate() {
+            expect_ok(bus.clone(), merge_patch(format!("{}/{name}", deployments(namespace)), &change)?).await?;
+            // Those that have not been changed yet are complete too.
+            wait_until_available(bus, namespace, names().count() - (number + 1).min(CONCURRENT - 1)).await?;
+        }
+        wait_until_available(bus, namespace, names().count()).await
+    };
+    let mut latencies = Vec::new();
+    tokio::select! {
+        finished = rollout => finished?,
+        failed = probe(bus, &mut latencies) => failed?,
+    }
+    print_value(&format!("Rollout of {} pods", ROLLED_OUT * REPLICAS), format!("{:.1?}", started.elapsed()));
+    Measurement::new(latencies, started.elapsed()).print("Create, get, patch and delete meanwhile");
+    Ok(())
+}
+
+/// Runs until a request fails.
+async fn probe(bus: &Bus, latencies: &mut Vec<Duration>) -> anyhow::Result<()> {
+    let path = format!("{CONFIG_MAPS}/probe");
+    loop {
+        let sent = Instant::now();
+        create_one(bus.clone(), "default", "probe".to_owned()).await?;
+        latencies.push(sent.elapsed());
+        let patch = merge_patch(path.clone(), &json!({"data": {"text": "changed"}}))?;
+        for request in [ApiRequest::new(Method::Get, &path), patch, ApiRequest::new(Method::Delete, &path)] {
+            let sent = Instant::now();
+            expect_ok(bus.clone(), request).await?;
+            latencies.push(sent.elapsed());
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,107 @@
+//! Runs etcd and the control plane of Kubernetes as child processes, with their client rate limits lifted.
+
+use super::client::Client;
+use crate::processes::Processes;
+use anyhow::Context;
+use kubus_tests::https::Https;
+use kubus_tests::tools;
+use serde_json::json;
+use std::net::TcpListener;
+use std::process::{Child, Command};
+
+/// A running control plane. Dropping it kills its processes.
+pub struct ControlPlane {
+    /// A client of the first API server.
+    pub admin: Client,
+    children: Vec<(String, Child)>,
+    directory: tempfile::TempDir,
+}
+
+impl ControlPlane {
+    /// Starts `replicas` etcd members and API servers, one scheduler and one controller manager.
+    pub async fn start(replicas: u8) -> anyhow::Result<Self> {
+        let (directory, token) = (tempfile::tempdir()?, kubus_proto::rng::uuid().to_string());
+        let ports = free_ports(3 * usize::from(replicas))?;
+        let (members, _) = ports.as_chunks::<3>();
+        let api_port = members.first().context("--control-planes must be positive")?[2];
+        let admin = Client::new(Https::anonymous(api_port, directory.path()), Some(&token));
+        let mut plane = Self { admin, children: Vec::new(), directory };
+        plane.write_credentials(api_port, &token)?;
+        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        let peers: Vec<String> = members.iter().map(|[peer, ..]| format!("e{peer}={}", url(*peer))).collect();
+        let stores: Vec<String> = members.iter().map(|[_, store, _]| url(*store)).collect();
+        let (peers, stores) = (peers.join(","), stores.join(","));
+        for [id, store, port] in members {
+            let (peer, store) = (url(*id), url(*store));
+            plane.spawn(&format!(
+                "etcd --name e{id} --data-dir e{id} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
+                 --listen-client-urls {store} --advertise-client-urls {store} --initial-cluster {peers}"
+            ))?;
+            plane.spawn(&format!(
+                "kube-apiserver --etcd-servers {stores} --bind-address 127.0.0.1 --secure-port {port} \
+                 --endpoint-reconciler-type none --tls-cert-file ca.crt --tls-private-key-file server.key \
+                 --token-auth-file tokens --authorization-mode RBAC --service-account-key-file accounts.pub \
+                 --service-account-signing-key-file accounts.key --service-account-issuer https://peer \
+                 --service-cluster-ip-range 10.96.0.0/16"
+            ))?;
+        }
+        plane.admin.wait_until_listening().await?;
+        plane.admin.wait("/readyz", |_| true).await?;
+        let common =
+            "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 10000 --kube-api-burst 10000";
+        plane.spawn(&format!("kube-scheduler {common}"))?;
+        // The nodes have no kubelets, and must stay ready.
+        plane.spawn(&format!("kube-controller-manager {common} --controllers *,-nodelifecycle,-ttl"))?;
+        Ok(plane)
+    }
+
+    pub fn processes(&self) -> Processes {
+        Processes(self.children.iter().map(|(name, child)| (name.clone(), child.id().cast_signed())).collect())
+    }
+
+    fn write_credentials(&self, port: u16, token: &str) -> anyhow::Result<()> {
+        let server = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+        let accounts = rcgen::KeyPair::generate()?;
+        let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
+            "clusters": [{"name": "c", "cluster": {"server": format!("https://127.0.0.1:{port}"), "insecure-skip-tls-verify": true}}],
+            "users": [{"name": "c", "user": {"token": token}}],
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}]});
+        for (name, content) in [
+            ("ca.crt", server.cert.pem()),
+            ("server.key", server.signing_key.serialize_pem()),
+            ("accounts.key", accounts.serialize_pem()),
+            ("accounts.pub", accounts.public_key_pem()),
+            ("tokens", format!("{token},admin,1,system:masters\n")),
+            ("kubeconfig", kubeconfig.to_string()),
+        ] {
+            std::fs::write(self.directory.path().join(name), content)?;
+        }
+        Ok(())
+    }
+
+    fn spawn(&mut self, line: &str) -> anyhow::Result<()> {
+        let (binary, arguments) = line.split_once(' ').unwrap_or((line, ""));
+        let name =
+            format!("{binary}-{}", self.children.iter().filter(|(name, _)| name.starts_with(binary)).count() + 1);
+        let log = std::fs::File::create(self.directory.path().join(format!("{name}.log")))?;
+        let mut command = Command::new(tools::require(binary));
+        command.args(arguments.split(' ')).current_dir(&self.directory).stdout(log.try_clone()?).stderr(log);
+        self.children.push((name, command.spawn().with_context(|| format!("cannot run {binary}"))?));
+        Ok(())
+    }
+}
+
+impl Drop for ControlPlane {
+    fn drop(&mut self) {
+        for (_, child) in &mut self.children {
+            // It may have exited already.
+            _ = child.kill();
+            _ = child.wait();
+        }
+    }
+}
+
+fn free_ports(count: usize) -> std::io::Result<Vec<u16>> {
+    let listeners: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
+    listeners.iter().map(|listener| Ok(listener.local_addr()?.port())).collect()
+}
