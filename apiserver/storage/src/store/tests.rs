@@ -16,7 +16,8 @@ use uuid::Uuid;
 const LIMITS: Limits = Limits { count: 40, bytes: usize::MAX, age_ms: i64::MAX, floor: 0, answer_age_ms: 0 };
 
 fn command(i: u64) -> Command {
-    let name = format!("n{}", i % 7);
+    // Most objects are replaced soon, and some never.
+    let name = if i % 23 == 22 { format!("kept{i}") } else { format!("n{}", i % 7) };
     // Some objects are large enough to be split into parts.
     let text = "x".repeat(if i.is_multiple_of(5) { 40_000 } else { 100 });
     let object = json!({"metadata": {"name": name, "namespace": "d", "uid": i.to_string()}, "data": {"v": text}});
