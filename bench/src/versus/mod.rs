@@ -3,6 +3,7 @@
 //! Both get the same number of replicas, a ServiceAccount token, RBAC and synced disks. Nodes are objects without agents.
 
 mod client;
+mod floor;
 mod kubernetes;
 pub mod objects;
 mod workload;
@@ -38,7 +39,10 @@ async fn kubus(pods: usize, replicas: u8) -> anyhow::Result<Vec<Figure>> {
     let replicas = replicas.to_string();
     let cluster =
         Cluster::up(&["--control-planes", &replicas, "--nodes", "0", "--runtime", "sim", "--node-grace-ms", "3600000"]);
-    workload::run(&Client::new(cluster.https(1), None), &Processes::of(&cluster, |_| true)?, pods).await
+    let (admin, processes) = (Client::new(cluster.https(1), None), Processes::of(&cluster, |_| true)?);
+    let figures = workload::run(&admin, &processes, pods).await?;
+    floor::measure(&admin, &processes).await?;
+    Ok(figures)
 }
 
 /// One table row per figure. The ratio is the median of the ratios of each run's pair.
