@@ -11,6 +11,7 @@ mod network;
 mod nodes;
 mod pods;
 mod processes;
+mod recovery;
 mod scale;
 mod scheduler;
 mod versus;
@@ -116,7 +117,7 @@ enum Command {
         /// Number of API servers, and of etcd members
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
-        /// Measure only Kubus, for profiling
+        /// Measure only Kubus, and then the recovery times of its loaded control plane
         #[arg(long)]
         alone: bool,
     },

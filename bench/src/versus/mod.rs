@@ -9,6 +9,7 @@ pub mod objects;
 mod workload;
 
 use crate::processes::Processes;
+use crate::recovery;
 use client::Client;
 use kubus_tests::Cluster;
 use workload::{Figure, Unit};
@@ -20,7 +21,7 @@ pub async fn compare(runs: u8, pods: usize, replicas: u8, alone: bool) -> anyhow
         for is_kubus in if run % 2 == 1 { [true, false] } else { [false, true] } {
             if is_kubus {
                 println!("\nRun {run} of {runs}: Kubus, {replicas} replicas");
-                ours.push(kubus(pods, replicas).await?);
+                ours.push(kubus(pods, replicas, alone && replicas >= 3).await?);
             } else if !alone {
                 println!("\nRun {run} of {runs}: Kubernetes, {replicas} replicas");
                 let peer = kubernetes::ControlPlane::start(replicas).await?;
@@ -35,13 +36,16 @@ pub async fn compare(runs: u8, pods: usize, replicas: u8, alone: bool) -> anyhow
     Ok(())
 }
 
-async fn kubus(pods: usize, replicas: u8) -> anyhow::Result<Vec<Figure>> {
+async fn kubus(pods: usize, replicas: u8, with_recovery: bool) -> anyhow::Result<Vec<Figure>> {
     let replicas = replicas.to_string();
     let cluster =
         Cluster::up(&["--control-planes", &replicas, "--nodes", "0", "--runtime", "sim", "--node-grace-ms", "3600000"]);
     let (admin, processes) = (Client::new(cluster.https(1), None), Processes::of(&cluster, |_| true)?);
     let figures = workload::run(&admin, &processes, pods).await?;
     floor::measure(&admin, &processes).await?;
+    if with_recovery {
+        recovery::measure(&cluster, &cluster.bus().await).await?;
+    }
     Ok(figures)
 }
 

@@ -1,10 +1,9 @@
 //! A large cluster: simulated nodes with live agents, and Deployments whose pods are all Running.
 
-mod recovery;
-
 use crate::api::{self, CONFIG_MAPS, create_one, expect_ok};
 use crate::measurement::{Measurement, print_value};
 use crate::processes::{Processes, cpu_per_operation, memory_summary};
+use crate::recovery;
 use crate::versus::objects;
 use anyhow::ensure;
 use kubus_client::Bus;

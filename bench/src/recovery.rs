@@ -1,6 +1,5 @@
 //! How long a loaded control plane takes to replace its leader, restart a member and add an empty one.
 
-use super::{POLL, STEP_TIMEOUT};
 use crate::api::create_one;
 use crate::measurement::print_value;
 use anyhow::ensure;
@@ -11,11 +10,14 @@ use kubus_proto::server_status::{Health, Member};
 use kubus_proto::{ApiRequest, codec};
 use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// A member counts as caught up within this many revisions of the most advanced one, since writes continue.
 const LAG_LIMIT: u64 = 100;
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL: Duration = Duration::from_millis(200);
 
+/// Kills the leader of `cluster`, which has at least three members, and brings it back twice.
 pub async fn measure(cluster: &Cluster, bus: &Bus) -> anyhow::Result<()> {
     let leader = cluster.leader(bus).await;
     let killed = Instant::now();
@@ -35,7 +37,7 @@ pub async fn measure(cluster: &Cluster, bus: &Bus) -> anyhow::Result<()> {
 }
 
 async fn wait_until_caught_up(bus: &Bus, id: u64) -> anyhow::Result<()> {
-    let deadline = Instant::now() + STEP_TIMEOUT;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         let members: Vec<Member> = codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, MEMBERS_PATH)).await?)?;
         let is_current = |member: &Member| member.is_voter && member.lag.is_some_and(|lag| lag <= LAG_LIMIT);
