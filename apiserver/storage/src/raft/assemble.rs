@@ -68,7 +68,8 @@ impl Components {
         let vote_delay = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
         let reporter =
             Reporter { raft: raft.clone(), shared: shared.clone(), disk: disk.clone(), leadership: leadership.clone() };
-        let server = Arc::new(Server::new(reporter, keyring.clone(), leader_contact, vote_delay));
+        let server =
+            Arc::new(Server::new(reporter, peers.notices.clone(), keyring.clone(), leader_contact, vote_delay));
         let tasks = vec![
             tokio::spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())).abort_handle(),
             tokio::spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())).abort_handle(),
@@ -79,7 +80,7 @@ impl Components {
         ];
         let replica = Replica {
             id,
-            proposer: Proposer::start(raft.clone(), disk.clone(), keyring.clone(), clock),
+            proposer: Proposer::start(raft.clone(), peers.notices.clone(), disk.clone(), keyring.clone(), clock),
             keyring,
             barrier: Barrier::start(raft.clone(), peers.clone(), position),
             peers,

@@ -15,6 +15,7 @@ mod leadership_transfer;
 mod log;
 mod membership;
 mod network;
+mod notices;
 mod open;
 mod propose;
 mod rewrite;

@@ -1,6 +1,7 @@
 //! The client side of Raft RPCs: requests on the NATS subject `kubus.raft.<id>.<rpc>`.
 
 use super::blocking::block_in_place;
+use super::notices::Notices;
 use super::transport::Transport;
 use super::types::{SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, rpc};
@@ -9,16 +10,17 @@ use crate::history::Archive;
 use crate::state::{Snapshot, State};
 use crate::store::disk::Disk;
 use bytes::Bytes;
-use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, Stream};
 use kubus_proto::rng;
 use openraft::OptionalSend;
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -56,12 +58,13 @@ pub struct Peers {
     transport: Arc<dyn Transport>,
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
+    pub(super) notices: Notices,
 }
 
 impl Peers {
     /// Creates a client. Snapshots include the history on `disk`, and are encrypted with `keyring`.
     pub fn new(transport: Arc<dyn Transport>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
-        Self { transport, disk, keyring }
+        Self { transport, disk, keyring, notices: Notices::default() }
     }
 
     /// Sends a request to `target` and waits for the response. `timeout` applies to each frame, and is extended for the
@@ -114,6 +117,8 @@ pub struct Peer {
     target: u64,
     peers: Peers,
 }
+
+type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
     match error {
@@ -187,6 +192,18 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let timeout = if request.entries.is_empty() { option.hard_ttl() } else { APPEND_TIMEOUT };
         self.call(rpc::APPEND, &request, timeout).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let requests = self.peers.notices.coalesce(input);
+        stream_append_sequential(self, requests, option)
     }
 
     async fn vote(

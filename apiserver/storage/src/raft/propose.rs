@@ -1,5 +1,6 @@
 //! Batches concurrent transactions into few log entries. A lone transaction is proposed without delay.
 
+use super::notices::{self, Notices};
 use super::types::{Proposal, Raft};
 use crate::encryption::Keyring;
 use crate::history::{Author, Origin, Retention};
@@ -41,10 +42,16 @@ pub struct Proposer {
 
 impl Proposer {
     /// Starts the batching task.
-    pub fn start(raft: Raft, disk: Arc<dyn Disk>, keyring: Arc<Keyring>, clock: fn() -> i64) -> Self {
+    pub(super) fn start(
+        raft: Raft,
+        notices: Notices,
+        disk: Arc<dyn Disk>,
+        keyring: Arc<Keyring>,
+        clock: fn() -> i64,
+    ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
         let origin = Arc::<ArcSwap<Origin>>::default();
-        tokio::spawn(run(raft, waiting, keyring, origin.clone(), clock));
+        tokio::spawn(run(raft, notices, waiting, keyring, origin.clone(), clock));
         Self { queue, disk, origin }
     }
 
@@ -83,6 +90,7 @@ fn bytes(transactions: &[Transaction]) -> usize {
 
 async fn run(
     raft: Raft,
+    notices: Notices,
     mut queue: mpsc::Receiver<Waiting>,
     keyring: Arc<Keyring>,
     origin: Arc<ArcSwap<Origin>>,
@@ -105,11 +113,11 @@ async fn run(
             responses.push((next.transactions.len(), next.response));
             transactions.extend(next.transactions);
         }
-        let (raft, keyring) = (raft.clone(), keyring.clone());
+        let (raft, notices, keyring) = (raft.clone(), notices.clone(), keyring.clone());
         let now_ms = clock();
         tokio::spawn(async move {
             let command = Command { transactions, now_ms };
-            let mut outcomes = commit(&raft, &command, &origin, &keyring).await.map(Vec::into_iter);
+            let mut outcomes = commit(&raft, &notices, &command, &origin, &keyring).await.map(Vec::into_iter);
             for (count, response) in responses {
                 let part = match &mut outcomes {
                     Ok(outcomes) => Ok(outcomes.by_ref().take(count).collect()),
@@ -125,6 +133,7 @@ async fn run(
 
 async fn commit(
     raft: &Raft,
+    notices: &Notices,
     command: &Command,
     origin: &Origin,
     keyring: &Keyring,
@@ -132,7 +141,12 @@ async fn commit(
     let proposal = Proposal::with_origin(command, Some(origin), keyring)
         .map_err(|error| StoreError::Unavailable(error.to_string()))?;
     match raft.client_write(proposal).await {
-        Ok(response) => Ok(response.data),
+        Ok(response) => {
+            if notices::is_urgent(&command.transactions) {
+                notices.release(response.log_id.index);
+            }
+            Ok(response.data)
+        }
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
             Err(StoreError::NotLeader { leader: forward.leader_id })
         }

@@ -4,6 +4,7 @@ use super::barrier;
 use super::blocking::block_in_place;
 use super::health::Reporter;
 use super::network::SnapshotMessage;
+use super::notices::Notices;
 use super::types::Raft;
 use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
@@ -36,6 +37,7 @@ pub struct Server {
     /// Vote requests are rejected until this time.
     no_votes_until: Instant,
     reporter: Reporter,
+    notices: Notices,
 }
 
 impl Server {
@@ -45,6 +47,7 @@ impl Server {
     /// leader. If it voted for another candidate, the old leader could serve stale reads.
     pub(super) fn new(
         reporter: Reporter,
+        notices: Notices,
         keyring: Arc<Keyring>,
         leader_contact: watch::Sender<Instant>,
         vote_delay: Duration,
@@ -54,6 +57,7 @@ impl Server {
             raft,
             disk,
             reporter,
+            notices,
             keyring,
             reassembler: Mutex::default(),
             leader_contact,
@@ -115,7 +119,10 @@ impl Server {
                 Err(error) => encode::<()>(Err(text(error))),
             },
             rpc::SNAPSHOT => encode(self.install(message).await),
-            rpc::READ => encode(barrier::read_index(&self.raft).await.map_err(text)),
+            rpc::READ => {
+                let index = barrier::read_index(&self.raft).await;
+                encode(index.inspect(|index| self.notices.release(*index)).map_err(text))
+            }
             rpc::FREE_SPACE => encode(self.disk.full().map_or(Ok(()), Err)),
             rpc::HISTORY => encode(Ok(())),
             rpc::HEALTH => match message.decode() {
