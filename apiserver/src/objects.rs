@@ -30,8 +30,8 @@ pub(crate) fn decode_stored(object: &Object) -> Result<Value, ApiError> {
 
 /// Decodes the stored objects of a kind, in one namespace or, if it is empty, in all.
 pub(crate) fn list(row: &KindRow, namespace: &str, state: &State) -> Vec<Value> {
-    let objects = state.list(&row.resource_key(), (!namespace.is_empty()).then_some(namespace), None);
-    objects.filter_map(|(_, object)| object.decode().ok()).collect()
+    let objects = state.scan(&row.resource_key(), (!namespace.is_empty()).then_some(namespace), None);
+    objects.filter_map(|(_, stored)| stored.load().decode().ok()).collect()
 }
 
 /// Encodes an object for the store; 413 if it is too large. The server adds the managed fields itself, so it drops them

@@ -142,14 +142,14 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
 /// The referenced object, unless it is gone, was replaced, or is past its deletion leeway.
 fn live_object(state: &State, row: &KindRow, namespace: &str, wanted: &Value, now: Timestamp) -> Option<Arc<Object>> {
     let namespace = if row.namespaced { namespace } else { "" };
-    let object = state.get(&Key::new(row.resource_key(), namespace, text(wanted, "name")))?;
+    let object = state.stored(&Key::new(row.resource_key(), namespace, text(wanted, "name")))?.load();
     if object.uid != text(wanted, "uid") {
         return None;
     }
     let leaving = Reader::new(&object.bytes).at(&["metadata", "deletionTimestamp"]);
     let leaving = leaving.and_then(|mut time| std::str::from_utf8(time.text()?).ok()?.parse::<Timestamp>().ok());
     let gone = leaving.is_some_and(|time| now.as_second() > time.as_second() + DELETION_LEEWAY_SECONDS);
-    (!gone).then(|| object.clone())
+    (!gone).then_some(object)
 }
 
 fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInfo, Vec<String>), TokenError> {

@@ -59,7 +59,7 @@ impl Relations for State {
             );
         }
         let row = kinds::by_plural("", resource)?;
-        self.get(&Key::new(row.resource_key(), namespace, name)).map(|object| object.scope.clone())
+        self.stored(&Key::new(row.resource_key(), namespace, name)).map(|stored| stored.load().scope.clone())
     }
 
     fn node_uses(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
@@ -72,8 +72,8 @@ impl Relations for State {
             return self.node_uses(node, "persistentvolumeclaims", namespace, name);
         }
         let (pods, terms) = (self.view(&pod::ROW.resource_key()), Term::field("spec.nodeName", node));
-        let mut own = pods.candidates(terms.as_slice(), Some(namespace), None).filter(|(_, pod)| pod.scope == node);
-        let is_used = own.any(|(_, pod)| {
+        let candidates = pods.candidates(terms.as_slice(), Some(namespace), None).map(|(_, pod)| pod.load());
+        let is_used = candidates.filter(|pod| pod.scope == node).any(|pod| {
             pod.decode().is_ok_and(|pod| {
                 refers(&pod["spec"], resource, name) || resource == "persistentvolumeclaims" && is_ephemeral(&pod, name)
             })

@@ -15,7 +15,7 @@ impl Api {
     pub(super) async fn get(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::of_get(&call.query)?).await?;
         call.authorize(&state)?;
-        let object = state.get(&call.key()).ok_or_else(|| call.not_found())?;
+        let object = state.stored(&call.key()).ok_or_else(|| call.not_found())?.load();
         let items = self.convert_for_request(call, vec![object.bytes.clone()], object.revision).await?;
         let Some(bytes) = items.first() else { return Err(call.not_found()) };
         match call.accept {

@@ -158,16 +158,19 @@ fn terms(options: &ListOptions) -> Vec<Term> {
 pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, position: Option<&Continuation>) -> Page {
     let namespace = (!namespace.is_empty()).then_some(namespace);
     let after = position.map(|position| (position.namespace.as_str(), position.name.as_str()));
-    let mut rest = view.candidates(&terms(options), namespace, after).filter(|(_, object)| selects(options, object));
+    let mut rest = view.candidates(&terms(options), namespace, after);
     let limit = if options.limit == 0 { usize::MAX } else { options.limit };
-    let taken: Vec<(&Arc<Name>, &Arc<Object>)> = rest.by_ref().take(limit).collect();
+    let loaded = rest.by_ref().map(|(name, stored)| (name, stored.load()));
+    let taken: Vec<(&Arc<Name>, Arc<Object>)> =
+        loaded.filter(|(_, object)| selects(options, object)).take(limit).collect();
     let mut metadata = json!({"resourceVersion": view.revision().to_string()});
-    let mut left = rest.peekable();
-    if let (Some((last, _)), true) = (taken.last(), left.peek().is_some()) {
+    if let Some((last, _)) = taken.last()
+        && rest.any(|(_, stored)| selects(options, &stored.load()))
+    {
         metadata["continue"] = json!(Continuation::new(Some(view.revision()), &last.namespace, &last.name).to_token());
         // As in Kubernetes, a list with selectors has no `remainingItemCount`.
         if options.labels.is_empty() && options.fields.is_empty() {
-            metadata["remainingItemCount"] = json!(left.count());
+            metadata["remainingItemCount"] = json!(1 + rest.count());
         }
     }
     let oldest = taken.iter().map(|(_, object)| object.revision).min().unwrap_or(view.revision());

@@ -27,15 +27,16 @@ pub fn nodes(state: &State, usages: &[Arc<NodeUsage>]) -> Vec<Value> {
 pub fn pods(state: &State, namespace: &str, usages: &[Arc<NodeUsage>]) -> Vec<Value> {
     let all = usages.iter().flat_map(|node| node.pods.iter().map(move |pod| (pod.uid.as_str(), (&**node, pod))));
     let by_uid: HashMap<&str, (&NodeUsage, &PodUsage)> = all.collect();
-    let known = state.list(&pod::ROW.resource_key(), Some(namespace).filter(|n| !n.is_empty()), None);
+    let known = state.scan(&pod::ROW.resource_key(), Some(namespace).filter(|n| !n.is_empty()), None);
     // A node's report counts only for the pods bound to it.
-    let known = known.filter_map(|(name, object)| {
+    let known = known.filter_map(|(name, stored)| {
+        let object = stored.load();
         let (node, pod) = by_uid.get(object.uid.as_str()).filter(|(node, _)| node.node == object.scope)?;
         Some((name, object, *node, *pod))
     });
     known
         .map(|(name, object, node, pod)| {
-            let mut metrics = head(&pod_metrics::ROW, &name.namespace, &name.name, object, node);
+            let mut metrics = head(&pod_metrics::ROW, &name.namespace, &name.name, &object, node);
             let containers = pod.containers.iter().map(|c| json!({"name": c.name, "usage": amounts(&c.usage)}));
             metrics["containers"] = containers.collect();
             metrics

@@ -6,7 +6,8 @@ use super::options::{Freshness, ListOptions};
 use super::{Api, response};
 use kubus_proto::event::{Change, ChangeType, Changes};
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
-use kubus_storage::state::{State, Term};
+use kubus_storage::state::{Name, Object, State, Term};
+use std::sync::Arc;
 
 /// Maximum size of one response. A watcher that is further behind sends another request.
 const CATCH_UP_BYTES: usize = 8 << 20;
@@ -75,13 +76,11 @@ fn too_old(after: u64, state: &State) -> ApiError {
 fn initial_events(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &State) -> Changes {
     let (view, term) = (state.view(&row.resource_key()), row.scope_field().zip(scope));
     let objects = view.candidates(term.and_then(|(field, scope)| Term::field(field, scope)).as_slice(), None, None);
-    let changes = objects.filter(|(name, object)| {
-        scope.is_none_or(|scope| object.scope == scope) && filter.matches(&name.namespace, &name.name)
-    });
-    let change = |(name, object): (
-        &std::sync::Arc<kubus_storage::state::Name>,
-        &std::sync::Arc<kubus_storage::state::Object>,
-    )| Change {
+    let changes = objects
+        .filter(|(name, _)| filter.matches(&name.namespace, &name.name))
+        .map(|(name, stored)| (name, stored.load()))
+        .filter(|(_, object)| scope.is_none_or(|scope| object.scope == scope));
+    let change = |(name, object): (&Arc<Name>, Arc<Object>)| Change {
         revision: object.revision,
         previous: 0,
         previous_in_scope: 0,

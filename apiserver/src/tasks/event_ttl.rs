@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval between scans for expired Events.
+/// Minimum interval between scans for expired Events.
 const SCAN_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval per Event if there are many, so that scans take a fixed share of the CPU time.
+const INTERVAL_PER_EVENT: Duration = Duration::from_micros(500);
 /// Maximum number of deletions proposed at once.
 const BATCH_COUNT: usize = 256;
 /// Pause between batches, so that watchers and the change log keep up with a large backlog.
@@ -46,7 +48,8 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration)
             }
             tokio::time::sleep(BATCH_PAUSE).await;
         }
-        tokio::time::sleep(SCAN_INTERVAL).await;
+        let kept = u32::try_from(written.len().saturating_sub(expired.len())).unwrap_or(u32::MAX);
+        tokio::time::sleep(SCAN_INTERVAL.max(INTERVAL_PER_EVENT * kept)).await;
     }
 }
 
@@ -56,17 +59,17 @@ fn expired(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) 
     let ttl = SignedDuration::try_from(ttl).unwrap_or(SignedDuration::MAX);
     let before = std::mem::take(written);
     let mut expired = Vec::new();
-    for (name, object) in state.list(&event::ROW.resource_key(), None, None) {
+    for (name, stored) in state.scan(&event::ROW.resource_key(), None, None) {
         let at = match before.get(name) {
-            Some((revision, at)) if *revision == object.revision => *at,
+            Some((revision, at)) if *revision == stored.revision() => *at,
             Some(_) => now,
-            None => last_written(object, now),
+            None => last_written(&stored.load(), now),
         };
         if now.duration_since(at) > ttl {
             let key = Key::new(event::ROW.resource_key(), &*name.namespace, &*name.name);
-            expired.push(Op { key, require: Require::revision(object.revision), action: Action::Delete });
+            expired.push(Op { key, require: Require::revision(stored.revision()), action: Action::Delete });
         }
-        written.insert(name.clone(), (object.revision, at));
+        written.insert(name.clone(), (stored.revision(), at));
     }
     expired
 }

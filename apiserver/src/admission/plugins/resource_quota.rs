@@ -100,7 +100,7 @@ fn usage(stored: &Value, state: &State) -> Amounts {
         if row.group.is_empty() && MEASURED.contains(&row.plural) {
             objects.extend(list(row, namespace, state).into_iter().map(|object| (row, object)));
         } else {
-            let count = state.list(&row.resource_key(), Some(namespace), None).count();
+            let count = state.scan(&row.resource_key(), Some(namespace), None).count();
             objects.extend(std::iter::repeat_n((row, Value::Null), count));
         }
     }

@@ -7,7 +7,7 @@ use super::types::{SnapshotMeta, TypeConfig, Vote};
 use super::wire::{self, rpc};
 use crate::encryption::{Keyring, UnsealError};
 use crate::history::Archive;
-use crate::state::{Snapshot, State};
+use crate::state::{Snapshot, SnapshotRef, State};
 use crate::store::disk::Disk;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -133,11 +133,11 @@ const AAD: &[u8] = b"raft snapshot";
 
 /// A snapshot on the wire. The [`Archive`] of its history follows it, except from release 0.1.0.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotMessage {
+pub(super) struct SnapshotMessage<S = Snapshot> {
     pub vote: Vote,
     pub meta: SnapshotMeta,
     /// The state without the encrypted resources.
-    image: Snapshot,
+    image: S,
     /// The encrypted resources.
     sealed: Bytes,
 }
@@ -151,18 +151,20 @@ pub(super) enum SnapshotMessageError {
     Decode(#[from] rmp_serde::decode::Error),
 }
 
-impl SnapshotMessage {
+impl<'a> SnapshotMessage<SnapshotRef<'a>> {
     pub(super) fn of(
         vote: Vote,
         meta: SnapshotMeta,
-        mut image: Snapshot,
+        state: &'a State,
         keyring: &Keyring,
     ) -> Result<Self, wire::WireError> {
-        let part = image.take(|resource| keyring.covers(resource));
+        let (image, part) = state.split_snapshot(|resource| keyring.covers(resource));
         let sealed = keyring.seal_mixed(AAD, rmp_serde::to_vec(&part)?).into();
         Ok(Self { vote, meta, image, sealed })
     }
+}
 
+impl SnapshotMessage {
     /// Decrypts and reassembles the whole state.
     pub(super) fn open(self, keyring: &Keyring) -> Result<(Vote, SnapshotMeta, Snapshot), SnapshotMessageError> {
         let Self { vote, meta, mut image, sealed } = self;
@@ -232,7 +234,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         tracing::info!(target = self.target, objects = snapshot.snapshot.len(), "sending a snapshot");
         let (peers, target) = (self.peers.clone(), self.target);
         let frames = block_in_place(|| {
-            let message = SnapshotMessage::of(vote, snapshot.meta, snapshot.snapshot.snapshot(), &peers.keyring)?;
+            let message = SnapshotMessage::of(vote, snapshot.meta, &snapshot.snapshot, &peers.keyring)?;
             let history = Archive::of(snapshot.snapshot.history(), &*peers.disk, &peers.keyring);
             wire::frames_with_trailer(rng::random(), &message, Some(&history))
         });

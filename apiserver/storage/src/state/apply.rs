@@ -5,6 +5,11 @@ use super::{Action, Command, Conflict, Name, Object, Op, Outcome, RequestId, Req
 use crate::history::{Horizon, Origin};
 use std::sync::Arc;
 
+/// The resources whose objects are compressed in memory.
+const COMPRESSED: [&str; 2] = ["/pods", "/events"];
+/// Objects of each that are visited per change. Each costs some nanoseconds, or microseconds if it is compressed.
+const SWEEP_COUNT: usize = 8;
+
 /// The result of a command.
 #[derive(Debug, Default)]
 pub struct Applied {
@@ -37,7 +42,19 @@ impl State {
         }
         self.log.trim(&self.limits, self.now_ms);
         self.history.trim(self.now_ms);
+        self.compress(SWEEP_COUNT * applied.entries.len());
         applied
+    }
+
+    /// Compresses some objects, which changes only how they are held in memory. Those in the change log stay plain,
+    /// because the log shares them.
+    fn compress(&mut self, count: usize) {
+        let log_first = self.log_first();
+        for resource in COMPRESSED.into_iter().filter(|_| count > 0) {
+            if let Some(rows) = self.resources.get_mut(resource) {
+                rows.objects.sweep(count, log_first);
+            }
+        }
     }
 
     fn transact(&mut self, transaction: Transaction, entries: &mut Vec<Arc<Entry>>) -> Outcome {
@@ -70,7 +87,7 @@ impl State {
 
     fn operate(&mut self, op: Op, request: RequestId, entries: &mut Vec<Arc<Entry>>) -> Result<u64, Conflict> {
         let stored = self.resource(&op.key.resource).and_then(|rows| rows.objects.get(&op.key.namespace, &op.key.name));
-        let (name, current) = stored.map(|(name, object)| (name.clone(), object.clone())).unzip();
+        let (name, current) = stored.map(|(name, stored)| (name.clone(), stored.load())).unzip();
         check(&op.require, current.as_deref())?;
         let revision = self.revision + 1;
         let after = match op.action {

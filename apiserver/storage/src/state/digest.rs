@@ -3,8 +3,12 @@
 use super::{Entry, Object, Snapshot, State};
 
 /// The encoded object contains its kind, name and revision, so the key adds nothing.
+fn summand(revision: u64, checksum: u32) -> u64 {
+    (revision << 32) | u64::from(checksum)
+}
+
 fn of_object(object: &Object) -> u64 {
-    (object.revision << 32) | u64::from(crc32fast::hash(&object.bytes))
+    summand(object.revision, object.checksum())
 }
 
 impl Entry {
@@ -24,7 +28,7 @@ impl State {
     /// Reads every object.
     pub(crate) fn digest(&self) -> u64 {
         let objects = self.resources.values().flat_map(|rows| rows.objects.list(None, None));
-        objects.map(|(_, object)| of_object(object)).fold(0, u64::wrapping_add)
+        objects.map(|(_, stored)| summand(stored.revision(), stored.checksum())).fold(0, u64::wrapping_add)
     }
 
     /// The digest at `revision`, unless that is in the future or older than the change log.

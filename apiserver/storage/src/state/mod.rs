@@ -7,11 +7,13 @@ mod apply;
 pub mod claims;
 mod command;
 mod digest;
+mod encoding;
 mod key;
 mod log;
 mod object;
 mod objects;
 mod snapshot;
+mod stored;
 mod view;
 
 #[cfg(test)]
@@ -21,11 +23,13 @@ mod tests;
 pub use crate::compat::state::*;
 pub use apply::Applied;
 pub use command::{Action, Command, Conflict, Op, Outcome, RequestId, Require, Transaction};
+pub(crate) use encoding::SnapshotRef;
 pub use key::{Key, Name};
 pub use log::{Entry, LOG_AGE_MS, LOG_BYTES, LOG_COUNT, LOG_FLOOR, Limits};
 pub use object::{Draft, DraftError, Object, PackedSelectable};
 pub use objects::Term;
 pub use snapshot::{ResourceRevisions, Snapshot, SnapshotError, SnapshotPart, Undo};
+pub use stored::Stored;
 pub use view::View;
 
 use crate::history::History;
@@ -140,18 +144,34 @@ impl State {
         self.len() == 0
     }
 
-    /// One object.
+    /// One object. A compressed pod or Event stays decompressed for a while, which [`State::stored`] avoids.
     pub fn get(&self, key: &Key) -> Option<&Arc<Object>> {
-        self.resource(&key.resource)?.objects.get(&key.namespace, &key.name).map(|(_, object)| object)
+        self.stored(key).map(Stored::borrow)
+    }
+
+    /// One object, possibly compressed.
+    pub fn stored(&self, key: &Key) -> Option<&Stored> {
+        self.resource(&key.resource)?.objects.get(&key.namespace, &key.name).map(|(_, stored)| stored)
     }
 
     /// Lists a resource ordered by namespace and name, optionally within one namespace and starting behind `after`.
+    /// Compressed pods and Events stay decompressed for a while, which [`State::scan`] avoids.
     pub fn list<'a>(
         &'a self,
         resource: &str,
         namespace: Option<&'a str>,
         after: Option<(&'a str, &'a str)>,
     ) -> impl Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + use<'a> {
+        self.scan(resource, namespace, after).map(|(name, stored)| (name, stored.borrow()))
+    }
+
+    /// Like [`State::list`], without decompressing the objects.
+    pub fn scan<'a>(
+        &'a self,
+        resource: &str,
+        namespace: Option<&'a str>,
+        after: Option<(&'a str, &'a str)>,
+    ) -> impl Iterator<Item = (&'a Arc<Name>, &'a Stored)> + use<'a> {
         let rows = self.resource(resource);
         rows.into_iter().flat_map(move |rows| rows.objects.list(namespace, after))
     }
@@ -175,7 +195,7 @@ impl State {
 
     /// One object as it was at `revision`.
     pub fn object_at(&self, key: &Key, revision: u64) -> Result<Option<Arc<Object>>, Compacted> {
-        let mut object = self.get(key).cloned();
+        let mut object = self.stored(key).map(Stored::load);
         for entry in self.newer(self.resource_revision(&key.resource), revision, |entry| entry.previous) {
             let entry = entry?;
             if entry.is_of(key) {

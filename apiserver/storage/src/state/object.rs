@@ -173,6 +173,11 @@ impl Object {
         &self.packed.0
     }
 
+    /// The CRC-32 of [`Object::bytes`].
+    pub(super) fn checksum(&self) -> u32 {
+        crc32fast::hash(&self.bytes)
+    }
+
     /// The object with another resourceVersion, as published for a deletion at `revision`.
     pub fn bytes_at(&self, revision: u64) -> Bytes {
         splice(&self.bytes, self.hole as usize, revision)

@@ -2,7 +2,8 @@
 //! index is derived from the objects, so it is neither stored nor replicated.
 
 use super::key::NameRef;
-use super::{Name, Object};
+use super::stored::Compressor;
+use super::{Name, Object, Stored};
 use equivalent::{Comparable, Equivalent};
 use imbl::{OrdMap, OrdSet};
 use kubus_proto::msgpack::Reader;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 const FIELDS: [&str; 2] = ["spec.nodeName", "involvedObject.name"];
 /// Terms with at least this many objects count as equally common.
 const COUNT_LIMIT: usize = 1_024;
+/// Objects that a sweep visits while it finds most of them uncompressed, as after a start. That takes about 2 ms.
+const BURST_COUNT: usize = 256;
 
 /// A label or field with its value, hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,13 +74,18 @@ impl Comparable<Posting> for PostingRef<'_> {
     }
 }
 
-type Item<'a> = (&'a Arc<Name>, &'a Arc<Object>);
+type Item<'a> = (&'a Arc<Name>, &'a Stored);
 
 /// Immutable and cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Objects {
-    by_name: OrdMap<Arc<Name>, Arc<Object>>,
+    by_name: OrdMap<Arc<Name>, Stored>,
     index: OrdSet<Posting>,
+    compressor: Compressor,
+    /// The last object that [`Objects::sweep`] visited.
+    swept: Option<Arc<Name>>,
+    /// Whether that sweep compressed most of what it visited.
+    is_behind: bool,
 }
 
 impl Objects {
@@ -93,16 +101,33 @@ impl Objects {
     pub fn set(&mut self, name: &Arc<Name>, object: Option<Arc<Object>>) {
         let new = object.as_deref().and_then(terms).unwrap_or_default();
         let replaced = match object {
-            Some(object) => self.by_name.insert(name.clone(), object),
+            Some(object) => self.by_name.insert(name.clone(), object.into()),
             None => self.by_name.remove(name),
         };
-        let old = replaced.as_deref().and_then(terms).unwrap_or_default();
+        let old = replaced.and_then(|stored| terms(&stored.load())).unwrap_or_default();
         for term in old.iter().filter(|term| new.binary_search(term).is_err()) {
             self.index.remove(&(*term, name.clone()));
         }
         for term in new.iter().filter(|term| old.binary_search(term).is_err()) {
             self.index.insert((*term, name.clone()));
         }
+    }
+
+    /// Visits at least the next `count` objects, and compresses those older than `revision`. It stops at the last
+    /// object, and the next call starts over.
+    pub fn sweep(&mut self, count: usize, revision: u64) {
+        let count = if self.is_behind { count.max(BURST_COUNT) } else { count };
+        let after = self.swept.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let mut compressed = Vec::new();
+        for (position, (name, stored)) in self.by_name.range((after, Bound::Unbounded)).take(count).enumerate() {
+            let old = stored.plain().filter(|object| object.revision < revision);
+            compressed.extend(old.and_then(|object| Some((name.clone(), self.compressor.compress(object)?))));
+            if position + 1 == count {
+                self.swept = Some(name.clone());
+            }
+        }
+        self.is_behind = compressed.len() > count / 2;
+        self.by_name.extend(compressed);
     }
 
     /// The objects in order, optionally within one namespace and starting behind `after`.
@@ -179,12 +204,13 @@ mod tests {
             for (namespace, name, content) in writes {
                 let name = Arc::new(Name { namespace: namespace.into(), name: name.into() });
                 objects.set(&name, content.as_ref().map(pod));
+                objects.sweep(2, u64::MAX);
             }
             prop_assert_eq!(objects.index.len(), 3 * objects.len());
             let (namespace, after) = (namespace.as_deref(), after.as_ref().map(|(a, b)| (a.as_str(), b.as_str())));
-            let indexed = |term| objects.with_term(term, namespace, after).collect::<Vec<_>>();
+            let indexed = |term| objects.with_term(term, namespace, after).map(|(name, _)| name).collect::<Vec<_>>();
             let scanned = |has: &dyn Fn(&Object) -> bool| {
-                objects.list(namespace, after).filter(|(_, object)| has(object)).collect::<Vec<_>>()
+                objects.list(namespace, after).filter(|(_, stored)| has(&stored.load())).map(|(name, _)| name).collect::<Vec<_>>()
             };
             let (label, node) = (Term::label("app", &value), Term::field("spec.nodeName", &value).expect("indexed"));
             prop_assert_eq!(indexed(label), scanned(&|object| object.selectable().labels["app"] == value));

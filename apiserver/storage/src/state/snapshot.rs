@@ -113,24 +113,28 @@ pub enum SnapshotError {
 impl State {
     /// Returns a snapshot of the state.
     pub fn snapshot(&self) -> Snapshot {
+        let objects = self.resources.iter().flat_map(|(resource, rows)| {
+            rows.objects
+                .list(None, None)
+                .map(move |(name, stored)| (Key::new(&**resource, &*name.namespace, &*name.name), stored.load()))
+        });
+        Snapshot {
+            revision: self.revision,
+            now_ms: self.now_ms,
+            resources: self.all_revisions(),
+            objects: objects.collect(),
+            undo: self.log.iter().map(|entry| Undo::from(&**entry)).collect(),
+            began: self.began,
+        }
+    }
+
+    pub(super) fn all_revisions(&self) -> Vec<ResourceRevisions> {
         let resource = |(resource, rows): (&Arc<str>, &Resource)| ResourceRevisions {
             resource: resource.to_string(),
             last: rows.last,
             scopes: rows.scopes.iter().map(|(scope, last)| (scope.to_string(), *last)).collect(),
         };
-        let objects = self.resources.iter().flat_map(|(resource, rows)| {
-            rows.objects
-                .list(None, None)
-                .map(move |(name, object)| (Key::new(&**resource, &*name.namespace, &*name.name), object.clone()))
-        });
-        Snapshot {
-            revision: self.revision,
-            now_ms: self.now_ms,
-            resources: self.resources.iter().map(resource).collect(),
-            objects: objects.collect(),
-            undo: self.log.iter().map(|entry| Undo::from(&**entry)).collect(),
-            began: self.began,
-        }
+        self.resources.iter().map(resource).collect()
     }
 
     /// Rebuilds a state from a snapshot.

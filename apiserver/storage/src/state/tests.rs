@@ -320,6 +320,64 @@ proptest! {
     }
 }
 
+proptest! {
+    #[test]
+    fn compression_changes_no_result(writes in prop::collection::vec(("[a-z]", prop::option::of("[ab]")), 0..80)) {
+        // The second log keeps every change, so its state compresses nothing.
+        let mut compressed = State::with_limits(Limits { count: 3, answer_age_ms: 0, ..Limits::default() });
+        let mut plain = State::default();
+        for (name, node) in writes {
+            let put = pod_on(&name, node.as_deref().unwrap_or_default());
+            let op = if node.is_some() { put } else { Op { action: Action::Delete, ..put } };
+            prop_assert_eq!(run(&mut compressed, vec![op.clone()]), run(&mut plain, vec![op]));
+            prop_assert_eq!(compressed.entry(plain.revision()), plain.entry(plain.revision()));
+            prop_assert_eq!(compressed.digest(), plain.digest());
+        }
+        prop_assert_eq!(compressed.snapshot().objects, plain.snapshot().objects);
+        prop_assert!(compressed.list(PODS, None, None).eq(plain.list(PODS, None, None)));
+    }
+}
+
+#[test]
+fn pods_behind_the_log_are_compressed_also_after_a_reader_borrowed_them() {
+    let mut state = State::with_limits(Limits { count: 3, answer_age_ms: 0, ..Limits::default() });
+    let plain = |state: &State| state.scan(PODS, None, None).filter(|(_, pod)| pod.plain().is_some()).count();
+    let write_others = |state: &mut State| (0..20).for_each(|_| _ = run(state, vec![put("a", Require::default(), "")]));
+    (0..3).for_each(|number| _ = run(&mut state, vec![pod_on(&format!("p{number}"), "n")]));
+    assert_eq!(plain(&state), 3, "the log shares them");
+    (3..50).for_each(|number| _ = run(&mut state, vec![pod_on(&format!("p{number}"), "n")]));
+    write_others(&mut state);
+    assert_eq!((state.snapshot().objects.len(), plain(&state)), (51, 0));
+    assert_eq!((state.list(PODS, None, None).count(), plain(&state)), (50, 50));
+    write_others(&mut state);
+    assert_eq!(plain(&state), 0);
+}
+
+#[test]
+fn a_state_encodes_as_its_snapshot() {
+    let mut state = State::with_limits(Limits { count: 4, answer_age_ms: 0, ..Limits::default() });
+    for name in ["a", "b", "c", "d", "a"] {
+        run(&mut state, vec![pod_on(name, "n"), put(name, Require::default(), "1")]);
+    }
+    for (taken, began) in [("", None), (MAPS, None), (PODS, Some(7))] {
+        state.began = began;
+        let mut snapshot = state.snapshot();
+        let part = snapshot.take(|resource| resource == taken);
+        let encoded = rmp_serde::to_vec(&state.split_snapshot(|resource| resource == taken)).expect("encodes");
+        assert_eq!(encoded, rmp_serde::to_vec(&(snapshot, part)).expect("encodes"), "{taken}");
+    }
+}
+
+#[test]
+fn few_writes_compress_a_restored_state() {
+    let limits = Limits { count: 1, answer_age_ms: 0, ..Limits::default() };
+    let mut state = State::with_limits(limits);
+    (0..1_000).for_each(|number| _ = run(&mut state, vec![pod_on(&format!("p{number}"), "n")]));
+    let mut state = State::restore(state.snapshot(), limits).expect("restores");
+    (0..5).for_each(|_| _ = run(&mut state, vec![put("a", Require::default(), "")]));
+    assert!(state.scan(PODS, None, None).all(|(_, pod)| pod.plain().is_none()));
+}
+
 #[test]
 fn an_image_with_a_hole_is_refused() {
     let (state, _) = history(&[(1, 1), (2, 1), (3, 1)], Limits::default());

@@ -1,7 +1,7 @@
 //! One resource at one revision: a consistent source for a list, unaffected by later writes.
 
 use super::objects::{Objects, Term};
-use super::{Name, Object};
+use super::{Name, Object, Stored};
 use std::sync::Arc;
 
 /// All objects of one resource at one revision. Immutable and cheap to clone.
@@ -29,7 +29,7 @@ impl View {
 
     /// One object.
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        self.objects.get(namespace, name).map(|(_, object)| object)
+        self.objects.get(namespace, name).map(|(_, stored)| stored.borrow())
     }
 
     /// Lists objects ordered by namespace and name, optionally within one namespace and starting behind `after`.
@@ -38,20 +38,20 @@ impl View {
         namespace: Option<&'a str>,
         after: Option<(&'a str, &'a str)>,
     ) -> impl Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + use<'a> {
-        self.objects.list(namespace, after)
+        self.objects.list(namespace, after).map(|(name, stored)| (name, stored.borrow()))
     }
 
-    /// Like [`View::list`], but uses the index to skip objects that lack one of `terms`. Some of those may remain, so
-    /// the caller must still apply its selectors.
+    /// Like [`View::list`], but decompresses nothing, and uses the index to skip objects that lack one of `terms`. Some
+    /// of those may remain, so the caller must still apply its selectors.
     pub fn candidates<'a>(
         &'a self,
         terms: &[Term],
         namespace: Option<&'a str>,
         after: Option<(&'a str, &'a str)>,
-    ) -> Box<dyn Iterator<Item = (&'a Arc<Name>, &'a Arc<Object>)> + 'a> {
+    ) -> Box<dyn Iterator<Item = (&'a Arc<Name>, &'a Stored)> + 'a> {
         match self.objects.rarest(terms, namespace) {
             Some(term) => Box::new(self.objects.with_term(term, namespace, after)),
-            None => Box::new(self.list(namespace, after)),
+            None => Box::new(self.objects.list(namespace, after)),
         }
     }
 }

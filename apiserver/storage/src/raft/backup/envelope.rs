@@ -20,9 +20,11 @@ pub enum EnvelopeError {
     Newer(#[from] NewerFormat),
 }
 
-/// The file for `content`.
-pub fn wrap(content: &[u8]) -> Vec<u8> {
-    [MAGIC, &FORMAT.to_be_bytes(), &Sha256::digest(content), content].concat()
+/// Turns `content` into the file, in place because it may be large.
+pub fn wrap(mut content: Vec<u8>) -> Vec<u8> {
+    let header = [MAGIC, &FORMAT.to_be_bytes(), &Sha256::digest(&content)].concat();
+    content.splice(..0, header);
+    content
 }
 
 /// The format and the verified content of a file.
@@ -45,7 +47,7 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_and_truncation_is_refused() {
-        let file = wrap(b"content");
+        let file = wrap(b"content".to_vec());
         assert_eq!(open(&file).expect("whole"), (FORMAT, &b"content"[..]));
         for bit in 0..file.len() * 8 {
             let mut damaged = file.clone();

@@ -43,10 +43,10 @@ pub enum BackupError {
 
 /// Encodes the state, whose older history is on `disk`, as a backup file.
 pub(super) fn create(state: &State, disk: &dyn Disk, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
-    let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state.snapshot(), keyring)?;
+    let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state, keyring)?;
     let mut content = rmp_serde::to_vec(&message)?;
     rmp_serde::encode::write(&mut content, &Archive::of(state.history(), disk, keyring))?;
-    Ok(envelope::wrap(&content).into())
+    Ok(envelope::wrap(content).into())
 }
 
 /// Creates a backup from one member's store. The whole log is applied, since any of its entries may have been
