@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 
 /// How far the file may exceed twice the size of its rows, in bytes. sled allocates large segments.
 pub const SLACK_BYTES: u64 = 32 << 20;
+/// Rows beyond this many bytes may take three times their size. A fresh copy takes about twice, and the slack no longer
+/// covers that, so a lower limit would rewrite a growing store continuously.
+const LARGE_BYTES: u64 = 64 << 20;
 /// Interval between checks of a file that is written but does not grow, since its live rows may have shrunk.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A check reads the whole store, so a file of this many bytes adds one more interval.
@@ -30,17 +33,17 @@ const READERS_POLL: Duration = Duration::from_millis(20);
 
 /// The allowed file size for rows of `row_bytes`.
 fn allowed(row_bytes: u64, slack_bytes: u64) -> u64 {
-    2 * row_bytes + slack_bytes
+    2 * row_bytes + row_bytes.saturating_sub(LARGE_BYTES) + slack_bytes
 }
 
-/// The file size at which to check again: a quarter more, but within three times the rows. Even a fresh copy can be close to
-/// that, depending on when sled reuses segments.
+/// The file size at which to check again: a quarter more, but within 1.5 times the allowance. Even a fresh copy can be
+/// close to that, depending on when sled reuses segments.
 fn next_check(size: u64, allowed_bytes: u64, slack_bytes: u64) -> u64 {
     let (grown, ceiling) = (size + size / 4, allowed_bytes + (allowed_bytes - slack_bytes) / 2);
     if size < ceiling { grown.clamp(allowed_bytes, ceiling) } else { grown }
 }
 
-/// Whether the file is larger than twice its rows plus `slack_bytes`.
+/// Whether the file is larger than `slack_bytes` plus twice its rows, or three times those beyond 64 MiB.
 pub fn is_bloated(disk: &SledDisk, slack_bytes: u64) -> Result<bool, DiskError> {
     let file = disk.file_bytes()?;
     Ok(file > slack_bytes && file > allowed(disk.row_bytes()?, slack_bytes))
@@ -154,7 +157,7 @@ impl Shared {
             Ok(Checked { allowed_bytes, sizes }) => {
                 if let Some((before, after)) = sizes {
                     let elapsed_ms = started.elapsed().as_millis();
-                    tracing::info!(before, after, elapsed_ms, "compacted the store");
+                    tracing::info!(before, after, allowed_bytes, elapsed_ms, "compacted the store");
                 }
                 allowed_bytes
             }
@@ -381,6 +384,14 @@ mod tests {
     #[test]
     fn a_large_copy_is_checked_before_it_passes_the_limit() {
         assert_eq!([20, 28, 36, 48].map(|size| next_check(size, allowed(12, 4), 4)), [28, 35, 40, 60]);
+    }
+
+    #[test]
+    fn a_large_store_is_rewritten_only_if_the_copy_is_much_smaller() {
+        for row_bytes in [200 << 20, 2 << 30] {
+            let copy_bytes = 2 * row_bytes;
+            assert!(allowed(row_bytes, SLACK_BYTES) > copy_bytes + copy_bytes / 3, "{row_bytes}");
+        }
     }
 
     #[test]

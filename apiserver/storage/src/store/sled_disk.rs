@@ -26,6 +26,8 @@ const SHORT_SCAN_ROWS: usize = 64;
 /// Rows per batch in a copy. Single inserts take up to 50% more space, and a batch blocks all other sled work in the
 /// process.
 const COPY_ROWS: usize = 32;
+/// A copy is synced after this many bytes. One large sync at its end would delay those of the Raft log by seconds.
+const COPY_SYNC_BYTES: usize = 4 << 20;
 /// Key prefix of parts.
 const PARTS: u8 = b'~';
 /// First byte of a value that is stored whole.
@@ -107,6 +109,7 @@ impl SledDisk {
     pub fn copy_to(&self, fresh: &SledDisk) -> Result<(), DiskError> {
         let mut part_counts = fresh.part_counts.lock().unwrap_or_else(PoisonError::into_inner);
         let mut rows = self.evicting(self.database.iter()).peekable();
+        let mut unsynced_bytes = 0;
         while rows.peek().is_some() {
             if let Some(reason) = fresh.space.full() {
                 return Err(DiskError::Failed(reason));
@@ -115,9 +118,14 @@ impl SledDisk {
             for row in rows.by_ref().take(COPY_ROWS) {
                 let (key, stored) = row.map_err(failed)?;
                 note_part(&mut part_counts, &key);
+                unsynced_bytes += stored.len();
                 batch.insert(key, stored);
             }
             fresh.database.apply_batch(batch).map_err(failed)?;
+            if unsynced_bytes >= COPY_SYNC_BYTES {
+                fresh.sync()?;
+                unsynced_bytes = 0;
+            }
         }
         Ok(())
     }
