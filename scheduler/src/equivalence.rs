@@ -57,6 +57,11 @@ impl EquivalenceClasses {
         }
     }
 
+    /// The attributes of the class that `traits` belongs to, if it has pods.
+    pub(crate) fn shared(&self, traits: &PodAttributes) -> Option<&Arc<PodAttributes>> {
+        self.numbers.get_key_value(traits).map(|(shared, _)| shared)
+    }
+
     /// The classes in `namespace`.
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &EquivalenceClass> {
         self.by_namespace.get(namespace).into_iter().flatten().map(|number| &self.all[*number as usize])

@@ -212,7 +212,11 @@ impl Snapshot {
 
     /// Counts a pod that the watch shows on a node, replacing any assumption. Returns the previous state if capacity
     /// may have been freed.
-    pub fn set_pod(&mut self, pod: Arc<PodInfo>, node: Arc<str>) -> Option<Freed> {
+    pub fn set_pod(&mut self, mut pod: Arc<PodInfo>, node: Arc<str>) -> Option<Freed> {
+        // The attributes are half of a pod's memory, so a class keeps one copy.
+        if let Some(shared) = self.pod_classes.shared(&pod.traits) {
+            Arc::make_mut(&mut pod).traits = shared.clone();
+        }
         let before = self.take(&pod.uid);
         let made_room = before.as_ref().is_some_and(|before| {
             let was = &before.pod;
@@ -383,6 +387,17 @@ mod tests {
         snapshot.remove_pod(&pod("a").arc().uid);
         snapshot.set_node(node("n1").cpu("4").build());
         assert_eq!((cpu(&snapshot, "n1"), snapshot.node("n1").expect("n1").usage.pods.len()), (1_000, 1));
+    }
+
+    #[test]
+    fn pods_of_one_class_share_their_attributes() {
+        let mut snapshot = Snapshot::default();
+        snapshot.set_node(node("n1").build());
+        for (name, app) in [("a", "web"), ("b", "web"), ("c", "db")] {
+            snapshot.set_pod(pod(name).labels(json!({"app": app})).arc(), "n1".into());
+        }
+        let pods = &snapshot.node("n1").expect("n1").usage.pods;
+        assert!(Arc::ptr_eq(&pods[0].traits, &pods[1].traits) && pods[2].traits.labels["app"] == "db");
     }
 
     #[test]
