@@ -72,6 +72,19 @@ impl Item {
     }
 }
 
+/// An [`Item`] as the graph keeps it, in less than half the memory.
+#[derive(Debug)]
+struct Node {
+    row: &'static KindRow,
+    namespace: Box<str>,
+    name: Box<str>,
+    resource_version: Box<str>,
+    /// Shared with the siblings that have the same owners.
+    owners: Arc<[OwnerReference]>,
+    finalizers: Box<[String]>,
+    deleting: bool,
+}
+
 /// The graph. An owner that is not in it may still have dependents (a virtual node).
 #[derive(Debug, Default)]
 pub struct Graph {
@@ -80,11 +93,45 @@ pub struct Graph {
 
 #[derive(Debug, Default)]
 struct Inner {
-    items: HashMap<String, Arc<Item>>,
-    dependents: HashMap<String, BTreeSet<String>>,
+    items: HashMap<Arc<str>, Box<Node>>,
+    dependents: HashMap<String, BTreeSet<Arc<str>>>,
     /// The uids of deleted owners, oldest first. A lookup is impossible if their CRD was deleted too.
     gone: VecDeque<String>,
     is_gone: HashSet<String>,
+}
+
+impl Inner {
+    fn insert(&mut self, item: Item) {
+        let uid: Arc<str> = item.uid.into();
+        let sibling = item.owners.first().and_then(|owner| self.items.get(self.dependents.get(&owner.uid)?.first()?));
+        let shared = sibling.map(|sibling| sibling.owners.clone()).filter(|shared| **shared == *item.owners);
+        for owner in &item.owners {
+            self.dependents.entry(owner.uid.clone()).or_default().insert(uid.clone());
+        }
+        let node = Node {
+            row: item.row,
+            namespace: item.key.namespace.into(),
+            name: item.key.name.into(),
+            resource_version: item.resource_version.into(),
+            owners: shared.unwrap_or_else(|| item.owners.into()),
+            finalizers: item.finalizers.into(),
+            deleting: item.deleting,
+        };
+        self.items.insert(uid, Box::new(node));
+    }
+
+    fn item(&self, uid: &str) -> Option<Arc<Item>> {
+        let node = self.items.get(uid)?;
+        Some(Arc::new(Item {
+            row: node.row,
+            key: Key::new(&*node.namespace, &*node.name),
+            uid: uid.to_owned(),
+            resource_version: node.resource_version.to_string(),
+            owners: node.owners.to_vec(),
+            finalizers: node.finalizers.to_vec(),
+            deleting: node.deleting,
+        }))
+    }
 }
 
 impl Graph {
@@ -112,17 +159,13 @@ impl Graph {
             }
         }
         if let Some(after) = &change.after {
-            let item = Item::new(change.row, after.metadata());
-            for owner in &item.owners {
-                inner.dependents.entry(owner.uid.clone()).or_default().insert(item.uid.clone());
-            }
-            inner.items.insert(item.uid.clone(), Arc::new(item));
+            inner.insert(Item::new(change.row, after.metadata()));
         }
     }
 
     /// The object with that uid.
     pub fn get(&self, uid: &str) -> Option<Arc<Item>> {
-        self.inner.read().unwrap_or_else(PoisonError::into_inner).items.get(uid).cloned()
+        self.inner.read().unwrap_or_else(PoisonError::into_inner).item(uid)
     }
 
     /// Whether the owner with that uid was seen to go.
@@ -134,7 +177,7 @@ impl Graph {
     pub fn reread(&self, former: &'static KindRow, row: &'static KindRow) {
         let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
         for item in inner.items.values_mut().filter(|item| std::ptr::eq(item.row, former)) {
-            Arc::make_mut(item).row = row;
+            item.row = row;
         }
     }
 
@@ -143,20 +186,25 @@ impl Graph {
         let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
         let is_meant = |owner: &OwnerReference| {
             let named = owner.api_version.split_once('/').is_some_and(|(named, _)| named == group);
-            named && owner.kind == kind && !inner.items.contains_key(&owner.uid)
+            named && owner.kind == kind && !inner.items.contains_key(owner.uid.as_str())
         };
-        inner.items.values().filter(|item| item.owners.iter().any(is_meant)).map(|item| item.uid.clone()).collect()
+        inner
+            .items
+            .iter()
+            .filter(|(_, item)| item.owners.iter().any(is_meant))
+            .map(|(uid, _)| uid.to_string())
+            .collect()
     }
 
     /// uids of all that name `uid` as an owner.
     pub fn dependent_uids(&self, uid: &str) -> Vec<String> {
         let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
-        inner.dependents.get(uid).into_iter().flatten().cloned().collect()
+        inner.dependents.get(uid).into_iter().flatten().map(|uid| uid.to_string()).collect()
     }
 
     /// All that name `uid` as an owner.
     pub fn dependents(&self, uid: &str) -> Vec<Arc<Item>> {
         let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
-        inner.dependents.get(uid).into_iter().flatten().filter_map(|d| inner.items.get(d).cloned()).collect()
+        inner.dependents.get(uid).into_iter().flatten().filter_map(|d| inner.item(d)).collect()
     }
 }
