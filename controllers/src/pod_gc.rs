@@ -11,7 +11,6 @@ use crate::settings::Settings;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kubus_proto::kinds::{node, pod};
 use serde_json::json;
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -54,14 +53,8 @@ fn reconcile(o: &Observation<'_>, _: &Key) -> Plan {
     let missing = o.caches.pods.nodes().into_iter().filter(|n| !exists(n)).collect();
     let absent = o.absences.note(missing, o.now.monotonic);
     // Finished pods matter only beyond the threshold, so they are counted before they are decoded.
-    let finished = Cell::new(0);
-    let mut pods = o.caches.pods.filter(None, |_, pod| {
-        finished.set(finished.get() + usize::from(pod.is_finished));
-        pod.is_deleting
-    });
-    if finished.get() > o.settings.terminated_pod_threshold {
-        pods.extend(o.caches.pods.filter(None, |_, pod| pod.is_finished && !pod.is_deleting));
-    }
+    let has_surplus = o.caches.pods.count_finished() > o.settings.terminated_pod_threshold;
+    let mut pods = o.caches.pods.filter(None, |_, pod| pod.is_deleting || has_surplus && pod.is_finished);
     pods.extend(absent.keys().flat_map(|node| o.caches.pods.select(&Index::Node(node.clone()))));
     pods.sort_by_cached_key(|pod| Key::of(&pod.metadata));
     pods.dedup_by_key(|pod| Key::of(&pod.metadata));

@@ -251,6 +251,11 @@ impl Store<Pod> {
         keys.filter_map(|key| inner.objects.get_key_value(key)).filter_map(accept).collect()
     }
 
+    /// The number of pods that have succeeded or failed.
+    pub(crate) fn count_finished(&self) -> usize {
+        self.read().objects.values().filter(|held| matches!(held, Held::Packed(pod) if pod.is_finished)).count()
+    }
+
     /// The pods of an index whose labels match.
     pub(crate) fn matching(&self, index: &Index, selector: &Selector) -> Vec<Arc<Pod>> {
         self.filter(Some(index), |_, pod| selector.matches(pod.labels()))

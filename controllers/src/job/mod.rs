@@ -68,10 +68,13 @@ fn is_same(before: &Pod, after: &Pod) -> bool {
     pods::is_active(after) && was == is
 }
 
+fn selector(job: &Job) -> Option<Selector> {
+    Selector::from_label_selector(job.spec.as_ref()?.selector.as_ref()?).ok()
+}
+
 fn selects(job: &Job, pod: &Pod) -> bool {
-    let selector = job.spec.as_ref().and_then(|spec| Selector::from_label_selector(spec.selector.as_ref()?).ok());
     let none = BTreeMap::new();
-    selector.is_some_and(|s| !s.is_empty() && s.matches(pod.metadata.labels.as_ref().unwrap_or(&none)))
+    selector(job).is_some_and(|s| !s.is_empty() && s.matches(pod.metadata.labels.as_ref().unwrap_or(&none)))
 }
 
 /// The observed state of a Job.
@@ -96,10 +99,9 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(job) = o.caches.jobs.get(key) else {
         return Plan::nothing();
     };
-    let selector = job.spec.as_ref().and_then(|spec| Selector::from_label_selector(spec.selector.as_ref()?).ok());
     let observed = Observed {
         owned: o.caches.pods.select(&Index::Owner(object::uid(&job.metadata).to_owned())),
-        orphans: o.caches.pods.adoptable(&key.namespace, selector.as_ref()),
+        orphans: o.caches.pods.adoptable(&key.namespace, selector(&job).as_ref()),
         in_flight: o.in_flight,
         live: o.live,
         failure: o.failure,
