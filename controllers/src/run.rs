@@ -204,6 +204,8 @@ impl<A: ApiServer> Runtime<A> {
             }
             lock(&lane.queue).done(&key);
             lane.wake.notify_one();
+            // A plan without writes never waits. A new leader has one for each object, and must renew its Lease meanwhile.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -405,6 +407,24 @@ mod tests {
         elected.send_replace(true);
         rest().await;
         assert_eq!(made("missed"), 1, "what came in a moment without leadership is found all the same");
+    }
+
+    #[tokio::test]
+    async fn a_long_queue_does_not_starve_other_tasks() {
+        let (api, caches) = (Fake::default(), Arc::new(Caches::default()));
+        caches.rows().into_iter().for_each(|row| list(&caches, row));
+        let (_elected, leading) = watch::channel(true);
+        let runtime = start(&api, &caches, leading);
+        rest().await;
+        assert!(runtime.is_acting());
+        let lane = &runtime.lanes[0];
+        (0..1_000).for_each(|number| lock(&lane.queue).add(Key::new("ns", format!("gone-{number}"))));
+        lane.wake.notify_waiters();
+        for _ in 0..5 {
+            tokio::task::yield_now().await;
+        }
+        let next = lock(&lane.queue).take(Duration::ZERO).expect("this task runs before the queue is empty");
+        assert_ne!(next.name, "gone-0", "the workers have started");
     }
 
     #[tokio::test]
