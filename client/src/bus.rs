@@ -80,9 +80,17 @@ impl Bus {
         Self::connect_node(credentials, file, Duration::ZERO).await
     }
 
-    /// Like [`Bus::connect_renewing`], for a node agent. It pings no more often than it sends a `heartbeat`.
+    /// Like [`Bus::connect_renewing`], for a node agent. A longer `heartbeat` interval also makes its pings,
+    /// request retries and watch replays less frequent.
     pub async fn connect_node(credentials: &Credentials, file: &std::path::Path, heartbeat: Duration) -> Self {
-        Self::over(dial::connect_retrying(credentials, Some(file), heartbeat).await)
+        let mut connection = dial::connect_retrying(credentials, Some(file), heartbeat).await;
+        connection.heartbeat = heartbeat;
+        Self::over(connection)
+    }
+
+    /// The interval that was passed to [`Bus::connect_node`], or zero.
+    pub(crate) fn heartbeat(&self) -> Duration {
+        self.inner.heartbeat
     }
 
     fn over(connection: dial::Connection) -> Self {

@@ -2,6 +2,7 @@
 
 mod election;
 mod kube;
+mod refresh;
 mod requests;
 mod streams;
 mod support;

@@ -51,6 +51,8 @@ pub(crate) struct Connection {
     /// When a read last timed out.
     pub(super) read_timed_out: Recent,
     pub(super) local_reads: LocalReads,
+    /// A node agent's heartbeat interval, if it is set. Otherwise zero.
+    pub(super) heartbeat: Duration,
     pub(super) link: watch::Sender<Link>,
     dispatcher: tokio::task::AbortHandle,
     bookmarks: tokio::sync::OnceCell<Bookmarks>,
@@ -97,6 +99,7 @@ impl Connection {
             replies,
             read_timed_out: Recent::default(),
             local_reads: LocalReads::default(),
+            heartbeat: Duration::ZERO,
             link,
             bookmarks: tokio::sync::OnceCell::new(),
             hubs: crate::watch::Hubs::default(),

@@ -153,15 +153,18 @@ async fn send_with_retries(
 async fn attempt_timeout(connection: &Connection, earlier_timeouts: u32, deadline: Instant) {
     let is_node = kubus_proto::subject::node_of(&connection.identity).is_some();
     loop {
-        tokio::time::sleep_until(deadline.min(Instant::now() + attempt_duration(is_node, earlier_timeouts))).await;
+        let duration = attempt_duration(is_node, earlier_timeouts, connection.heartbeat);
+        tokio::time::sleep_until(deadline.min(Instant::now() + duration)).await;
         if Instant::now() >= deadline || !(is_node && connection.replies.progress.is_within(CHUNK_GAP)) {
             return;
         }
     }
 }
 
-fn attempt_duration(is_node: bool, earlier_timeouts: u32) -> Duration {
-    Duration::from_millis(ATTEMPT_TIMEOUT_MS << if is_node { earlier_timeouts.min(DOUBLINGS_LIMIT) } else { 0 })
+/// A long `heartbeat` interval means a large cluster, where early retries add the most load.
+fn attempt_duration(is_node: bool, earlier_timeouts: u32, heartbeat: Duration) -> Duration {
+    let doubled = |times: u32| Duration::from_millis(ATTEMPT_TIMEOUT_MS << times.min(DOUBLINGS_LIMIT));
+    if is_node { heartbeat.clamp(doubled(earlier_timeouts), doubled(DOUBLINGS_LIMIT)) } else { doubled(0) }
 }
 
 fn is_throttled(response: &ApiResponse) -> bool {
@@ -234,9 +237,14 @@ mod tests {
 
     #[test]
     fn only_nodes_back_off_after_timeouts() {
-        let milliseconds = |is_node| [0, 1, 3, 99].map(|timeouts| attempt_duration(is_node, timeouts).as_millis());
-        assert_eq!(milliseconds(true), [1_500, 3_000, 12_000, 12_000]);
-        assert_eq!(milliseconds(false), [1_500; 4]);
+        let milliseconds = |is_node, heartbeat_s| {
+            [0, 1, 3, 99]
+                .map(|timeouts| attempt_duration(is_node, timeouts, Duration::from_secs(heartbeat_s)).as_millis())
+        };
+        assert_eq!(milliseconds(true, 0), [1_500, 3_000, 12_000, 12_000]);
+        assert_eq!(milliseconds(true, 10), [10_000, 10_000, 12_000, 12_000]);
+        assert_eq!(milliseconds(true, 60), [12_000; 4], "a request must have time for a retry");
+        assert_eq!(milliseconds(false, 0), [1_500; 4]);
     }
 
     #[test]

@@ -22,9 +22,11 @@ use tokio::time::Instant;
 
 /// The interval between bookmark events, in milliseconds.
 const BOOKMARK_INTERVAL_MS: u64 = 10_000;
-/// How often a scoped watch requests a replay without having seen a gap, in milliseconds. Bookmarks of a quiet scope
-/// become rare, and its revision must stay within the change log.
+/// How often a scoped watch requests a replay without having seen a gap, in milliseconds. A quiet scope gets no
+/// bookmarks, so nothing else reveals that its last change was lost.
 const SCOPE_REFRESH_MS: u64 = 60_000;
+/// The same for a node of a large cluster, in heartbeat intervals.
+const SCOPE_REFRESH_HEARTBEATS: u32 = 30;
 /// The delay before retrying a replay that failed or made no progress, in milliseconds.
 const REPLAY_DELAY_MS: u64 = 100;
 /// Annotation of the bookmark after the initial events.
@@ -48,6 +50,10 @@ pub(super) struct Session {
     delivered: u64,
     progress: Progress,
     wanted: watch::Receiver<u64>,
+}
+
+fn next_refresh(bus: &Bus) -> Instant {
+    Instant::now() + Duration::from_millis(SCOPE_REFRESH_MS).max(bus.heartbeat() * SCOPE_REFRESH_HEARTBEATS)
 }
 
 impl Session {
@@ -82,7 +88,7 @@ impl Session {
             failure: None,
             ended: false,
             deadline: plan.timeout.map(|timeout| now + timeout),
-            refresh_at: now + Duration::from_millis(SCOPE_REFRESH_MS),
+            refresh_at: next_refresh(bus),
             bookmarked_at: now,
             delivered: known,
             wanted: progress.wanted(),
@@ -216,6 +222,9 @@ impl Session {
         let last = last_change(&bookmark.resources, &self.resource);
         if self.plan.scope.is_some() {
             self.tracker.wider_bookmark(bookmark.term, bookmark.revision, last);
+            if self.tracker.known() == bookmark.revision {
+                self.refresh_at = next_refresh(&self.bus);
+            }
         } else {
             self.tracker.bookmark(bookmark.term, bookmark.revision, last);
         }
@@ -253,7 +262,7 @@ impl Session {
             }
         }
         let further = self.tracker.caught_up(from, changes.revision, changes.more);
-        self.refresh_at = Instant::now() + Duration::from_millis(SCOPE_REFRESH_MS);
+        self.refresh_at = next_refresh(&self.bus);
         if !further && self.tracker.asks().is_some() {
             tokio::time::sleep(Duration::from_millis(REPLAY_DELAY_MS)).await;
         }
