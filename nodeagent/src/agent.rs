@@ -127,7 +127,7 @@ impl Agent {
         let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::publish(context.clone(), newest));
+        tasks.spawn(usage::publish_every(managers.usage_interval, context.clone(), newest));
         let stats = Arc::new(Stats::new(context.clone()));
         tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;

@@ -236,7 +236,12 @@ async fn start(
     let problem =
         problem.map(|error| format!("Secrets are written to disk, and NFS, CSI and device plugins are off: {error:#}"));
     let host = host.and_then(Result::ok);
-    let managers = Managers { policy, host, heartbeat_interval: options.heartbeat_interval, ..Managers::default() };
+    let heartbeat_interval = options.heartbeat_interval;
+    // Thousands of simulated nodes share one host, and their usage is constant. A report is valid for three intervals.
+    let default = std::time::Duration::from_millis(kubus_proto::usage::USAGE_INTERVAL_MS);
+    let is_large_simulation = matches!(arguments.runtime, RuntimeKind::Sim) && heartbeat_interval >= Some(default);
+    let usage_interval = is_large_simulation.then_some(2 * default);
+    let managers = Managers { policy, host, heartbeat_interval, usage_interval, ..Managers::default() };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");

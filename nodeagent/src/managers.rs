@@ -19,6 +19,8 @@ pub struct Managers {
     pub host: Option<HostManagers>,
     /// `None` for the default.
     pub heartbeat_interval: Option<std::time::Duration>,
+    /// Time between samples of resource usage; `None` for the default.
+    pub usage_interval: Option<std::time::Duration>,
 }
 
 /// What needs root on the host of the Docker daemon.

@@ -58,22 +58,21 @@ impl Snapshot {
 /// Serves the resource usage of one node.
 pub struct Stats {
     context: Arc<Context>,
-    rates: watch::Sender<Option<NodeUsage>>,
+    /// The last two samples, oldest first.
+    samples: watch::Sender<Option<(Arc<Sample>, Arc<Sample>)>>,
 }
 
 impl Stats {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, rates: watch::Sender::default() }
+        Self { context, samples: watch::Sender::default() }
     }
 
-    /// Computes CPU rates from the node's samples until it is dropped.
+    /// Keeps the node's last samples, for CPU rates, until it is dropped.
     pub async fn follow(self: Arc<Self>, mut samples: watch::Receiver<Option<Arc<Sample>>>) {
         let mut previous = None;
         while samples.changed().await.is_ok() {
             let newest = samples.borrow().clone();
-            let pair = previous.as_deref().zip(newest.as_deref());
-            self.rates
-                .send_replace(pair.map(|(previous, newest)| usage::between(&self.context.node.name, previous, newest)));
+            self.samples.send_replace(previous.zip(newest.clone()));
             previous = newest;
         }
     }
@@ -113,7 +112,8 @@ impl Stats {
     async fn snapshot(&self) -> Result<Snapshot, RuntimeError> {
         let Context { runtime, node, mirrors, .. } = self.context.as_ref();
         let (host, mut rows) = futures::try_join!(runtime.host(), runtime.statistics())?;
-        let mut rates = self.rates.borrow().clone();
+        let samples = self.samples.borrow().clone();
+        let mut rates = samples.map(|(previous, newest)| usage::between(&node.name, &previous, &newest));
         let uids = rows
             .iter_mut()
             .map(|row| &mut row.owner.uid)

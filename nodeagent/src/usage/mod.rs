@@ -28,8 +28,17 @@ pub struct Sample {
 
 /// Samples and publishes periodically, and shares the latest sample through `newest`.
 pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
+    publish_every(None, context, newest).await;
+}
+
+/// [`publish`] with another interval than the default.
+pub(crate) async fn publish_every(
+    interval: Option<Duration>,
+    context: Arc<Context>,
+    newest: watch::Sender<Option<Arc<Sample>>>,
+) {
     let Context { api, runtime, mirrors, .. } = context.as_ref();
-    let mut interval = tokio::time::interval(Duration::from_millis(USAGE_INTERVAL_MS));
+    let mut interval = tokio::time::interval(interval.unwrap_or(Duration::from_millis(USAGE_INTERVAL_MS)));
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before: Option<Arc<Sample>> = None;
     loop {
