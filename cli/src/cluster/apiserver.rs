@@ -17,6 +17,8 @@ const AUDIT_POLICY: &str = include_str!("audit-policy.yaml");
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// Timeout for a restarted API server to catch up with the leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// The slowest expected rate at which a starting API server reads its store, in bytes per second.
+const LOAD_RATE: u64 = 20 << 20;
 /// Timeout of one metrics request.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Largest lag, in revisions, that counts as caught up.
@@ -99,9 +101,17 @@ pub async fn wait_for_all(spec: &ClusterSpec, home: &Home, bus: &Bus) -> anyhow:
     Ok(())
 }
 
+/// The time that API server `id` may need to load its store, in addition to the usual timeouts.
+pub fn load_time(home: &Home, id: u64) -> Duration {
+    let entries = |directory: std::path::PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = entries(home.data(&format!("apiserver-{id}"))).flat_map(|store| entries(store.path()));
+    Duration::from_secs(files.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>() / LOAD_RATE)
+}
+
 /// Waits until an API server responds and has caught up with a leader.
 pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
-    let (name, deadline) = (format!("apiserver-{id}"), Instant::now() + START_TIMEOUT);
+    let timeout = START_TIMEOUT + load_time(home, id);
+    let (name, deadline) = (format!("apiserver-{id}"), Instant::now() + timeout);
     while Instant::now() < deadline {
         process::check(home, &name)?;
         // Metrics are the only request that can address one specific process.
@@ -114,7 +124,7 @@ pub async fn wait_for(home: &Home, bus: &Bus, id: u64) -> anyhow::Result<()> {
         }
         tokio::time::sleep(POLL).await;
     }
-    bail!("{name} did not become ready within {} s; see {}", START_TIMEOUT.as_secs(), home.log(&name).display())
+    bail!("{name} did not become ready within {} s; see {}", timeout.as_secs(), home.log(&name).display())
 }
 
 /// Whether there is a leader and member `id` is close behind it, so that the next member can be stopped.
@@ -123,4 +133,20 @@ async fn is_caught_up(bus: &Bus, id: u64) -> bool {
     // A leader of an older release does not mark itself in the member list.
     let has_leader = ready::status(bus).await.is_ok_and(|status| status.leader.is_some());
     has_leader && members.iter().all(|member| member.id != id || member.lag.is_none_or(|lag| lag <= LAG_LIMIT))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_store_extends_the_timeout() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = Home::at(directory.path().to_owned());
+        assert_eq!(load_time(&home, 1), Duration::ZERO);
+        let store = home.data("apiserver-1").join("store.2");
+        std::fs::create_dir_all(&store).expect("creates");
+        std::fs::File::create(store.join("db")).and_then(|file| file.set_len(3 * LOAD_RATE)).expect("creates");
+        assert_eq!([1, 2].map(|id| load_time(&home, id).as_secs()), [3, 0]);
+    }
 }

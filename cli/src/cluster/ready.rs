@@ -157,7 +157,8 @@ async fn control_plane(args: &UpArgs, spec: &ClusterSpec, home: &Home) -> anyhow
 
 async fn wait_for_leader(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus> {
     let progress = step("Waiting for the API servers to elect a leader");
-    let deadline = Instant::now() + LEADER_TIMEOUT;
+    let timeout = LEADER_TIMEOUT + spec.local().map(|one| apiserver::load_time(home, one.id)).sum::<Duration>();
+    let deadline = Instant::now() + timeout;
     let mut last = String::new();
     while Instant::now() < deadline {
         for id in spec.local().map(|one| one.id) {
@@ -180,7 +181,7 @@ async fn wait_for_leader(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Bus>
     }
     bail!(
         "the API servers have no leader after {} s ({last}); see the logs in {}",
-        LEADER_TIMEOUT.as_secs(),
+        timeout.as_secs(),
         home.root().join("logs").display()
     )
 }
