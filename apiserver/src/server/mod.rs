@@ -70,6 +70,8 @@ impl Server {
     async fn route(&self, route: Route, subject: &str, mut enabled: watch::Receiver<bool>, stop: &CancellationToken) {
         loop {
             tokio::select! {
+                // Once stopped, do not subscribe again.
+                biased;
                 () = stop.cancelled() => return,
                 changed = enabled.wait_for(|enabled| *enabled) => if changed.is_err() { return },
             }
