@@ -93,8 +93,8 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         seconds: u64,
     },
-    /// A large cluster of simulated nodes and Running pods: memory, CPU per pod, API latency during a rollout, and with
-    /// three control planes, recovery times
+    /// A large cluster of simulated nodes and Running pods: memory, CPU per pod, API latency during a rollout, and
+    /// recovery times
     Scale {
         /// Number of simulated nodes
         #[arg(long, default_value_t = 5_000)]

@@ -10,6 +10,7 @@ use kubus_client::Bus;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use kubus_tests::Cluster;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -22,9 +23,13 @@ const CONCURRENT: usize = 3;
 const ROLLED_OUT: usize = 4;
 /// The process that runs all node agents. It is not part of the control plane.
 const AGENTS: &str = "nodeagent-sim";
+/// Prefixes of the processes that the restart kills.
+const RESTARTED: [&str; 3] = ["apiserver", "controllers", "scheduler"];
 /// The heartbeat interval and the grace period of Kubernetes.
 const HEARTBEAT: &str = "--heartbeat-interval=10s";
 const NODE_GRACE: &str = "--node-grace-ms=50000";
+/// The settings that the manual gives for large clusters. `GOGC` reaches nats-server.
+const VARIABLES: [(&str, &str); 2] = [("KUBUS_NODE_ARGUMENTS", HEARTBEAT), ("GOGC", "30")];
 const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(200);
 /// How long the cost of idle nodes is measured.
@@ -32,14 +37,14 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Pause between the rounds of the latency probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Grows a cluster to `pods` pods, rolls out a change, and with several control planes, measures their recovery.
+/// Grows a cluster to `pods` pods, rolls out a change, and measures the recovery of its control plane.
 pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Result<()> {
     ensure!(pods > 0 && pods.is_multiple_of(STEP), "--pods must be a positive multiple of {STEP}");
     println!("{nodes} simulated nodes, {pods} pods, {control_planes} API server(s)");
     let started = Instant::now();
     let (nodes, replicas) = (nodes.to_string(), control_planes.to_string());
     let arguments = ["--runtime", "sim", "--nodes", &nodes, "--control-planes", &replicas, NODE_GRACE];
-    let cluster = Cluster::up_with_variables(&[("KUBUS_NODE_ARGUMENTS", HEARTBEAT)], &arguments);
+    let cluster = Cluster::up_with_variables(&VARIABLES, &arguments);
     print_value("All nodes ready", format!("{:.0?}", started.elapsed()));
     let (bus, processes) = (cluster.bus().await, Processes::of(&cluster, |name| name != AGENTS)?);
     tokio::time::sleep(IDLE).await;
@@ -51,21 +56,38 @@ pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Res
     for step in 1..=pods / STEP {
         let (before, started) = (processes.cpu()?, Instant::now());
         add_pods(&bus, &format!("step-{step}")).await?;
-        let (used, memory) = (processes.cpu_since(&before)?, processes.memory()?.values().sum());
+        let used = processes.cpu_since(&before)?;
         costs.push(used.values().sum::<f64>());
-        let (cpu, memory) = (cpu_per_operation(&used, STEP), api::megabytes(memory));
-        println!(
-            "{:>7} pods Running, {:.1?} for the step, {memory}; CPU per pod {cpu}",
-            step * STEP,
-            started.elapsed()
-        );
+        println!("{} pods Running, {:.1?} for the step", step * STEP, started.elapsed());
+        print_value("CPU per pod", cpu_per_operation(&used, STEP));
+        print_value("Memory", memory_summary(&processes.memory()?));
     }
     print_value("CPU per pod, last step over first", format!("{:.2}x", costs[costs.len() - 1] / costs[0]));
-    print_value("Memory, loaded", memory_summary(&processes.memory()?));
     print_value("Memory of the simulated agents", api::megabytes(cluster.memory_bytes(AGENTS)));
     roll_out(&bus, "step-1").await?;
     print_value("Memory, after the rollout", memory_summary(&processes.memory()?));
-    if control_planes >= 3 { recovery::measure(&cluster, &bus).await } else { Ok(()) }
+    if control_planes >= 3 {
+        recovery::measure(&cluster, &bus).await
+    } else {
+        restart(&cluster, &bus, &processes).await
+    }
+}
+
+/// Kills the API servers, controller managers and schedulers, and starts them again.
+async fn restart(cluster: &Cluster, bus: &Bus, processes: &Processes) -> anyhow::Result<()> {
+    let killed = processes.0.keys().filter(|name| RESTARTED.iter().any(|prefix| name.starts_with(prefix)));
+    killed.for_each(|name| cluster.signal(name, Signal::SIGKILL));
+    let started = Instant::now();
+    let output = cluster.command(&["up"]).envs(VARIABLES).output()?;
+    ensure!(output.status.success(), "kubus up failed: {}", String::from_utf8_lossy(&output.stderr));
+    api::namespace(bus, "restarted").await?;
+    print_value("Restart after SIGKILL, until the next write", format!("{:.1?}", started.elapsed()));
+    create_deployment(bus, "restarted", "app").await?;
+    wait_until_available(bus, "restarted", 1).await?;
+    print_value("The same, until a new Deployment is available", format!("{:.1?}", started.elapsed()));
+    let memory = Processes::of(cluster, |name| name != AGENTS)?.memory()?;
+    print_value("Memory, after the restart", memory_summary(&memory));
+    Ok(())
 }
 
 fn deployments(namespace: &str) -> String {
@@ -76,15 +98,20 @@ fn names() -> impl Iterator<Item = String> {
     (0..STEP / REPLICAS).map(|number| format!("app-{number}"))
 }
 
+async fn create_deployment(bus: &Bus, namespace: &str, name: &str) -> anyhow::Result<()> {
+    let mut deployment = objects::deployment(name, REPLICAS);
+    let spec = &mut deployment["spec"]["template"]["spec"];
+    // The agents would write a token volume for each pod to this machine's disk.
+    (spec["tolerations"], spec["automountServiceAccountToken"]) = (json!([]), json!(false));
+    let body = codec::encode(&deployment)?.into();
+    expect_ok(bus.clone(), ApiRequest { body, ..ApiRequest::new(Method::Post, deployments(namespace)) }).await?;
+    Ok(())
+}
+
 async fn add_pods(bus: &Bus, namespace: &str) -> anyhow::Result<()> {
     api::namespace(bus, namespace).await?;
     for (number, name) in names().enumerate() {
-        let mut deployment = objects::deployment(&name, REPLICAS);
-        let spec = &mut deployment["spec"]["template"]["spec"];
-        // The agents would write a token volume for each pod to this machine's disk.
-        (spec["tolerations"], spec["automountServiceAccountToken"]) = (json!([]), json!(false));
-        let body = codec::encode(&deployment)?.into();
-        expect_ok(bus.clone(), ApiRequest { body, ..ApiRequest::new(Method::Post, deployments(namespace)) }).await?;
+        create_deployment(bus, namespace, &name).await?;
         wait_until_available(bus, namespace, (number + 2).saturating_sub(CONCURRENT)).await?;
     }
     wait_until_available(bus, namespace, names().count()).await
