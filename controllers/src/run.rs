@@ -204,7 +204,7 @@ impl<A: ApiServer> Runtime<A> {
             }
             lock(&lane.queue).done(&key);
             lane.wake.notify_one();
-            // A plan without writes never waits. A new leader has one for each object, and must renew its Lease meanwhile.
+            // A plan without writes never waits. A new leader has one per object, and must still renew its Lease.
             tokio::task::yield_now().await;
         }
     }

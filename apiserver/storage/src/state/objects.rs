@@ -210,7 +210,8 @@ mod tests {
             let (namespace, after) = (namespace.as_deref(), after.as_ref().map(|(a, b)| (a.as_str(), b.as_str())));
             let indexed = |term| objects.with_term(term, namespace, after).map(|(name, _)| name).collect::<Vec<_>>();
             let scanned = |has: &dyn Fn(&Object) -> bool| {
-                objects.list(namespace, after).filter(|(_, stored)| has(&stored.load())).map(|(name, _)| name).collect::<Vec<_>>()
+                let found = objects.list(namespace, after).filter(|(_, stored)| has(&stored.load()));
+                found.map(|(name, _)| name).collect::<Vec<_>>()
             };
             let (label, node) = (Term::label("app", &value), Term::field("spec.nodeName", &value).expect("indexed"));
             prop_assert_eq!(indexed(label), scanned(&|object| object.selectable().labels["app"] == value));
