@@ -32,7 +32,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &["testbed"]),
 ];
 /// Test crates, which may depend on anything.
-const UNRESTRICTED: [&str; 4] = ["simulation", "tests", "fuzz", "bench"];
+const UNRESTRICTED: [&str; 5] = ["features", "simulation", "tests", "fuzz", "bench"];
 /// Crates that do no I/O, and the libraries that would let them.
 const PURE: [&str; 4] = ["proto", "manifest", "schema", "validation"];
 const IO_LIBRARIES: [&str; 5] = ["tokio", "async-nats", "sled", "hyper", "nix"];
