@@ -43,3 +43,33 @@ pub fn list(directory: &Path) -> std::collections::BTreeMap<String, Summary> {
         .filter_map(|name| read(&directory.join(&name)).map(|found| (name, found)))
         .collect()
 }
+
+/// What to check if the TLS error `text` says that a certificate is expired or not yet valid.
+pub fn clock_advice(text: &str) -> Option<String> {
+    let is_about_time = ["certificate expired", "certificate not valid yet"].iter().any(|words| text.contains(words));
+    is_about_time.then(|| {
+        format!(
+            "this host's clock reads {:.0}; if that is wrong, correct it, and otherwise check the server's clock and certificate",
+            kubus_proto::clock::now()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use async_nats::rustls::pki_types::UnixTime;
+    use async_nats::rustls::{CertificateError, Error};
+
+    #[test]
+    fn only_validity_errors_point_to_the_clock() {
+        let time = UnixTime::now();
+        for (error, is_about_time) in [
+            (CertificateError::ExpiredContext { time, not_after: time }, true),
+            (CertificateError::NotValidYetContext { time, not_before: time }, true),
+            (CertificateError::UnknownIssuer, false),
+        ] {
+            assert_eq!(clock_advice(&Error::InvalidCertificate(error).to_string()).is_some(), is_about_time);
+        }
+    }
+}

@@ -76,3 +76,32 @@ pub struct Member {
     /// How many revisions it is behind the most advanced member, if known.
     pub lag: Option<u64>,
 }
+
+/// Path of the [`Clocks`].
+pub const CLOCKS_PATH: &str = "/kubus/clocks";
+
+/// The wall clocks of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Clocks {
+    /// The id and clock of each member that responded, in milliseconds since the Unix epoch.
+    pub members: Vec<(u64, i64)>,
+    /// The last jump of the leaders' clock, if it was recent.
+    pub jump: Option<ClockJump>,
+}
+
+/// A difference between the leader's wall clock and the time that the cluster measured.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClockJump {
+    /// The member whose clock jumped or, if the jump is a correction, was wrong.
+    pub member: u64,
+    /// How far, in milliseconds. Negative if it went back.
+    pub by_ms: i64,
+    /// The clock after the jump, in milliseconds since the Unix epoch.
+    pub to_ms: i64,
+    /// Whether it was found when the member began to lead. The cluster may then have been down for that long.
+    pub is_at_takeover: bool,
+    /// Whether it took back an earlier jump.
+    pub is_correction: bool,
+}

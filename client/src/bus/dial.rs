@@ -244,7 +244,7 @@ fn causes(error: &dyn std::error::Error) -> String {
         }
         source = inner.source();
     }
-    text
+    crate::certificate::clock_advice(&text).map(|advice| format!("{text}; {advice}")).unwrap_or(text)
 }
 
 #[cfg(test)]

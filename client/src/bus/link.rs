@@ -26,6 +26,8 @@ pub(super) struct LinkEvents {
     replies: Arc<Replies>,
     /// Tells reconnects from the first connection, before which nothing was lost.
     connected_before: AtomicBool,
+    /// Whether a certificate's validity has been reported since the last connection. Reconnects are frequent.
+    reported_validity: AtomicBool,
     begun: Instant,
     lost_at_ms: AtomicU64,
 }
@@ -36,6 +38,7 @@ impl LinkEvents {
             link,
             replies,
             connected_before: AtomicBool::new(false),
+            reported_validity: AtomicBool::new(false),
             begun: Instant::now(),
             lost_at_ms: AtomicU64::new(0),
         }
@@ -45,6 +48,7 @@ impl LinkEvents {
     pub(super) fn handle(&self, event: &Event) {
         match event {
             Event::Connected => {
+                self.reported_validity.store(false, Ordering::Relaxed);
                 let again = self.connected_before.swap(true, Ordering::Relaxed);
                 if again {
                     metrics::BUS.losses.inc();
@@ -61,6 +65,13 @@ impl LinkEvents {
             Event::Disconnected | Event::Closed => self.link.send_modify(|link| link.connected = false),
             Event::SlowConsumer(_) => self.record_drop(),
             Event::ServerError(error) => tracing::warn!(%error, "the NATS server reported an error"),
+            Event::ClientError(error) if self.connected_before.load(Ordering::Relaxed) => {
+                if let Some(advice) = crate::certificate::clock_advice(&error.to_string())
+                    && !self.reported_validity.swap(true, Ordering::Relaxed)
+                {
+                    tracing::warn!(%error, "cannot reconnect to NATS: {advice}");
+                }
+            }
             _ => {}
         }
     }
