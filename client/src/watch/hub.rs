@@ -6,14 +6,16 @@ use crate::{Bus, BusError, transcode};
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::event::Change;
-use std::collections::HashMap;
-use std::sync::{Arc, OnceLock, Weak};
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use tokio::sync::{Mutex, broadcast};
 
 /// Changes buffered for a whole resource. A watch that lags further misses the oldest.
 const RESOURCE_CHANGES_LIMIT: usize = 1_024;
 /// Changes buffered for one scope (a node). Scopes are many and quiet.
 const SCOPE_CHANGES_LIMIT: usize = 64;
+/// Size of the buffered changes of one subject, in bytes of MessagePack. Their JSON may take as much again.
+const BUFFER_BYTES: usize = 8 << 20;
 
 /// A change, with its object lazily converted to JSON.
 #[derive(Debug)]
@@ -41,6 +43,39 @@ pub(crate) enum Notification {
     Closed,
 }
 
+/// A notification in the buffer. The buffer frees it once every watch has received it.
+type Slot = RwLock<Notification>;
+
+/// The sending side of a hub, which keeps its buffer within [`BUFFER_BYTES`].
+struct Buffer {
+    sender: broadcast::Sender<Arc<Slot>>,
+    /// The slots that a watch may not have received yet, oldest first, with their sizes.
+    slots: VecDeque<(Weak<Slot>, usize)>,
+    bytes: usize,
+}
+
+impl Buffer {
+    fn send(&mut self, notification: Notification, bytes: usize) {
+        self.bytes += bytes;
+        while let Some((slot, size)) =
+            self.slots.pop_front_if(|(slot, _)| self.bytes > BUFFER_BYTES || slot.strong_count() == 0)
+        {
+            self.bytes -= size;
+            if let Some(slot) = slot.upgrade() {
+                *slot.write().unwrap_or_else(PoisonError::into_inner) = Notification::Missed;
+            }
+        }
+        let slot = Arc::new(RwLock::new(notification));
+        self.slots.push_back((Arc::downgrade(&slot), bytes));
+        // There may be no receiver at the moment.
+        let _ = self.sender.send(slot);
+    }
+}
+
+fn read(slot: &Slot) -> Notification {
+    slot.read().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
 /// The hubs of all watched subjects.
 #[derive(Default)]
 pub(crate) struct Hubs {
@@ -48,7 +83,7 @@ pub(crate) struct Hubs {
 }
 
 struct Hub {
-    sender: broadcast::Sender<Notification>,
+    sender: broadcast::Sender<Arc<Slot>>,
     pump: tokio::task::AbortHandle,
 }
 
@@ -60,7 +95,7 @@ impl Drop for Hub {
 
 /// One watch's subscription to a hub.
 pub(crate) struct Receiver {
-    notification: broadcast::Receiver<Notification>,
+    notification: broadcast::Receiver<Arc<Slot>>,
     _hub: Arc<Hub>,
 }
 
@@ -82,7 +117,8 @@ impl Hubs {
     }
 }
 
-async fn pump(mut messages: Subscription, sender: broadcast::Sender<Notification>) {
+async fn pump(mut messages: Subscription, sender: broadcast::Sender<Arc<Slot>>) {
+    let mut buffer = Buffer { sender, slots: VecDeque::new(), bytes: 0 };
     while let Some(message) = messages.next().await {
         let notification = match Change::decode(&message.payload) {
             Ok(change) => Notification::Change(Arc::new(Shared { change, json: OnceLock::new() })),
@@ -91,17 +127,16 @@ async fn pump(mut messages: Subscription, sender: broadcast::Sender<Notification
                 Notification::Missed
             }
         };
-        // There may be no receiver at the moment.
-        let _ = sender.send(notification);
+        buffer.send(notification, message.payload.len());
     }
-    let _ = sender.send(Notification::Closed);
+    buffer.send(Notification::Closed, 0);
 }
 
 impl Receiver {
     /// Waits for the next notification.
     pub(crate) async fn next(&mut self) -> Notification {
         match self.notification.recv().await {
-            Ok(notification) => notification,
+            Ok(slot) => read(&slot),
             Err(broadcast::error::RecvError::Lagged(_)) => Notification::Missed,
             Err(broadcast::error::RecvError::Closed) => Notification::Closed,
         }
@@ -110,10 +145,41 @@ impl Receiver {
     /// Returns a notification if one is ready.
     pub(crate) fn next_now(&mut self) -> Option<Notification> {
         match self.notification.try_recv() {
-            Ok(notification) => Some(notification),
+            Ok(slot) => Some(read(&slot)),
             Err(broadcast::error::TryRecvError::Lagged(_)) => Some(Notification::Missed),
             Err(broadcast::error::TryRecvError::Closed) => Some(Notification::Closed),
             Err(broadcast::error::TryRecvError::Empty) => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kubus_proto::event::ChangeType;
+
+    fn change(revision: u64) -> Notification {
+        let (namespace, name, scope) = Default::default();
+        let (change, before, object) = (ChangeType::Added, None, Bytes::new());
+        let change =
+            Change { revision, previous: 0, previous_in_scope: 0, change, namespace, name, scope, before, object };
+        Notification::Change(Arc::new(Shared { change, json: OnceLock::new() }))
+    }
+
+    #[test]
+    fn slow_watch_misses_changes_beyond_the_byte_limit_and_fast_watch_does_not() {
+        let (sender, mut slow) = broadcast::channel(RESOURCE_CHANGES_LIMIT);
+        let mut fast = sender.subscribe();
+        let mut buffer = Buffer { sender, slots: VecDeque::new(), bytes: 0 };
+        let revision = |slot: Arc<Slot>| match read(&slot) {
+            Notification::Change(shared) => Some(shared.change.revision),
+            Notification::Missed | Notification::Closed => None,
+        };
+        for number in 1..=5 {
+            buffer.send(change(number), BUFFER_BYTES / 2);
+            assert_eq!(fast.try_recv().ok().and_then(revision), Some(number));
+        }
+        let received: Vec<_> = std::iter::from_fn(|| slow.try_recv().ok().map(revision)).collect();
+        assert_eq!(received, [None, None, None, Some(4), Some(5)]);
     }
 }
