@@ -27,11 +27,14 @@ use tokio::sync::Semaphore;
 pub(crate) const METRICS_GROUP: &str = "metrics.k8s.io";
 /// Maximum number of concurrently proxied requests.
 const IN_FLIGHT_LIMIT: usize = 256;
+/// Maximum size of the responses that are being read, in bytes.
+const READING_LIMIT_BYTES: usize = 256 << 20;
 
 /// The client for aggregated API servers, and their last discovery results.
 pub struct Aggregation {
     tls_configs: TlsConfigs,
     in_flight: Semaphore,
+    reading_bytes: Semaphore,
     discovered: ArcSwap<Vec<DiscoveredServer>>,
     pub(crate) watches: watches::Watches,
 }
@@ -61,6 +64,7 @@ impl Aggregation {
         Self {
             tls_configs,
             in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
+            reading_bytes: Semaphore::new(READING_LIMIT_BYTES),
             discovered: ArcSwap::default(),
             watches: watches::Watches::default(),
         }

@@ -44,7 +44,18 @@ impl Aggregation {
         request: ProxyRequest<'_>,
         state: &State,
     ) -> Result<Response<Bytes>, String> {
-        self.forward(remote, request, state, |response| collect(response, RESPONSE_LIMIT_BYTES)).await
+        self.forward(remote, request, state, |response| self.read(response)).await
+    }
+
+    /// Reads a response within its own limit and that of all responses.
+    async fn read(&self, response: Response<Incoming>) -> Result<Response<Bytes>, ExchangeError> {
+        let mut permits = Vec::new();
+        let charge = |bytes: usize| {
+            let permit = self.reading_bytes.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
+            let busy = |_| ExchangeError::Broken("too many large responses are being read".to_owned());
+            permit.map(|permit| permits.push(permit)).map_err(busy)
+        };
+        collect(response, RESPONSE_LIMIT_BYTES, charge).await
     }
 
     /// Proxies a watch. Returns its stream, or the whole response if that is an error.
@@ -58,7 +69,7 @@ impl Aggregation {
             if response.status().is_success() {
                 Ok(Ok(response.into_body()))
             } else {
-                collect(response, RESPONSE_LIMIT_BYTES).await.map(Err)
+                self.read(response).await.map(Err)
             }
         };
         self.forward(remote, request, state, read).await

@@ -79,9 +79,9 @@ impl Api {
         let content_type = upstream.headers().get(http::header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
         if content_type.starts_with(JSON)
-            && let Ok(value) = serde_json::from_slice::<Value>(upstream.body())
+            && let Ok(body) = kubus_client::transcode::json_to_msgpack(upstream.body())
         {
-            return response::value(code, &value);
+            return Ok(response::bytes(code, body));
         }
         Ok(ApiResponse { content_type, ..response::bytes(code, upstream.into_body()) })
     }

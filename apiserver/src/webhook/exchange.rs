@@ -1,7 +1,7 @@
 //! One HTTPS request to a webhook or an aggregated API server, with a limit on the response size.
 
 use http::{Request, Response};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper_util::rt::TokioIo;
 use kubus_storage::state::{Key, State};
@@ -53,23 +53,25 @@ pub async fn exchange(
     request: Request<Full<Bytes>>,
     limit_bytes: usize,
 ) -> Result<Response<Bytes>, ExchangeError> {
-    collect(send(server, tls, request).await?, limit_bytes).await
+    collect(send(server, tls, request).await?, limit_bytes, |_| Ok(())).await
 }
 
-/// Reads a response's whole body, of at most `limit_bytes`.
+/// Reads a response's whole body, of at most `limit_bytes`. `charge` gets the size of each chunk, and may refuse it.
 pub(crate) async fn collect(
     response: Response<Incoming>,
     limit_bytes: usize,
+    mut charge: impl FnMut(usize) -> Result<(), ExchangeError>,
 ) -> Result<Response<Bytes>, ExchangeError> {
-    let (head, body) = response.into_parts();
-    let body = Limited::new(body, limit_bytes).collect().await.map_err(|error| {
-        if error.is::<http_body_util::LengthLimitError>() {
-            ExchangeError::TooLarge(limit_bytes)
-        } else {
-            broken(&error)
+    let ((head, mut body), mut whole) = (response.into_parts(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let chunk = frame.map_err(|error| broken(&error))?.into_data().unwrap_or_default();
+        if whole.len() + chunk.len() > limit_bytes {
+            return Err(ExchangeError::TooLarge(limit_bytes));
         }
-    })?;
-    Ok(Response::from_parts(head, body.to_bytes()))
+        charge(chunk.len())?;
+        whole.extend_from_slice(&chunk);
+    }
+    Ok(Response::from_parts(head, whole.into()))
 }
 
 fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
