@@ -113,6 +113,9 @@ struct AuditArguments {
     audit_log_maxage: u32,
 }
 
+/// Ping interval of the connection for large responses, where a ping may wait behind many megabytes.
+const LARGE_RESPONSES_PING: Duration = Duration::from_secs(2);
+
 /// Length of a day.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -145,12 +148,17 @@ async fn run() -> anyhow::Result<()> {
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(%error, "failed to raise the open file limit");
     }
-    let bus = tokio::select! {
-        bus = Bus::connect_renewing(&credentials, &arguments.credentials) => bus,
+    let connections = futures::future::join(
+        Bus::connect_renewing(&credentials, &arguments.credentials),
+        Bus::connect_node(&credentials, &arguments.credentials, LARGE_RESPONSES_PING),
+    );
+    let (bus, large_responses) = tokio::select! {
+        connections = connections => connections,
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
     };
     let nats = bus.nats().context("the bus is not NATS")?.clone();
+    let large_responses = large_responses.nats().context("the bus is not NATS")?;
 
     let mut options = RaftOptions::new(arguments.id, arguments.members, &arguments.data_dir, nats.clone());
     options.restore = arguments.restore;
@@ -216,7 +224,8 @@ async fn run() -> anyhow::Result<()> {
     tasks.spawn(arguments.backups.run(store.clone()));
     let stop = CancellationToken::new();
     let mut serving = tokio::spawn({
-        let server = Server::new(nats.clone(), api, &mut registry);
+        let server =
+            Server::new(nats.clone(), api, &mut registry).with_connection_for_large_responses(large_responses.clone());
         let (leadership, stop) = (store.leadership(), stop.clone());
         let replica = replica.clone();
         async move {
@@ -247,5 +256,5 @@ async fn run() -> anyhow::Result<()> {
     }
     replica.shutdown().await;
     // Responses may still be buffered.
-    nats.flush().await.context("cannot flush the last responses")
+    tokio::try_join!(nats.flush(), large_responses.flush()).map(drop).context("cannot flush the last responses")
 }

@@ -5,10 +5,14 @@ use futures::StreamExt;
 use kubus_apiserver::bootstrap;
 use kubus_apiserver::pipeline::Api;
 use kubus_apiserver::server::Server;
+use kubus_client::Bus;
+use kubus_client::internal::request_ok_in_parts;
 use kubus_proto::chunk::Joiner;
+use kubus_proto::internal::parts::{self, Head};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, CHUNK_BYTES, Method};
 use kubus_proto::subject::{self, Route};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_storage::state::{Limits, State};
 use kubus_storage::store::Local;
 use kubus_testbed::NatsServer;
 use serde_json::{Value, json};
@@ -40,10 +44,18 @@ async fn ask(nats: &async_nats::Client, identity: &str, route: Route, request: &
 }
 
 async fn attempt(nats: &async_nats::Client, identity: &str, route: Route, request: &ApiRequest) -> Option<ApiResponse> {
-    let inbox = nats.new_inbox();
+    exchange(nats, subject::api(identity, route), nats.new_inbox(), request).await
+}
+
+async fn exchange(
+    nats: &async_nats::Client,
+    subject: String,
+    inbox: String,
+    request: &ApiRequest,
+) -> Option<ApiResponse> {
     let mut answers = nats.subscribe(inbox.clone()).await.expect("inbox");
     let payload = codec::encode(request).expect("encode");
-    nats.publish_with_reply(subject::api(identity, route), inbox, payload.into()).await.expect("published");
+    nats.publish_with_reply(subject, inbox, payload.into()).await.expect("published");
     let mut joiner = Joiner::default();
     loop {
         let answer = answers.next().await.expect("an answer");
@@ -107,4 +119,48 @@ async fn reads_are_always_taken_and_writes_only_by_the_leader() {
     stop.cancel();
     serving.await.expect("served");
     assert!(ask(&nats, "admin", Route::Read, &list).await.is_none(), "stopped");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_list_is_opened_once_and_ends_with_its_client_or_its_revision() {
+    const COUNT: usize = 10;
+    let (_server, nats) = bus().await;
+    let limits = Limits { count: 4, floor: 0, answer_age_ms: 0, ..Limits::default() };
+    let api = Api::new(Arc::new(Local::new(State::with_limits(limits))), Arc::new(Opened::default()));
+    assert!(bootstrap::ensure(&api, None).await);
+    let (_leads, leadership) = watch::channel(true);
+    let server = Server::new(nats.clone(), api, &mut kubus_client::metrics::Registry::default());
+    tokio::spawn(async move { server.serve(leadership, CancellationToken::new()).await });
+    let bus = Bus::on(Arc::new(nats.clone()), "admin").await.expect("a client");
+    for number in 0..COUNT {
+        bus.request_ok(create(&format!("a{number}"), CHUNK_BYTES)).await.expect("created");
+    }
+    let list = ApiRequest::new(Method::Get, CONFIG_MAPS);
+    let count = |list: &[u8]| codec::decode::<Value>(list).expect("a list")["items"].as_array().map(Vec::len);
+    let whole = ask(&nats, "admin", Route::Read, &list).await.expect("a response");
+    assert_eq!(count(&whole.body), Some(COUNT), "a client of an earlier release gets one response");
+    assert_eq!(count(&bus.request_ok(list.clone()).await.expect("the joined parts")), Some(COUNT));
+
+    let send = async |subject: String, request: &ApiRequest| {
+        let inbox = format!("{}.{}", nats.new_inbox(), parts::INBOX_TOKEN);
+        exchange(&nats, subject, inbox, request).await.expect("a response")
+    };
+    let first = send(subject::api("admin", Route::Read), &list).await;
+    assert_eq!(send(subject::api("admin", Route::Read), &list).await.body, first.body, "a retry opens no second one");
+    let head: Head = codec::decode(&first.body).expect("a head");
+    let pull = async |method, index| {
+        send(parts::subject("admin", &head.server), &ApiRequest::new(method, head.path(index))).await
+    };
+    let part = pull(Method::Get, 0).await.body;
+    assert_eq!(count(&part), Some(2));
+    assert!(pull(Method::Get, 0).await.body == part, "a pull can be repeated");
+    pull(Method::Delete, 1).await;
+    assert_eq!(pull(Method::Get, 1).await.code, 410);
+
+    let (_, rest) = request_ok_in_parts(&bus, list).await.expect("the first part");
+    for number in 0..10 * limits.count {
+        bus.request_ok(create(&format!("b{number}"), 1)).await.expect("created");
+    }
+    let error = rest.expect("more parts").next().await.expect_err("the change log has moved on");
+    assert!(error.to_string().contains("read too slowly"), "{error}");
 }

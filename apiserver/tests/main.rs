@@ -16,6 +16,7 @@ mod format_1;
 mod go_types;
 mod history;
 mod hook;
+mod large;
 mod limits;
 mod lossy_disk;
 mod ownership;

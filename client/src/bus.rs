@@ -4,6 +4,7 @@ mod dial;
 mod leader_change;
 mod link;
 mod local_reads;
+pub(crate) mod parts;
 mod recent;
 mod replies;
 mod request;
@@ -24,6 +25,9 @@ use transport::{Subscription, Transport};
 
 #[doc(hidden)]
 pub use crate::compat::bus::*;
+
+/// The largest response that [`Bus::request`] returns, in bytes.
+const RESPONSE_LIMIT_BYTES: usize = 2 << 30;
 
 /// A connection or request failed.
 #[derive(Debug, thiserror::Error)]
@@ -170,11 +174,8 @@ impl Bus {
 
     /// Sends a request and returns the complete response, whatever its status code. Retries with the same request id
     /// until the deadline.
-    pub async fn request(&self, mut request: ApiRequest) -> Result<ApiResponse, BusError> {
-        if request.method.is_write() && request.holding.is_none() {
-            request.holding = self.holding.as_deref().cloned();
-        }
-        request::send(&self.inner, request, self.deadline).await
+    pub async fn request(&self, request: ApiRequest) -> Result<ApiResponse, BusError> {
+        parts::request_within(self, request, RESPONSE_LIMIT_BYTES).await
     }
 
     /// Like [`Bus::request`], but turns a status code of 400 or above into its [`ApiError`].

@@ -34,5 +34,11 @@ pub mod watch;
 pub use bus::{Bus, BusError};
 pub use credentials::Credentials;
 
+/// For Kubus' own crates; not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
+}
+
 #[doc(hidden)]
 pub use compat::root::*;

@@ -3,6 +3,7 @@
 
 use crate::informer::custom::bare_row;
 use crate::plan::{Action, Found, Lookup, Propagation, Target};
+use kubus_client::internal::request_ok_in_parts;
 use kubus_client::{Bus, BusError};
 use kubus_proto::kinds::custom::Definition;
 use kubus_proto::path::ResourcePath;
@@ -62,7 +63,13 @@ impl BusApi {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<Option<T>, CallError> {
-        match self.bus.request_ok(request).await {
+        let body = if request.method == Method::Delete {
+            // Of a deleted collection only the metadata matters, which its first part has.
+            request_ok_in_parts(&self.bus, request).await.map(|(first, _)| first)
+        } else {
+            self.bus.request_ok(request).await
+        };
+        match body {
             Ok(body) => read(&body),
             Err(BusError::Api(error)) => Err(error.into()),
             Err(other) => Err(CallError::NoAnswer(other.to_string())),

@@ -7,9 +7,11 @@ use crate::metrics::{self, Metrics};
 use crate::response;
 use crate::route::{self, Route};
 use crate::tls::serving::ServingCertificate;
+use crate::unsent::Unsent;
 use crate::{body, health, upgrade, watch};
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
+use kubus_client::internal::request_in_parts;
 use kubus_client::metrics::Subject;
 use kubus_client::{Bus, BusError};
 use kubus_http::Body;
@@ -44,6 +46,7 @@ struct Inner {
     certificate: OnceLock<Arc<ServingCertificate>>,
     sessions: OnceLock<Sessions>,
     lists: ListCache,
+    unsent: Unsent,
     metrics: Metrics,
     in_flight: Semaphore,
     stop: CancellationToken,
@@ -58,6 +61,7 @@ impl Gateway {
                 certificate: OnceLock::new(),
                 sessions: OnceLock::new(),
                 lists: ListCache::default(),
+                unsent: Unsent::default(),
                 metrics: Metrics::new(),
                 in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
                 stop,
@@ -169,14 +173,14 @@ impl Gateway {
                     Err(error) => Err(error),
                 };
                 requests.end(&subject, None, code(&result));
-                result.map(|result| kubus_http::with_guard(result, guard))
+                result.map(|result| kubus_http::with_guard(result, guard).map(|body| self.inner.unsent.track(body)))
             }
             Route::Request => {
                 let subject = Subject::of(method, path, false, false);
                 let in_flight = requests.begin(method);
                 let result = self.forward(caller, request).await;
                 requests.end(&subject, Some(in_flight), code(&result));
-                result
+                result.map(|result| result.map(|body| self.inner.unsent.track(body)))
             }
         }
     }
@@ -195,8 +199,12 @@ impl Gateway {
         let _permit = self.inner.in_flight.try_acquire().map_err(|_| busy())?;
         if !content.bytes.is_empty() {
             let bytes = content.bytes.clone();
-            (api.body, api.duplicate_fields) = body::decode(api.method, &api.content_type, bytes)?;
-            body::check_applied(&api, &content.bytes)?;
+            api = response::run_encoder(bytes.len(), move || {
+                (api.body, api.duplicate_fields) = body::decode(api.method, &api.content_type, bytes.clone())?;
+                body::check_applied(&api, &bytes)?;
+                Ok(api)
+            })
+            .await?;
         }
         if api.method == Method::Get && is_metrics(&api.path) {
             return Box::pin(metrics::handle(self, api)).await;
@@ -208,7 +216,10 @@ impl Gateway {
         }
         let lookup =
             (form == response::Format::Json && !use_etag).then(|| self.inner.lists.look_up(&mut api)).flatten();
-        let mut response = self.bus()?.request(api).await.map_err(bus_error)?;
+        let (mut response, rest) = request_in_parts(self.bus()?, api).await.map_err(bus_error)?;
+        if let Some(rest) = rest {
+            return Ok(crate::parts::respond(response, rest, form, &parts.headers));
+        }
         if let Some(lookup) = lookup {
             response = self.inner.lists.complete(lookup, response).await?;
         }

@@ -16,11 +16,13 @@ pub mod health;
 mod list_cache;
 pub mod listen;
 pub mod metrics;
+mod parts;
 pub mod protobuf;
 pub mod representation;
 pub mod response;
 pub mod route;
 pub mod tls;
+mod unsent;
 pub mod upgrade;
 pub mod watch;
 

@@ -12,7 +12,7 @@ use kubus_proto::{ApiError, ApiResponse, Reason};
 use std::io::Write;
 
 /// The YAML content type.
-const YAML: &str = "application/yaml";
+pub(crate) const YAML: &str = "application/yaml";
 /// Larger responses are compressed if the client accepts gzip. The same threshold as in Kubernetes.
 const GZIP_BYTES: usize = 128 * 1024;
 /// Larger responses are encoded on a blocking thread.
@@ -100,8 +100,7 @@ pub async fn from_api(
     *out.status_mut() = code;
     set_content_type(&mut out, &encoded.content_type);
     if encoded.gzip {
-        out.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        out.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        set_gzip(&mut out);
     }
     if let Some(tag) = tag {
         out.headers_mut().insert(header::ETAG, tag);
@@ -172,7 +171,12 @@ fn compress(body: &[u8]) -> std::io::Result<Bytes> {
     Ok(encoder.finish()?.into())
 }
 
-fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn set_gzip(response: &mut Response<Body>) {
+    response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+}
+
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).any(|value| {
         value.split(',').any(|one| {
             let mut parts = one.split(';').map(str::trim);

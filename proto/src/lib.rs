@@ -32,6 +32,7 @@ pub mod names;
 pub mod network;
 pub mod network_policy;
 pub mod node_affinity;
+mod parts;
 pub mod path;
 pub mod pod_defaults;
 pub mod pod_references;
@@ -58,6 +59,14 @@ pub mod user;
 pub use kinds::{KIND_TABLE, KindRow, Verb};
 pub use request::{ApiRequest, ApiResponse};
 pub use status::{ApiError, Reason};
+
+/// For Kubus' own crates; not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub mod parts {
+        pub use crate::parts::*;
+    }
+}
 
 /// What `version` and nodes report: the Kubernetes API level and Kubus' own version.
 pub const VERSION: &str = concat!("v1.36.0+kubus.", env!("CARGO_PKG_VERSION"));

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `kubus.api.<identity>.read`, `.write` | that identity | API servers (queue group), the leader alone for `write` |
 //! | `kubus.api.<identity>.read@<NATS server>` | gateways | API servers on that NATS server (queue group) |
+//! | `kubus.api.<identity>.part@<process>` | that identity | the API server that has the parts of a large response |
 //! | `kubus.ev.<group>.<resource>._.<scope>._` | leader | watchers |
 //! | `kubus.bm` | leader | watchers, and pending requests, to detect a leader change |
 //! | `kubus.bm.<group>.<resource>.<scope>` | leader | watchers |

@@ -26,9 +26,10 @@ pub struct Request<'a> {
 }
 
 /// Where a request belongs.
-pub struct Flow<'a> {
-    pub schema: &'a str,
-    pub level: &'a str,
+#[derive(Clone, PartialEq, Eq)]
+pub struct Flow {
+    pub schema: Arc<str>,
+    pub level: Arc<str>,
     pub hash: u32,
 }
 
@@ -37,7 +38,7 @@ pub struct Config {
     pub revision: u64,
     pub levels: BTreeMap<Arc<str>, Limits>,
     /// In matching order, without those whose level does not exist.
-    schemas: Vec<(String, FlowSchemaSpec)>,
+    schemas: Vec<(Arc<str>, FlowSchemaSpec)>,
 }
 
 impl Config {
@@ -47,18 +48,18 @@ impl Config {
     }
 
     pub fn read(state: &State) -> Self {
-        let levels: Vec<(String, PriorityLevelConfigurationSpec)> = specs(state, &priority_level_configuration::ROW);
+        let levels: Vec<(Arc<str>, PriorityLevelConfigurationSpec)> = specs(state, &priority_level_configuration::ROW);
         let total = levels.iter().map(|(_, level)| shares(level).0).sum();
         let levels: BTreeMap<Arc<str>, Limits> =
-            levels.iter().map(|(name, level)| (name.as_str().into(), limits(level, total))).collect();
-        let mut schemas: Vec<(String, FlowSchemaSpec)> = specs(state, &flow_schema::ROW);
+            levels.iter().map(|(name, level)| (name.clone(), limits(level, total))).collect();
+        let mut schemas: Vec<(Arc<str>, FlowSchemaSpec)> = specs(state, &flow_schema::ROW);
         schemas.retain(|(_, schema)| levels.contains_key(schema.priority_level_configuration.name.as_str()));
         // Stable, so names break ties.
         schemas.sort_by_key(|(_, schema)| schema.matching_precedence);
         Self { revision: Self::revision(state), levels, schemas }
     }
 
-    pub fn classify(&self, request: &Request<'_>) -> Option<Flow<'_>> {
+    pub fn classify(&self, request: &Request<'_>) -> Option<Flow> {
         let (name, schema) =
             self.schemas.iter().find(|(_, schema)| schema.rules.iter().flatten().any(|rule| matches(rule, request)))?;
         let distinguisher = match schema.distinguisher_method.as_ref().map(|method| method.type_.as_str()) {
@@ -67,15 +68,16 @@ impl Config {
             _ => "",
         };
         let hash = names::fnv32a(format!("{name}/{distinguisher}").as_bytes());
-        Some(Flow { schema: name, level: &schema.priority_level_configuration.name, hash })
+        let (level, _) = self.levels.get_key_value(schema.priority_level_configuration.name.as_str())?;
+        Some(Flow { schema: name.clone(), level: level.clone(), hash })
     }
 }
 
-fn specs<T: DeserializeOwned>(state: &State, row: &KindRow) -> Vec<(String, T)> {
+fn specs<T: DeserializeOwned>(state: &State, row: &KindRow) -> Vec<(Arc<str>, T)> {
     let resource = row.resource_key();
     let objects = state.list(&resource, None, None);
     objects
-        .filter_map(|(key, object)| Some((key.name.to_string(), T::deserialize(&object.decode().ok()?["spec"]).ok()?)))
+        .filter_map(|(key, object)| Some((Arc::from(&*key.name), T::deserialize(&object.decode().ok()?["spec"]).ok()?)))
         .collect()
 }
 

@@ -24,6 +24,13 @@ pub struct Ticket {
     level: Arc<str>,
     queue: usize,
     id: u64,
+    seats: usize,
+}
+
+struct Queued<W> {
+    id: u64,
+    seats: usize,
+    waiter: W,
 }
 
 #[derive(Debug)]
@@ -36,9 +43,10 @@ pub enum Arrival {
 
 struct Level<W> {
     limits: Limits,
+    /// The seats in use.
     running: usize,
     /// Only the queues that are not empty.
-    queues: BTreeMap<usize, VecDeque<(u64, W)>>,
+    queues: BTreeMap<usize, VecDeque<Queued<W>>>,
     /// The queue that was served last.
     cursor: usize,
 }
@@ -60,13 +68,13 @@ impl<W> Level<W> {
             .filter(|queue| length(queue) < self.limits.queue_length)
     }
 
-    fn take(&mut self, queue: usize, is_wanted: impl Fn(u64) -> bool) -> Option<W> {
+    fn take(&mut self, queue: usize, is_wanted: impl Fn(u64) -> bool) -> Option<Queued<W>> {
         let waiting = self.queues.get_mut(&queue)?;
-        let (_, waiter) = waiting.remove(waiting.iter().position(|(id, _)| is_wanted(*id))?)?;
+        let queued = waiting.remove(waiting.iter().position(|queued| is_wanted(queued.id))?)?;
         if waiting.is_empty() {
             self.queues.remove(&queue);
         }
-        Some(waiter)
+        Some(queued)
     }
 }
 
@@ -104,28 +112,31 @@ impl<W> Dispatcher<W> {
             || (level.limits.nominal > 0 && level.borrowed() < level.limits.borrowable && can_borrow())
     }
 
-    pub fn arrive(&mut self, level: &str, flow: u32, waiter: W) -> Arrival {
+    /// A request starts as soon as one seat is free, and then takes all its `seats`. So a wide request never blocks the
+    /// head of a queue, and a level exceeds its limit by less than one request.
+    pub fn arrive(&mut self, level: &str, flow: u32, seats: usize, waiter: W) -> Arrival {
         let Some((name, found)) = self.levels.get_key_value(level).filter(|(_, level)| !level.limits.is_exempt) else {
             return Arrival::Exempt;
         };
         self.last_id += 1;
-        let (ticket, has_seat) = (Ticket { level: name.clone(), queue: 0, id: self.last_id }, self.has_seat(found));
+        let (ticket, has_seat) =
+            (Ticket { level: name.clone(), queue: 0, id: self.last_id, seats }, self.has_seat(found));
         let Some(level) = self.levels.get_mut(level) else { return Arrival::Exempt };
         if has_seat {
-            level.running += 1;
+            level.running += seats;
             return Arrival::Seated(ticket);
         }
         let Some(queue) = level.shortest_queue(flow) else { return Arrival::Rejected };
-        level.queues.entry(queue).or_default().push_back((ticket.id, waiter));
+        level.queues.entry(queue).or_default().push_back(Queued { id: ticket.id, seats, waiter });
         Arrival::Queued(Ticket { queue, ..ticket })
     }
 
-    /// Releases a request's seat, or its place in a queue.
+    /// Releases a request's seats, or its place in a queue.
     pub fn leave(&mut self, ticket: &Ticket) {
         if let Some(level) = self.levels.get_mut(&ticket.level)
             && level.take(ticket.queue, |id| id == ticket.id).is_none()
         {
-            level.running -= 1;
+            level.running -= ticket.seats;
         }
     }
 
@@ -135,8 +146,9 @@ impl<W> Dispatcher<W> {
         let name = ready.min_by_key(|(_, level)| level.borrowed())?.0.clone();
         let level = self.levels.get_mut(&name)?;
         level.cursor = *level.queues.range(level.cursor + 1..).chain(&level.queues).next()?.0;
-        level.running += 1;
-        level.take(level.cursor, |_| true)
+        let queued = level.take(level.cursor, |_| true)?;
+        level.running += queued.seats;
+        Some(queued.waiter)
     }
 }
 
@@ -156,9 +168,9 @@ mod tests {
             Limits { nominal: 3, queues: 64, hand_size: 2, queue_length: 10, ..Limits::default() },
             Limits::default(),
         );
-        let flood: Vec<Arrival> = (0..100).map(|_| dispatcher.arrive("a", 1, 1)).collect();
+        let flood: Vec<Arrival> = (0..100).map(|_| dispatcher.arrive("a", 1, 1, 1)).collect();
         assert_eq!(flood.iter().filter(|arrival| matches!(arrival, Arrival::Rejected)).count(), 100 - 3 - 2 * 10);
-        assert!(matches!(dispatcher.arrive("a", 2, 2), Arrival::Queued(_)));
+        assert!(matches!(dispatcher.arrive("a", 2, 1, 2), Arrival::Queued(_)));
         let Arrival::Queued(impatient) = &flood[3] else { panic!("queued") };
         dispatcher.leave(impatient);
         assert_eq!(dispatcher.next(), None, "a place in a queue is not a seat");
@@ -171,6 +183,21 @@ mod tests {
     }
 
     #[test]
+    fn wide_request_takes_the_seats_of_several() {
+        let limits = Limits { nominal: 10, queues: 1, hand_size: 1, queue_length: 10, ..Limits::default() };
+        let mut dispatcher = dispatcher(limits, Limits::default());
+        let arrivals = [(9, 1), (9, 2), (9, 3), (1, 4)].map(|(seats, waiter)| dispatcher.arrive("a", 0, seats, waiter));
+        let [Arrival::Seated(first), Arrival::Seated(second), Arrival::Queued(_), Arrival::Queued(_)] = &arrivals
+        else {
+            panic!("{arrivals:?}")
+        };
+        for (leaving, next) in [(first, 3), (second, 4)] {
+            dispatcher.leave(leaving);
+            assert_eq!((dispatcher.next(), dispatcher.next()), (Some(next), None));
+        }
+    }
+
+    #[test]
     fn idle_seats_are_borrowed_within_both_limits() {
         for (borrowable, expected) in [(0, 2), (3, 5), (100, 6)] {
             let mut dispatcher = dispatcher(
@@ -178,7 +205,7 @@ mod tests {
                 Limits { nominal: 10, lendable: 4, ..Limits::default() },
             );
             let mut seats =
-                |level| (0..20).filter(|_| matches!(dispatcher.arrive(level, 0, 0), Arrival::Seated(_))).count();
+                |level| (0..20).filter(|_| matches!(dispatcher.arrive(level, 0, 1, 0), Arrival::Seated(_))).count();
             assert_eq!((seats("a"), seats("b")), (expected, 10));
         }
     }

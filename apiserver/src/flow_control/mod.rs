@@ -1,12 +1,12 @@
 //! API Priority and Fairness: FlowSchemas assign each request to a priority level, which limits how many run at once and
-//! queues the rest fairly. Each API server enforces the limits by itself, and every request takes one seat.
+//! queues the rest fairly. Each API server enforces the limits by itself, and a request takes seats by its size.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 
 mod config;
 mod defaults;
 mod dispatcher;
 
-pub use config::Request;
+pub use config::{Flow, Request};
 pub use defaults::objects as default_objects;
 
 use config::Config;
@@ -21,6 +21,8 @@ use tokio::sync::oneshot;
 /// How long a request may be queued. Shorter than a bus client's attempt, after which it would send the request again.
 const QUEUE_TIMEOUT: Duration = Duration::from_millis(kubus_proto::request::ATTEMPT_TIMEOUT_MS * 2 / 3);
 const RETRY_AFTER_SECONDS: u32 = 1;
+/// A request takes one more seat for each multiple of this that it sends or lists.
+const SEAT_BYTES: usize = 128 << 10;
 
 /// The flow control of one API server.
 #[derive(Default)]
@@ -41,7 +43,7 @@ impl Inner {
     }
 }
 
-/// A request's seat or place in a queue, released on drop.
+/// A request's seats or place in a queue, released on drop.
 pub struct Seat<'a> {
     control: &'a FlowControl,
     ticket: Ticket,
@@ -71,14 +73,18 @@ impl FlowControl {
         inner.config.clone()
     }
 
-    /// Waits for a seat, or fails with 429. An exempt request needs none.
-    pub async fn admit(&self, request: Request<'_>, state: &State) -> Result<Option<Seat<'_>>, ApiError> {
+    /// The flow of a request; `None` if it is exempt.
+    pub fn classify(&self, request: &Request<'_>, state: &State) -> Option<Flow> {
         // Whatever the objects say, so that an administrator can always repair them.
         if request.user.groups.iter().any(|group| group == "system:masters") {
-            return Ok(None);
+            return None;
         }
-        let config = self.config(state);
-        let Some(flow) = config.classify(&request) else { return Ok(None) };
+        self.config(state).classify(request)
+    }
+
+    /// Waits for the seats for work on `bytes`, or fails with 429. An exempt request needs none.
+    pub async fn admit(&self, flow: Option<&Flow>, bytes: usize) -> Result<Option<Seat<'_>>, ApiError> {
+        let Some(flow) = flow else { return Ok(None) };
         let refusal = |why: &str| {
             let message = format!("FlowSchema {}, priority level {}: {why}", flow.schema, flow.level);
             ApiError {
@@ -88,7 +94,7 @@ impl FlowControl {
             }
         };
         let (waiter, turn) = oneshot::channel();
-        let arrival = self.lock().dispatcher.arrive(flow.level, flow.hash, waiter);
+        let arrival = self.lock().dispatcher.arrive(&flow.level, flow.hash, 1 + bytes / SEAT_BYTES, waiter);
         match arrival {
             Arrival::Exempt => Ok(None),
             Arrival::Seated(ticket) => Ok(Some(Seat { control: self, ticket })),

@@ -125,6 +125,11 @@ pub fn unknown_path() -> ApiError {
 }
 
 impl Call {
+    /// What FlowSchemas match.
+    pub(super) fn flow(&self) -> crate::flow_control::Request<'_> {
+        crate::flow_control::Request { user: &self.caller.user, attributes: self.attributes(), path: None }
+    }
+
     /// Parses a request, with the CRDs of `state`. Fails with 404 for an unknown subresource and 405 for an unsupported
     /// verb.
     pub fn parse(

@@ -123,7 +123,8 @@ impl Api {
         let mut response = response;
         response.warnings.extend(custom.version().deprecation.clone());
         let (wanted, kind) = (custom.row().api_version(), custom.row().kind);
-        if matches!(call.verb, Verb::Get | Verb::List | Verb::Watch) || is_stored_in_this_version(custom) {
+        let is_read = matches!(call.verb, Verb::Get | Verb::List | Verb::Watch);
+        if is_read || !response.content_type.is_empty() || is_stored_in_this_version(custom) {
             return Ok(response);
         }
         let mut body: Value = decode(&response.body)?;

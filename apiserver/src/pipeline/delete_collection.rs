@@ -4,14 +4,17 @@ use super::blocking::run_blocking;
 use super::call::Call;
 use super::commit::{Decision, entry};
 use super::options::{DeleteOptions, Freshness, ListOptions};
+use super::parts::{Items, batches};
 use super::{Api, delete, list, response};
 use crate::admission;
 use crate::admission::dynamic::Operation;
 use crate::objects::decode_stored;
 use bytes::Bytes;
+use futures::FutureExt;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
-use kubus_storage::state::{Key, Outcome, RequestId, State, Transaction};
+use kubus_storage::state::{Entry, Key, Outcome, RequestId, State, Transaction};
 use serde_json::json;
+use std::sync::Arc;
 
 /// How often a deletion is attempted if its object changes concurrently.
 const ROUNDS: usize = 8;
@@ -20,6 +23,8 @@ const ROUNDS: usize = 8;
 const PARTS: u32 = 16_384;
 /// Maximum number of deletions proposed at once.
 const BATCH: usize = 512;
+/// Their maximum size in bytes. The change log must still have all of them when they are committed.
+const BATCH_BYTES: usize = 8 << 20;
 
 impl Api {
     /// Deletes the selected objects and responds with them. A retry deletes the rest of what the first attempt
@@ -50,6 +55,7 @@ impl Api {
             .map(|(part, (name, object))| Selected {
                 key: Key::new(resource.as_str(), &*name.namespace, &*name.name),
                 uid: object.uid.clone(),
+                bytes: object.bytes.len(),
                 id: RequestId { request: call.id, part },
             })
             .collect();
@@ -59,13 +65,13 @@ impl Api {
         let mut warnings = Vec::new();
         for _ in 0..ROUNDS {
             let mut again = Vec::new();
-            for batch in left.chunks(BATCH) {
-                let warned = self.review_all(call, batch, deletion.dry_run).await?;
+            for batch in batches(left, |target| target.bytes.max(BATCH_BYTES / BATCH), BATCH_BYTES) {
+                let warned = self.review_all(call, &batch, deletion.dry_run).await?;
                 warnings.extend(warned);
-                let (state, batch, deletion) = (self.store.state(), batch.to_vec(), deletion.clone());
+                let (state, deletion) = (self.store.state(), deletion.clone());
                 let work = move || decide_all(row, &state, batch, &deletion);
                 let batch = run_blocking("a deletion failed", work).await??;
-                items.extend(batch.kept);
+                items.extend(batch.kept.into_iter().map(Item::Kept));
                 let outcomes = self.propose(batch.transactions).await?;
                 let state = self.store.state();
                 for (target, outcome) in batch.targets.into_iter().zip(outcomes) {
@@ -75,7 +81,7 @@ impl Api {
                     };
                     let change = entry(&state, revisions.last().copied())?;
                     if change.is_of(&target.key) {
-                        items.push(change.published());
+                        items.push(Item::Changed(change.clone()));
                     } else {
                         // An earlier attempt used this id for another object.
                         let id = others.find(|id| state.committed_changes(id).is_none()).unwrap_or(target.id);
@@ -84,9 +90,7 @@ impl Api {
                 }
             }
             if again.is_empty() {
-                let revision = self.store.state().revision().to_string();
-                let list = response::list(row, &json!({"resourceVersion": revision}), &items)?;
-                return Ok(ApiResponse { warnings, ..list });
+                return Ok(ApiResponse { warnings, ..self.respond_with_deleted(call, items).await? });
             }
             left = again;
         }
@@ -95,6 +99,20 @@ impl Api {
 }
 
 impl Api {
+    async fn respond_with_deleted(&self, call: &Call, items: Vec<Item>) -> Result<ApiResponse, ApiError> {
+        let (row, metadata) = (call.row(), json!({"resourceVersion": self.store.state().revision().to_string()}));
+        let render = move |items: Vec<Item>| {
+            response::list(row, &metadata, &items.into_iter().map(Item::encoded).collect::<Vec<_>>())
+        };
+        let (items, without_items) =
+            (Items { items, size: Item::size, field: "items", revision: None }, render(Vec::new()));
+        match self.respond_with(call, items, move |_, _, items| std::future::ready(render(items)).boxed()).await {
+            // The objects are deleted, so the request must not fail for lack of room to list them.
+            Err(error) if error.reason == Reason::TooManyRequests => without_items,
+            response => response,
+        }
+    }
+
     /// Runs admission for each deletion of a batch. Returns the warnings.
     async fn review_all(&self, call: &Call, batch: &[Selected], dry_run: bool) -> Result<Vec<String>, ApiError> {
         let mut warnings = Vec::new();
@@ -115,12 +133,34 @@ impl Api {
     }
 }
 
+/// An object of the response. A deleted one is copied only when it is sent.
+enum Item {
+    Kept(Bytes),
+    Changed(Arc<Entry>),
+}
+
+impl Item {
+    fn size(&self) -> usize {
+        match self {
+            Item::Kept(object) => object.len(),
+            Item::Changed(change) => change.before.as_ref().map_or(0, |object| object.bytes.len()),
+        }
+    }
+
+    fn encoded(self) -> Bytes {
+        match self {
+            Item::Kept(object) => object,
+            Item::Changed(change) => change.published(),
+        }
+    }
+}
+
 /// An object the request selected, and the id of its deletion.
-#[derive(Clone)]
 struct Selected {
     key: Key,
     /// Protects a newer object with the same name.
     uid: String,
+    bytes: usize,
     id: RequestId,
 }
 

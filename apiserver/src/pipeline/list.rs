@@ -5,14 +5,16 @@ use super::blocking::run_blocking;
 use super::call::Call;
 use super::continuation::Continuation;
 use super::options::{Freshness, ListOptions};
+use super::parts::{Items, WHOLE_BYTES};
 use super::response::{self, Accept};
 use super::{Api, table};
 use bytes::Bytes;
+use futures::FutureExt;
 use kubus_proto::list_cache::{CachedList, UNCHANGED};
+use kubus_proto::selector::FieldSelector;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, clock};
-use kubus_storage::state::{Name, Object, State, Term, View};
+use kubus_storage::state::{Object, State, Stored, Term, View};
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 const TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 const CONTINUE_TOO_OLD: &str = "The provided continue parameter is too old to display a consistent list result. You \
@@ -20,16 +22,16 @@ const CONTINUE_TOO_OLD: &str = "The provided continue parameter is too old to di
     remainder of the results. Continuing with the provided token results in an inconsistent list - objects that were \
     created, modified, or deleted between the time the first chunk was returned and now may show up in the list.";
 
+/// How many objects the estimate of a list's size looks at.
+const ESTIMATE_COUNT: usize = 4_096;
+/// Larger lists are encoded on a blocking thread, in bytes.
+const INLINE_BYTES: usize = 64 << 10;
+
 /// One page.
-pub(super) struct Page {
-    /// Encoded objects.
-    pub items: Vec<Bytes>,
+struct Page {
+    items: Vec<Stored>,
     /// `metadata` of the list.
-    pub metadata: Value,
-    /// The lowest revision among the items, or the list's revision if there are none.
-    pub oldest: u64,
-    /// The highest revision among the items, or 0 if there are none.
-    newest: u64,
+    metadata: Value,
     /// The list's revision.
     revision: u64,
 }
@@ -38,7 +40,8 @@ impl Page {
     /// Whether an earlier, complete response to the same request had the same items. Each item that has not changed
     /// since was in that response, so with equal counts the two sets are equal.
     fn has_items_of(&self, cached: CachedList) -> bool {
-        (self.newest..=self.revision).contains(&cached.revision)
+        let newest = self.items.iter().map(Stored::revision).max().unwrap_or_default();
+        (newest..=self.revision).contains(&cached.revision)
             && self.items.len() == cached.count
             && self.metadata.get("continue").is_none()
     }
@@ -47,7 +50,7 @@ impl Page {
 impl Api {
     /// Serves a page of a list in the requested format.
     pub(super) async fn list(&self, call: &Call) -> Result<ApiResponse, ApiError> {
-        let options = ListOptions::parse(call.row(), &call.query)?;
+        let mut options = ListOptions::parse(call.row(), &call.query)?;
         let position = match options.continue_token.as_str() {
             "" => None,
             token => Some(Continuation::parse(token)?),
@@ -59,46 +62,66 @@ impl Api {
         };
         let state = self.state(freshness).await?;
         call.authorize(&state)?;
-        let (row, accept, namespace) = (call.row(), call.accept, call.path.namespace.clone());
-        if call.custom.is_some() {
-            return self.list_custom(call, &state, freshness, options, position).await;
-        }
-        let is_plain = accept == Accept::Objects && call.path.served.is_none() && position.is_none();
+        let (row, namespace, late) = (call.row(), call.path.namespace.clone(), call.take_late_selector(&mut options));
+        let is_plain =
+            call.accept == Accept::Objects && call.path.served.is_none() && call.custom.is_none() && position.is_none();
         let cached = CachedList::from_content_type(&call.content_type)
             .filter(|cached| is_plain && state.began().is_none_or(|began| began <= cached.revision));
         // A long list would block the runtime's worker threads.
-        let work = move || match select_page(row, &namespace, &state, freshness, &options, position.as_ref()) {
-            Some(page) if cached.is_some_and(|cached| page.has_items_of(cached)) => {
-                Ok(ApiResponse { content_type: UNCHANGED.to_owned(), ..response::list(row, &page.metadata, &[])? })
-            }
-            Some(page) => respond(row, accept, &page),
-            None => Ok(expired(position)),
+        let work = move || select_page(row, &namespace, &state, freshness, &options, position.as_ref()).ok_or(position);
+        let page = match run_blocking("a list failed", work).await? {
+            Ok(page) => page,
+            Err(position) => return Ok(expired(position)),
         };
-        run_blocking("a list failed", work).await?
+        if cached.is_some_and(|cached| page.has_items_of(cached)) {
+            return Ok(ApiResponse { content_type: UNCHANGED.to_owned(), ..response::list(row, &page.metadata, &[])? });
+        }
+        let Page { items, mut metadata, revision } = page;
+        if late.is_some() {
+            metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
+        }
+        let field = if matches!(call.accept, Accept::Table(_)) { "rows" } else { "items" };
+        let items = Items { items, size: Stored::encoded_size, field, revision: Some(revision) };
+        self.respond_with(call, items, move |api, call, items| {
+            api.render_list(call, items, metadata.clone(), late.clone()).boxed()
+        })
+        .await
     }
 
-    /// Lists custom resources, which may need conversion.
-    async fn list_custom(
+    /// Converts the items to the request's version, applies the selector that needs that, and encodes the response.
+    async fn render_list(
         &self,
         call: &Call,
-        state: &State,
-        freshness: Freshness,
-        mut options: ListOptions,
-        position: Option<Continuation>,
+        items: Vec<Stored>,
+        metadata: Value,
+        late: Option<FieldSelector>,
     ) -> Result<ApiResponse, ApiError> {
-        let late = call.take_late_selector(&mut options);
-        let page = select_page(call.row(), &call.path.namespace, state, freshness, &options, position.as_ref());
-        let Some(Page { items, mut metadata, oldest, newest, revision }) = page else { return Ok(expired(position)) };
-        let mut items = self.convert_for_request(call, items, oldest).await?;
+        let (row, accept) = (call.row(), call.accept);
+        let oldest = items.iter().map(Stored::revision).min().unwrap_or(u64::MAX);
+        let is_small = items.iter().map(Stored::encoded_size).sum::<usize>() <= INLINE_BYTES;
+        let encoded = items.into_iter().map(|item| item.load().bytes.clone());
+        if call.custom.is_none() {
+            let work = move || respond(row, accept, &encoded.collect::<Vec<_>>(), &metadata);
+            return if is_small { work() } else { run_blocking("a list failed", work).await? };
+        }
+        let mut items = self.convert_for_request(call, encoded.collect(), oldest).await?;
         if let Some(selector) = late {
             // The API allows a page with fewer items than its limit.
             items.retain(|item| call.selectable(item).is_ok_and(|item| selector.matches(&item.fields)));
-            metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
         }
-        let (row, accept) = (call.row(), call.accept);
-        let work = move || respond(row, accept, &Page { items, metadata, oldest, newest, revision });
-        run_blocking("a list failed", work).await?
+        run_blocking("a list failed", move || respond(row, accept, &items, &metadata)).await?
     }
+}
+
+/// About how many bytes of objects a list reads before it responds, for flow control. Selectors count only if they
+/// are indexed, and a further page counts like the first.
+pub(super) fn estimate(call: &Call, state: &State) -> usize {
+    let Ok(options) = ListOptions::parse(call.row(), &call.query) else { return 0 };
+    let view = state.view(&call.row().resource_key());
+    let namespace = Some(call.path.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+    let count = if options.limit == 0 { ESTIMATE_COUNT } else { options.limit.min(ESTIMATE_COUNT) };
+    let objects = view.candidates(&terms(&options), namespace, None).take(count);
+    objects.map(|(_, stored)| stored.encoded_size()).sum::<usize>().min(WHOLE_BYTES)
 }
 
 /// The requested page; `None` if its revision has expired.
@@ -120,11 +143,11 @@ fn select_page(
     Some(page(&view, namespace, options, position))
 }
 
-fn respond(row: &KindRow, accept: Accept, page: &Page) -> Result<ApiResponse, ApiError> {
+fn respond(row: &KindRow, accept: Accept, items: &[Bytes], metadata: &Value) -> Result<ApiResponse, ApiError> {
     match accept {
-        Accept::Objects | Accept::Stream => response::list(row, &page.metadata, &page.items),
-        Accept::Metadata => table::partial_list(&page.items, &page.metadata),
-        Accept::Table(include) => table::table(row, &page.items, &page.metadata, include, clock::now()),
+        Accept::Objects | Accept::Stream => response::list(row, metadata, items),
+        Accept::Metadata => table::partial_list(items, metadata),
+        Accept::Table(include) => table::table(row, items, metadata, include, clock::now()),
     }
 }
 
@@ -155,26 +178,23 @@ fn terms(options: &ListOptions) -> Vec<Term> {
 }
 
 /// The next page of a view, over one namespace or (with an empty one) all.
-pub(super) fn page(view: &View, namespace: &str, options: &ListOptions, position: Option<&Continuation>) -> Page {
+fn page(view: &View, namespace: &str, options: &ListOptions, position: Option<&Continuation>) -> Page {
     let namespace = (!namespace.is_empty()).then_some(namespace);
     let after = position.map(|position| (position.namespace.as_str(), position.name.as_str()));
-    let mut rest = view.candidates(&terms(options), namespace, after);
-    let limit = if options.limit == 0 { usize::MAX } else { options.limit };
-    let loaded = rest.by_ref().map(|(name, stored)| (name, stored.load()));
-    let taken: Vec<(&Arc<Name>, Arc<Object>)> =
-        loaded.filter(|(_, object)| selects(options, object)).take(limit).collect();
+    let selects_all = options.labels.is_empty() && options.fields.is_empty();
+    let candidates = view.candidates(&terms(options), namespace, after);
+    // The items stay compressed until they are sent.
+    let mut rest = candidates.filter(|(_, stored)| selects_all || selects(options, &stored.load()));
+    let taken: Vec<_> = rest.by_ref().take(if options.limit == 0 { usize::MAX } else { options.limit }).collect();
     let mut metadata = json!({"resourceVersion": view.revision().to_string()});
     if let Some((last, _)) = taken.last()
-        && rest.any(|(_, stored)| selects(options, &stored.load()))
+        && rest.next().is_some()
     {
         metadata["continue"] = json!(Continuation::new(Some(view.revision()), &last.namespace, &last.name).to_token());
         // As in Kubernetes, a list with selectors has no `remainingItemCount`.
-        if options.labels.is_empty() && options.fields.is_empty() {
+        if selects_all {
             metadata["remainingItemCount"] = json!(1 + rest.count());
         }
     }
-    let oldest = taken.iter().map(|(_, object)| object.revision).min().unwrap_or(view.revision());
-    let newest = taken.iter().map(|(_, object)| object.revision).max().unwrap_or_default();
-    let items = taken.into_iter().map(|(_, object)| object.bytes.clone()).collect();
-    Page { items, metadata, oldest, newest, revision: view.revision() }
+    Page { items: taken.into_iter().map(|(_, stored)| stored.clone()).collect(), metadata, revision: view.revision() }
 }

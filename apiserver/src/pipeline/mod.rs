@@ -30,6 +30,7 @@ mod members;
 mod metadata;
 mod metrics;
 mod options;
+mod parts;
 mod patch;
 mod paths;
 mod response;
@@ -55,7 +56,7 @@ use crate::authenticate::oidc::Oidc;
 use crate::authenticate::tokens::Tokens;
 use crate::authorize::Access;
 use crate::error::internal;
-use crate::flow_control::{self, FlowControl};
+use crate::flow_control::FlowControl;
 use crate::openapi::OpenApi;
 use crate::usage::UsageCache;
 use crate::webhook::Webhooks;
@@ -70,6 +71,7 @@ use kubus_storage::history::Author;
 use kubus_storage::state::State;
 use kubus_storage::store::{Consensus, StoreError};
 use kubus_validation::convert;
+use parts::OpenResponses;
 use std::sync::Arc;
 use strategy::Part;
 use write_locks::WriteLocks;
@@ -97,6 +99,7 @@ pub struct Api {
     usage: Arc<UsageCache>,
     aggregation: Arc<Aggregation>,
     flow_control: Arc<FlowControl>,
+    responses: Arc<OpenResponses>,
     epoch: u64,
 }
 
@@ -120,6 +123,7 @@ impl Api {
             usage: Arc::default(),
             aggregation: Arc::default(),
             flow_control: Arc::default(),
+            responses: Arc::default(),
             epoch: 0,
         }
     }
@@ -175,7 +179,12 @@ impl Api {
     }
 
     /// Serves a request from `identity`, which NATS has authenticated. Every failure becomes a `Status`.
-    pub async fn handle(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
+    pub async fn handle(&self, identity: &str, request: ApiRequest) -> ApiResponse {
+        self.joined(self.handle_in_parts(identity, request).await).await
+    }
+
+    /// Like [`Api::handle`], but a large response is left for the client to pull in parts.
+    pub(crate) async fn handle_in_parts(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
         if let Some(response) = self.aggregated_watch(&mut request).boxed().await {
             return response;
         }
@@ -211,9 +220,11 @@ impl Api {
         };
         trail.set_resource(&call.path, call.verb, &call.attributes());
 
-        // 4. Flow control. The seat is held until the response is ready.
-        let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
-        let _seat = self.flow_control.admit(flow, &state).await?;
+        // 4. Flow control. The seats are held until the response is ready. Each part of a large one takes its own.
+        let flow = self.flow_control.classify(&call.flow(), &state);
+        let bytes =
+            if flow.is_some() && call.verb == Verb::List { list::estimate(&call, &state) } else { call.body.len() };
+        let _seat = self.flow_control.admit(flow.as_ref(), bytes).await?;
         drop(state);
 
         // 5. Dispatch. Each handler authorizes the request itself, on the state that it works with.
@@ -226,7 +237,15 @@ impl Api {
 
     /// Dispatches a request, and converts its response or error to the request's API version.
     async fn serve_call(&self, call: &Call) -> Result<ApiResponse, ApiError> {
-        let result = match self.dispatch(call).await {
+        self.convert_result(call, self.dispatch(call).await).await
+    }
+
+    async fn convert_result(
+        &self,
+        call: &Call,
+        result: Result<ApiResponse, ApiError>,
+    ) -> Result<ApiResponse, ApiError> {
+        let result = match result {
             Ok(response) => self.convert_response(call, response).await,
             Err(error) => Err(error),
         };

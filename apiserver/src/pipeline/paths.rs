@@ -38,7 +38,7 @@ impl Api {
                 path: Some(&call.path),
             },
         };
-        self.flow_control.admit(request, state).await
+        self.flow_control.admit(self.flow_control.classify(&request, state).as_ref(), call.body.len()).await
     }
 
     /// Serves a request that is not for a local resource.

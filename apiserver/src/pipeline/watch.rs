@@ -3,14 +3,17 @@
 use super::blocking::run_blocking;
 use super::call::Call;
 use super::options::{Freshness, ListOptions};
+use super::parts::Items;
 use super::{Api, response};
+use futures::FutureExt;
 use kubus_proto::event::{Change, ChangeType, Changes};
+use kubus_proto::internal::parts::PART_BYTES;
 use kubus_proto::{ApiError, ApiResponse, KindRow, Reason};
-use kubus_storage::state::{Name, Object, State, Term};
+use kubus_storage::state::{Name, State, Stored, Term};
 use std::sync::Arc;
 
 /// Maximum size of one response. A watcher that is further behind sends another request.
-const CATCH_UP_BYTES: usize = 8 << 20;
+const CATCH_UP_BYTES: usize = PART_BYTES;
 
 impl Api {
     /// Responds with the [`Changes`] after `resourceVersion` or, without one, with an ADDED event for every object.
@@ -21,22 +24,31 @@ impl Api {
         let row = call.row();
         let filter = Filter::of(call, &options);
         let scope = row.scope_field().and_then(|field| options.fields.required(field)).map(str::to_owned);
-        let work = move || {
-            let changes = match options.freshness {
-                Freshness::NotOlderThan(after) | Freshness::Exact(after) if after > 0 => {
-                    let resource = row.resource_key();
-                    let mut found = state
-                        .changes(&resource, scope.as_deref(), after, CATCH_UP_BYTES)
-                        .map_err(|_| too_old(after, &state))?;
-                    found.changes.retain(|change| filter.matches(&change.namespace, &change.name));
-                    found
-                }
-                _ => initial_events(row, scope.as_deref(), &filter, &state),
+        if let Freshness::NotOlderThan(after @ 1..) | Freshness::Exact(after @ 1..) = options.freshness {
+            let work = move || {
+                let changes = state.changes(&row.resource_key(), scope.as_deref(), after, CATCH_UP_BYTES);
+                changes.map_err(|_| too_old(after, &state))
             };
-            Ok(changes)
-        };
-        let changes: Result<Changes, ApiError> = run_blocking("a watch failed", work).await?;
-        let mut changes = changes?;
+            let mut changes = run_blocking("a watch failed", work).await??;
+            changes.changes.retain(|change| filter.matches(&change.namespace, &change.name));
+            return self.render_changes(call, changes).await;
+        }
+        let revision = state.revision();
+        let items = run_blocking("a watch failed", move || existing(row, scope.as_deref(), &filter, &state)).await?;
+        let size = |(_, stored): &(Arc<Name>, Stored)| stored.encoded_size();
+        let items = Items { items, size, field: "changes", revision: Some(revision) };
+        self.respond_with(call, items, move |api, call, objects| {
+            async move {
+                let changes = run_blocking("a watch failed", || objects.into_iter().map(added).collect()).await?;
+                api.render_changes(call, Changes { changes, revision, more: false }).await
+            }
+            .boxed()
+        })
+        .await
+    }
+
+    /// Converts custom resources to the request's version, and encodes the response.
+    async fn render_changes(&self, call: &Call, mut changes: Changes) -> Result<ApiResponse, ApiError> {
         if call.custom.is_some() {
             let oldest = changes.changes.iter().map(|change| change.revision).min().unwrap_or(changes.revision);
             let objects = changes.changes.iter().map(|change| change.object.clone()).collect();
@@ -72,15 +84,21 @@ fn too_old(after: u64, state: &State) -> ApiError {
     ApiError::new(Reason::Expired, format!("too old resource version: {after} ({})", state.revision()))
 }
 
-/// An ADDED event for each existing object.
-fn initial_events(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &State) -> Changes {
+/// The objects that a watch starts with.
+fn existing(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &State) -> Vec<(Arc<Name>, Stored)> {
     let (view, term) = (state.view(&row.resource_key()), row.scope_field().zip(scope));
-    let objects = view.candidates(term.and_then(|(field, scope)| Term::field(field, scope)).as_slice(), None, None);
-    let changes = objects
+    let term = term.and_then(|(field, scope)| Term::field(field, scope));
+    view.candidates(term.as_slice(), filter.namespace.as_deref(), None)
         .filter(|(name, _)| filter.matches(&name.namespace, &name.name))
-        .map(|(name, stored)| (name, stored.load()))
-        .filter(|(_, object)| scope.is_none_or(|scope| object.scope == scope));
-    let change = |(name, object): (&Arc<Name>, Arc<Object>)| Change {
+        .filter(|(_, stored)| scope.is_none_or(|scope| stored.load().scope == scope))
+        .map(|(name, stored)| (name.clone(), stored.clone()))
+        .collect()
+}
+
+/// The ADDED event of an existing object.
+fn added((name, stored): (Arc<Name>, Stored)) -> Change {
+    let object = stored.load();
+    Change {
         revision: object.revision,
         previous: 0,
         previous_in_scope: 0,
@@ -90,6 +108,5 @@ fn initial_events(row: &KindRow, scope: Option<&str>, filter: &Filter, state: &S
         scope: object.scope.clone(),
         before: None,
         object: object.bytes.clone(),
-    };
-    Changes { changes: changes.map(change).collect(), revision: state.revision(), more: false }
+    }
 }

@@ -1,8 +1,9 @@
 //! Passes requests to the pipeline, independently of their transport.
 
-use super::in_flight::InFlightWrites;
+use super::in_flight::{InFlight, Key};
 use crate::pipeline::Api;
 use bytes::Bytes;
+use futures::FutureExt;
 use kubus_client::metrics::{Registry, RequestMetrics, Subject};
 use kubus_proto::request::REQUEST_TIMEOUT_MS;
 use kubus_proto::stream::STREAM_ACCEPT;
@@ -15,21 +16,57 @@ use tokio::time::Instant;
 
 /// Maximum number of requests in flight. Further ones get 429.
 const IN_FLIGHT_LIMIT: usize = 4_096;
+/// Maximum size of the large requests in flight, in bytes. Further ones get 429.
+const LARGE_LIMIT_BYTES: usize = 128 << 20;
+/// Smaller requests are limited only by their number, so that large ones cannot crowd out Leases and node status.
+const LARGE_BYTES: usize = 32 << 10;
+
+/// What the messages of a subject are.
+#[derive(Clone, Copy)]
+pub(super) enum Subscription {
+    Requests(Route),
+    /// Pulls of the parts of this API server's large responses.
+    Pulls,
+}
+
+/// The result of one attempt.
+pub(super) struct Outcome {
+    pub response: ApiResponse,
+    /// Whether an earlier attempt of the request has the same response.
+    pub is_repeated: bool,
+}
+
+impl From<ApiResponse> for Outcome {
+    fn from(response: ApiResponse) -> Self {
+        Self { response, is_repeated: false }
+    }
+}
 
 /// Decodes requests, limits their concurrency and duration, and records their metrics.
 #[derive(Clone)]
 pub struct Dispatcher {
     api: Api,
     in_flight: Arc<Semaphore>,
-    writes: InFlightWrites,
+    large_bytes: Arc<Semaphore>,
+    attempts: InFlight,
     requests: RequestMetrics,
 }
 
 impl Dispatcher {
     /// Serves requests with `api` and adds metrics to `registry`.
     pub fn new(api: Api, registry: &mut Registry) -> Self {
-        let requests = RequestMetrics::register(registry);
-        Self { api, in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)), writes: InFlightWrites::default(), requests }
+        Self {
+            api,
+            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)),
+            large_bytes: Arc::new(Semaphore::new(LARGE_LIMIT_BYTES)),
+            attempts: InFlight::default(),
+            requests: RequestMetrics::register(registry),
+        }
+    }
+
+    /// The name of this process in the subject of pulls.
+    pub(super) fn parts_server(&self) -> &str {
+        self.api.parts_server()
     }
 
     /// Waits until no request is in flight.
@@ -46,42 +83,62 @@ impl Dispatcher {
         payload: Bytes,
         route: Route,
     ) -> impl Future<Output = ApiResponse> + Send + use<> {
-        let (permit, dispatcher) = (self.in_flight.clone().try_acquire_owned(), self.clone());
+        self.submit_for(identity, payload, Subscription::Requests(route), false).map(|outcome| outcome.response)
+    }
+
+    /// Like [`Dispatcher::submit`]. If the client `can_pull`, a large response is served in parts.
+    pub(super) fn submit_for(
+        &self,
+        identity: String,
+        payload: Bytes,
+        subscription: Subscription,
+        can_pull: bool,
+    ) -> impl Future<Output = Outcome> + Send + use<> {
+        let bytes = if payload.len() < LARGE_BYTES { 0 } else { u32::try_from(payload.len()).unwrap_or(u32::MAX) };
+        let permits =
+            (self.in_flight.clone().try_acquire_owned(), self.large_bytes.clone().try_acquire_many_owned(bytes));
+        let dispatcher = self.clone();
         async move {
-            match permit {
-                Ok(_permit) => dispatcher.handle(&identity, payload, route).await,
-                Err(_) => refuse(Reason::TooManyRequests, "the server is busy; please try again"),
+            let (Ok(_request), Ok(_bytes)) = permits else {
+                return refuse(Reason::TooManyRequests, "the server is busy; please try again").into();
+            };
+            match (ApiRequest::decode(&payload), subscription) {
+                (Err(error), _) => refuse(Reason::BadRequest, format!("the request cannot be read: {error}")).into(),
+                (Ok(request), Subscription::Pulls) => {
+                    within_timeout(dispatcher.api.handle_pull(request.method, &request.path)).await.into()
+                }
+                (Ok(request), Subscription::Requests(Route::Read)) if request.method.is_write() => {
+                    refuse(Reason::BadRequest, "a write must be sent to the leader").into()
+                }
+                (Ok(request), Subscription::Requests(_)) => dispatcher.handle(&identity, request, can_pull).await,
             }
         }
     }
 
-    async fn handle(&self, identity: &str, payload: Bytes, route: Route) -> ApiResponse {
-        let request = match ApiRequest::decode(&payload) {
-            Ok(request) => request,
-            Err(error) => return refuse(Reason::BadRequest, format!("the request cannot be read: {error}")),
-        };
-        if route == Route::Read && request.method.is_write() {
-            return refuse(Reason::BadRequest, "a write must be sent to the leader");
-        }
+    async fn handle(&self, identity: &str, request: ApiRequest, can_pull: bool) -> Outcome {
         let (method, path, trace_id) = (request.method, request.path.clone(), request.trace_id);
         let connect = request.accept == STREAM_ACCEPT;
         let subject = Subject::of(method, &path, request.query.contains("watch=true"), connect);
-        let in_flight = self.requests.begin(method);
-        let start = Instant::now();
-        let limit = Duration::from_millis(REQUEST_TIMEOUT_MS);
-        let (api, id, sender) = (self.api.clone(), request.id, identity.to_owned());
-        let work = async move { api.handle(&sender, request).await };
-        let response = if method.is_write() {
-            tokio::time::timeout(limit, self.writes.run(identity, id, work)).await
-        } else {
-            tokio::time::timeout(limit, work).await
-        };
-        let response = response.unwrap_or_else(|_| refuse(Reason::Timeout, "the request timed out"));
+        let (api, key, sender) = (self.api.clone(), Key::of(identity, &request), identity.to_owned());
+        let (response, claim) = self.attempts.start(key, async move {
+            let response = api.handle_in_parts(&sender, request).await;
+            if can_pull { response } else { api.joined(response).await }
+        });
+        let Some(claim) = claim else { return Outcome { response: within_timeout(response).await, is_repeated: true } };
+        let (in_flight, start) = (self.requests.begin(method), Instant::now());
+        let response = within_timeout(response).await;
+        // A client that has not pulled a part may still retry the request.
+        self.api.keep_until_read(&response, claim);
         self.requests.end(&subject, Some(in_flight), response.code);
         let elapsed_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
         tracing::debug!(identity, ?method, path, trace_id, code = response.code, elapsed_us, "request completed");
-        response
+        response.into()
     }
+}
+
+async fn within_timeout(response: impl Future<Output = ApiResponse>) -> ApiResponse {
+    let response = tokio::time::timeout(Duration::from_millis(REQUEST_TIMEOUT_MS), response).await;
+    response.unwrap_or_else(|_| refuse(Reason::Timeout, "the request timed out"))
 }
 
 fn refuse(reason: Reason, message: impl Into<String>) -> ApiResponse {

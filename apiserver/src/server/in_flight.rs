@@ -1,84 +1,91 @@
-//! Deduplicates concurrent attempts of one write. A client that retries during a slow webhook call must not start the
-//! write again.
+//! Deduplicates concurrent attempts of one request. A client that retries during a slow webhook call or a long list
+//! must not start that work again.
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use kubus_proto::ApiResponse;
+use kubus_proto::{ApiRequest, ApiResponse};
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
 type SharedResponse = Shared<BoxFuture<'static, ApiResponse>>;
 
-/// The writes in flight by sender and request id. Bounded by the dispatcher's limit.
-#[derive(Clone, Default)]
-pub struct InFlightWrites(Arc<Mutex<HashMap<(String, Uuid), SharedResponse>>>);
+/// What all attempts of one request have in common.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Key {
+    identity: String,
+    id: Uuid,
+    /// A hash of what a read asks for. Only writes need unique ids.
+    read: Option<u64>,
+}
 
-impl InFlightWrites {
-    /// Starts a write, or joins an attempt that is already running.
-    pub async fn run(
-        &self,
-        identity: &str,
-        id: Uuid,
-        begin: impl Future<Output = ApiResponse> + Send + 'static,
-    ) -> ApiResponse {
-        let key = (identity.to_owned(), id);
-        let response = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            all.entry(key.clone()).or_insert_with(|| begin.boxed().shared()).clone()
-        };
-        // The entry is removed even if this attempt is cancelled.
-        let _guard = RemoveOnDrop { all: self, key };
-        response.await
+impl Key {
+    /// The key of a request from `identity`.
+    pub fn of(identity: &str, request: &ApiRequest) -> Self {
+        let read = (!request.method.is_write()).then(|| {
+            let mut hasher = DefaultHasher::new();
+            (&request.path, &request.query, &request.accept).hash(&mut hasher);
+            hasher.finish()
+        });
+        Self { identity: identity.to_owned(), id: request.id, read }
     }
 }
 
-struct RemoveOnDrop<'a> {
-    all: &'a InFlightWrites,
-    key: (String, Uuid),
+/// The requests in flight. Bounded by the limits of the dispatcher and of open responses.
+#[derive(Clone, Default)]
+pub struct InFlight(Arc<Mutex<HashMap<Key, SharedResponse>>>);
+
+impl InFlight {
+    /// Starts a request, or joins an attempt that is already running. Only the first attempt gets a [`Claim`].
+    pub fn start(
+        &self,
+        key: Key,
+        work: impl Future<Output = ApiResponse> + Send + 'static,
+    ) -> (SharedResponse, Option<Claim>) {
+        match self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key.clone()) {
+            Entry::Occupied(running) => (running.get().clone(), None),
+            Entry::Vacant(free) => (free.insert(work.boxed().shared()).clone(), Some(Claim { all: self.clone(), key })),
+        }
+    }
 }
 
-impl Drop for RemoveOnDrop<'_> {
+/// Until this is dropped, further attempts get the response of the first.
+pub struct Claim {
+    all: InFlight,
+    key: Key,
+}
+
+impl Drop for Claim {
     fn drop(&mut self) {
-        self.all.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+        // Unfinished work is dropped after the lock is released.
+        let _removed = self.all.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use kubus_proto::request::Method;
 
     #[tokio::test]
-    async fn a_repeated_attempt_waits_for_the_first() {
-        let (writes, begun) = (InFlightWrites::default(), Arc::new(AtomicUsize::new(0)));
-        let (finish, finished) = tokio::sync::watch::channel(false);
-        let attempt = || {
-            let (writes, begun, mut finished) = (writes.clone(), begun.clone(), finished.clone());
-            tokio::spawn(async move {
-                let work = async move {
-                    begun.fetch_add(1, Ordering::Relaxed);
-                    let _ = finished.wait_for(|done| *done).await;
-                    ApiResponse {
-                        code: 201,
-                        warnings: Vec::new(),
-                        content_type: String::new(),
-                        body: Vec::new().into(),
-                    }
-                };
-                writes.run("admin", Uuid::nil(), work).await.code
-            })
-        };
-        let attempts: Vec<_> = (0..3).map(|_| attempt()).collect();
-        // All three run on this thread, one after the other.
-        for _ in 0..8 {
-            tokio::task::yield_now().await;
+    async fn retry_gets_the_response_of_the_first_attempt_until_its_claim_ends() {
+        for method in [Method::Get, Method::Post] {
+            let (requests, request) = (InFlight::default(), ApiRequest::new(method, "/a"));
+            let attempt = |identity, request: &ApiRequest, code| {
+                requests.start(Key::of(identity, request), async move { ApiResponse { code, ..Default::default() } })
+            };
+            let (first, claim) = attempt("admin", &request, 1);
+            let (retry, no_claim) = attempt("admin", &request, 2);
+            assert!(claim.is_some() && no_claim.is_none());
+            assert_eq!((retry.await.code, first.await.code), (1, 1));
+            assert_eq!(attempt("admin", &request, 3).0.await.code, 1);
+            assert_eq!(attempt("other", &request, 4).0.await.code, 4);
+            let other_path = ApiRequest { path: "/b".to_owned(), ..request.clone() };
+            assert_eq!(attempt("admin", &other_path, 5).0.await.code, if method.is_write() { 1 } else { 5 });
+            drop(claim);
+            assert!(requests.0.lock().expect("map").is_empty());
         }
-        assert_eq!(begun.load(Ordering::Relaxed), 1);
-        finish.send(true).expect("attempts wait");
-        for attempt in attempts {
-            assert_eq!(attempt.await.expect("attempt"), 201);
-        }
-        assert!(writes.0.lock().expect("map").is_empty());
     }
 }

@@ -8,9 +8,12 @@ pub use crate::compat::server::*;
 pub use dispatcher::Dispatcher;
 
 use crate::pipeline::{Api, OpenStreams};
+use async_nats::connection::State;
+use dispatcher::{Outcome, Subscription};
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::metrics::Registry;
+use kubus_proto::internal::parts;
 use kubus_proto::stream::OpenStream;
 use kubus_proto::subject::{self, APISERVER_QUEUE, Route};
 use kubus_proto::{ApiError, Reason, chunk, codec};
@@ -22,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 const DRAIN_MS: u64 = 2_000;
 /// Delay before a failed subscription is retried.
 const SUBSCRIBE_RETRY_MS: u64 = 200;
+/// A response with a larger body takes the connection for large responses, and is not sent twice at once.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// Delivers stream requests to nodes over NATS.
 pub struct BusStreams(pub async_nats::Client);
@@ -42,13 +47,20 @@ impl OpenStreams for BusStreams {
 #[derive(Clone)]
 pub struct Server {
     nats: async_nats::Client,
+    /// A second connection, so that Raft messages and small responses do not wait behind large ones.
+    large: Option<async_nats::Client>,
     dispatcher: Dispatcher,
 }
 
 impl Server {
     /// Serves the requests from `nats` with `api` and adds metrics to `registry`.
     pub fn new(nats: async_nats::Client, api: Api, registry: &mut Registry) -> Self {
-        Self { nats, dispatcher: Dispatcher::new(api, registry) }
+        Self { nats, large: None, dispatcher: Dispatcher::new(api, registry) }
+    }
+
+    /// Sends large responses over `nats`.
+    pub(crate) fn with_connection_for_large_responses(self, nats: async_nats::Client) -> Self {
+        Self { large: Some(nats), ..self }
     }
 
     /// Serves reads, and writes while `leadership` is true, until `stop`. Then waits for the requests in flight.
@@ -56,10 +68,13 @@ impl Server {
         let (_always, reading) = watch::channel(true);
         // After a reconnect to another NATS server this subject is no longer local, but it still works.
         let local = subject::api_local_all(&self.nats.server_info().server_name);
+        let pulls = parts::subject_all(self.dispatcher.parts_server());
+        let [read, write] = [Route::Read, Route::Write].map(Subscription::Requests);
         tokio::join!(
-            self.route(Route::Read, &local, reading.clone(), &stop),
-            self.route(Route::Read, subject::api_all(Route::Read), reading, &stop),
-            self.route(Route::Write, subject::api_all(Route::Write), leadership, &stop)
+            self.route(Subscription::Pulls, &pulls, reading.clone(), &stop),
+            self.route(read, &local, reading.clone(), &stop),
+            self.route(read, subject::api_all(Route::Read), reading, &stop),
+            self.route(write, subject::api_all(Route::Write), leadership, &stop)
         );
         if tokio::time::timeout(Duration::from_millis(DRAIN_MS), self.dispatcher.wait_idle()).await.is_err() {
             tracing::warn!("stopping with requests still in flight");
@@ -67,7 +82,13 @@ impl Server {
     }
 
     /// Subscribes to the requests on `subject` while `enabled` is true.
-    async fn route(&self, route: Route, subject: &str, mut enabled: watch::Receiver<bool>, stop: &CancellationToken) {
+    async fn route(
+        &self,
+        route: Subscription,
+        subject: &str,
+        mut enabled: watch::Receiver<bool>,
+        stop: &CancellationToken,
+    ) {
         loop {
             tokio::select! {
                 // Once stopped, do not subscribe again.
@@ -76,10 +97,14 @@ impl Server {
                 changed = enabled.wait_for(|enabled| *enabled) => if changed.is_err() { return },
             }
             let subscribed = match route {
-                Route::Read => self.nats.queue_subscribe(subject.to_owned(), APISERVER_QUEUE.to_owned()).await,
+                Subscription::Requests(Route::Read) => {
+                    self.nats.queue_subscribe(subject.to_owned(), APISERVER_QUEUE.to_owned()).await
+                }
                 // No queue group: if two servers both believe they lead, the real leader must still receive every
                 // write.
-                Route::Write => self.nats.subscribe(subject.to_owned()).await,
+                Subscription::Requests(Route::Write) | Subscription::Pulls => {
+                    self.nats.subscribe(subject.to_owned()).await
+                }
             };
             let mut messages = match subscribed {
                 Ok(messages) => messages,
@@ -118,15 +143,27 @@ impl Server {
     }
 
     /// Handles a message in its own task.
-    fn accept(&self, message: async_nats::Message, route: Route) {
+    fn accept(&self, message: async_nats::Message, route: Subscription) {
         // NATS lets a sender choose any reply subject, including one on which only API servers may publish.
-        let Some(reply) = message.reply.filter(|reply| reply.starts_with(subject::INBOXES)) else { return };
+        let reply = message.reply.filter(|reply| reply.starts_with(subject::INBOXES));
+        // The release of a large response needs no reply.
+        if reply.is_none() && !matches!(route, Subscription::Pulls) {
+            return;
+        }
         let Some(identity) = subject::api_identity(&message.subject) else { return };
         let split =
             if subject::node_of(&identity).is_some() { chunk::split_response_finely } else { chunk::split_response };
-        let response = self.dispatcher.submit(identity, message.payload, route);
-        let nats = self.nats.clone();
-        tokio::spawn(async move { send(&nats, reply, split(&response.await)).await });
+        let can_pull = reply.as_ref().is_some_and(|reply| reply.contains(parts::INBOX_TOKEN));
+        let outcome = self.dispatcher.submit_for(identity, message.payload, route, can_pull);
+        let (nats, large) = (self.nats.clone(), self.large.clone());
+        tokio::spawn(async move {
+            let Outcome { response, is_repeated } = outcome.await;
+            let is_large = response.body.len() > LARGE_BYTES;
+            // A client accepts the response to any of its attempts.
+            let Some(reply) = reply.filter(|_| !(is_large && is_repeated)) else { return };
+            let large = large.filter(|large| is_large && large.connection_state() == State::Connected);
+            send(&large.unwrap_or(nats), reply, split(&response)).await;
+        });
     }
 }
 

@@ -10,6 +10,7 @@ use crate::Credentials;
 use crate::watch::Bookmarks;
 use async_nats::{ConnectErrorKind, ConnectOptions, Subject};
 use kubus_proto::credentials::RENEWER;
+use kubus_proto::internal::parts::INBOX_TOKEN;
 use kubus_proto::join::JOIN_NODE;
 use kubus_proto::{rng, subject};
 use std::path::Path;
@@ -113,7 +114,7 @@ impl Connection {
 
 /// Creates a unique reply inbox for one connection of `identity`.
 fn replies_to(identity: &str) -> Arc<Replies> {
-    Replies::new(format!("{}.{}", subject::inbox(identity), rng::uuid().simple()))
+    Replies::new(format!("{}.{}.{INBOX_TOKEN}", subject::inbox(identity), rng::uuid().simple()))
 }
 
 /// Connects as `identity` over `transport`.

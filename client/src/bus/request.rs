@@ -5,6 +5,7 @@ use super::leader_change::LeaderChange;
 use super::replies::Reply;
 use super::{BusError, api_error, retry};
 use crate::metrics;
+use async_nats::Subject;
 use bytes::Bytes;
 use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
@@ -44,10 +45,11 @@ fn user_agent(identity: &str) -> &str {
 }
 
 /// Retries until there is a final response or `deadline` has passed. All attempts carry the same id, so the API server
-/// applies a write only once.
+/// applies a write only once. `server` is the subject of the only API server that can respond, if there is one.
 pub(super) async fn send(
     connection: &Connection,
     mut request: ApiRequest,
+    server: Option<&Subject>,
     deadline: Duration,
 ) -> Result<ApiResponse, BusError> {
     let started = Instant::now();
@@ -55,7 +57,7 @@ pub(super) async fn send(
         request.user_agent = user_agent(&connection.identity).to_owned();
     }
     let route = if request.method.is_write() { "write" } else { "read" };
-    let response = send_with_retries(connection, request, deadline, started).await;
+    let response = send_with_retries(connection, request, server, deadline, started).await;
     let code = response.as_ref().map_or(0, |response| response.code);
     metrics::BUS.duration.observe(started.elapsed().as_secs_f64());
     metrics::BUS.requests.get_or_create(&metrics::BusLabels { route, code }).inc();
@@ -65,6 +67,7 @@ pub(super) async fn send(
 async fn send_with_retries(
     connection: &Connection,
     request: ApiRequest,
+    server: Option<&Subject>,
     deadline: Duration,
     started: Instant,
 ) -> Result<ApiResponse, BusError> {
@@ -78,9 +81,10 @@ async fn send_with_retries(
             let (reply, response) = slot.attempt(attempt);
             let to_leader =
                 request.method.is_write() || (!tried_leader && connection.read_timed_out.is_within(LEADER_READS));
-            let local = if attempt == 0 && !to_leader { connection.local_read_subject() } else { None };
+            let may_be_local = attempt == 0 && !to_leader && server.is_none();
+            let local = if may_be_local { connection.local_read_subject() } else { None };
             let subject = if to_leader { &connection.write_subject } else { &connection.read_subject };
-            let subject = local.as_ref().unwrap_or(subject);
+            let subject = server.or(local.as_ref()).unwrap_or(subject);
             tried_leader = to_leader;
             let exchange = async {
                 connection.transport.publish(subject.clone(), Some(reply.into()), payload.clone()).await.ok()?;
@@ -92,7 +96,9 @@ async fn send_with_retries(
                 result = exchange => Ok(result),
                 () = attempt_timeout(connection, timeouts, started + deadline) => {
                     timeouts += 1;
-                    if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
+                    if server.is_none() {
+                        if to_leader { connection.read_timed_out.clear() } else { connection.read_timed_out.record() }
+                    }
                     Err(())
                 }
                 () = leader_change.next() => Ok(Some(Reply::Interrupted)),
@@ -127,8 +133,10 @@ async fn send_with_retries(
         let mut retry_after = Duration::ZERO;
         if let Failure::Rejected(response) = &failure {
             // A gateway passes throttling on to its HTTP client. It must not after an earlier attempt at a write, which
-            // may have been applied and would be repeated under a new id.
-            let is_relayed = connection.identity.starts_with("gateway") && (attempt == 0 || !request.method.is_write());
+            // may have been applied and would be repeated under a new id, and it cannot once the response has begun.
+            let is_relayed = connection.identity.starts_with("gateway")
+                && server.is_none()
+                && (attempt == 0 || !request.method.is_write());
             match retry_delay(response).filter(|_| !(is_relayed && is_throttled(response))) {
                 Some(pause) => retry_after = pause,
                 None => return finish(failure, connection, started),

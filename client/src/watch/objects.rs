@@ -3,6 +3,7 @@
 
 use super::{EventType, Progress, Raw, Requester, WatchError};
 use crate::backoff::WatchBackoff;
+use crate::bus::parts::{Parts, request_ok_in_parts};
 use crate::{Bus, BusError, stored};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -103,14 +104,20 @@ fn split(list: &Bytes) -> Result<(Vec<Bytes>, ListMeta), rmp_serde::decode::Erro
     Ok((items, metadata))
 }
 
+/// The step that yields the objects of a page or of one of its parts.
+fn yield_objects(list: &Bytes, rest: Option<Box<Parts>>) -> Result<Step, BusError> {
+    let (items, metadata) = split(list).map_err(|error| BusError::Codec(error.into()))?;
+    Ok(Step::Yield(items.into_iter(), metadata, rest))
+}
+
 /// The next step of the list-and-watch loop.
 enum Step {
     /// Start a new list.
     Begin,
     /// Request the page with this continue token, which is empty for the first.
     List(String),
-    /// Yield the objects of a page.
-    Yield(std::vec::IntoIter<Bytes>, ListMeta),
+    /// Yield the objects of a page, and then those of its remaining parts.
+    Yield(std::vec::IntoIter<Bytes>, ListMeta, Option<Box<Parts>>),
     /// Open a watch from this resourceVersion.
     Open(String),
     /// Yield changes.
@@ -144,14 +151,19 @@ impl ListWatch {
                         query.push_str(&format!("&continue={}", encode(&token)));
                     }
                     let request = ApiRequest { query, ..ApiRequest::new(Method::Get, self.path.as_str()) };
-                    let (items, metadata) =
-                        split(&self.bus.request_ok(request).await?).map_err(|error| BusError::Codec(error.into()))?;
-                    self.step = Step::Yield(items.into_iter(), metadata);
+                    let (list, rest) = request_ok_in_parts(&self.bus, request).await?;
+                    self.step = yield_objects(&list, rest.map(Box::new))?;
                 }
-                Step::Yield(mut objects, page) => {
+                Step::Yield(mut objects, page, rest) => {
                     if let Some(object) = objects.next() {
-                        self.step = Step::Yield(objects, page);
+                        self.step = Step::Yield(objects, page, rest);
                         return Ok(Event::InitApply(object));
+                    }
+                    if let Some(mut rest) = rest
+                        && let Some(list) = rest.next().await?
+                    {
+                        self.step = yield_objects(&list, Some(rest))?;
+                        continue;
                     }
                     if let Some(token) = page.continue_.filter(|token| !token.is_empty()) {
                         self.step = Step::List(token);

@@ -7,12 +7,13 @@ use super::progress::Progress;
 use super::tracker::{Step, Tracker, last_change};
 use super::{EventType, Raw, WatchError, initial, selection};
 use crate::bus::Link;
+use crate::bus::parts::Parts;
 use crate::bus::transport::Subscription;
 use crate::{Bus, BusError, metrics};
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::event::{Bookmark, Change, Changes, ScopeBookmark};
-use kubus_proto::{Reason, codec, subject};
+use kubus_proto::{ApiError, Reason, codec, subject};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -42,6 +43,8 @@ pub(super) struct Session {
     link: watch::Receiver<Link>,
     resource: String,
     ready: VecDeque<Raw>,
+    /// The rest of the initial state, if it is large.
+    initial: Option<Parts>,
     failure: Option<WatchError>,
     ended: bool,
     deadline: Option<Instant>,
@@ -70,10 +73,10 @@ impl Session {
             Some(scope) => Some(bus.subscribe(subject::scope_bookmark(row.group, row.plural, scope)).await?),
             None => None,
         };
-        let (ready, known) = match plan.start {
-            Start::After(revision) => (Vec::new(), revision),
+        let (ready, known, initial) = match plan.start {
+            Start::After(revision) => (Vec::new(), revision, None),
             Start::Everything { .. } => initial::everything(bus, &plan).await?,
-            Start::Now => (Vec::new(), initial::now(bus, &plan).await?),
+            Start::Now => (Vec::new(), initial::now(bus, &plan).await?, None),
         };
         let now = Instant::now();
         let mut session = Self {
@@ -85,6 +88,7 @@ impl Session {
             link,
             resource: row.resource_key(),
             ready: ready.into(),
+            initial,
             failure: None,
             ended: false,
             deadline: plan.timeout.map(|timeout| now + timeout),
@@ -96,15 +100,36 @@ impl Session {
             plan,
         };
         session.wanted.mark_changed();
-        if session.plan.start == (Start::Everything { marked: true }) {
-            let end = session.bookmark_event(true)?;
-            session.ready.push_back(end);
+        if session.initial.is_some() {
+            return Ok(session);
         }
+        session.end_initial_events()?;
         match session.replay().await {
             Err(WatchError::Expired(error)) => session.failure = Some(WatchError::Expired(error)),
             other => other?,
         }
         Ok(session)
+    }
+
+    /// Queues the bookmark after the initial events, if the watch asked for it.
+    fn end_initial_events(&mut self) -> Result<(), WatchError> {
+        if self.plan.start == (Start::Everything { marked: true }) {
+            let end = self.bookmark_event(true)?;
+            self.ready.push_back(end);
+        }
+        Ok(())
+    }
+
+    /// Queues the next part of the initial state.
+    async fn continue_initial_events(&mut self, mut parts: Parts) -> Result<(), WatchError> {
+        // Only 410 tells a client that it cannot resume from the last event.
+        let incomplete = |error| ApiError::new(Reason::Expired, format!("the initial events are incomplete: {error}"));
+        let Some(part) = parts.next().await.map_err(incomplete).map_err(WatchError::Expired)? else {
+            return self.end_initial_events();
+        };
+        self.ready.extend(initial::events(&self.plan, &part)?.0);
+        self.initial = Some(parts);
+        Ok(())
     }
 
     /// Returns the next event, or `None` after the timeout. An error is the last item.
@@ -120,6 +145,11 @@ impl Session {
             if let Some(failure) = self.failure.take() {
                 self.ended = true;
                 return Some(Err(failure));
+            }
+            // Before the timeout, since a client would resume from the last event and miss the other objects.
+            if let Some(parts) = self.initial.take() {
+                self.failure = self.continue_initial_events(parts).await.err();
+                continue;
             }
             if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 self.ended = true;

@@ -5,10 +5,15 @@ use crate::credentials::unauthorized;
 use crate::gateway::{AUDIT_ID, bus_error, header_text};
 use http::{HeaderMap, header};
 use kubus_client::Bus;
+use kubus_client::internal::request_within;
 use kubus_proto::request::Method;
 use kubus_proto::user::{Credential, OnBehalf};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec};
 use serde_json::Value;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// How much one request of the dashboard may read from the API, in bytes. A diagnosis holds all of it in memory.
+const READ_LIMIT_BYTES: usize = 128 << 20;
 
 /// The API as one user sees it.
 pub(super) struct User {
@@ -16,12 +21,13 @@ pub(super) struct User {
     on_behalf: OnBehalf,
     user_agent: String,
     audit_id: String,
+    read_bytes: AtomicUsize,
 }
 
 impl User {
     pub(super) fn new(bus: &Bus, on_behalf: OnBehalf, headers: &HeaderMap) -> Self {
         let (user_agent, audit_id) = (header_text(headers, header::USER_AGENT), header_text(headers, AUDIT_ID));
-        Self { bus: bus.clone(), on_behalf, user_agent, audit_id }
+        Self { bus: bus.clone(), on_behalf, user_agent, audit_id, read_bytes: AtomicUsize::new(0) }
     }
 
     /// The same client with the credentials of `grant`.
@@ -40,7 +46,13 @@ impl User {
     pub(super) async fn send(&self, mut request: ApiRequest) -> Result<ApiResponse, ApiError> {
         request.on_behalf = Some(self.on_behalf.clone());
         (request.user_agent, request.audit_id) = (self.user_agent.clone(), self.audit_id.clone());
-        self.bus.request(request).await.map_err(bus_error)
+        let Some(left) = READ_LIMIT_BYTES.checked_sub(self.read_bytes.load(Ordering::Relaxed)) else {
+            let text = format!("the objects exceed {} MiB; select a namespace", READ_LIMIT_BYTES >> 20);
+            return Err(ApiError::new(Reason::RequestEntityTooLarge, text));
+        };
+        let response = request_within(&self.bus, request, left).await.map_err(bus_error)?;
+        self.read_bytes.fetch_add(response.body.len(), Ordering::Relaxed);
+        Ok(response)
     }
 
     /// Reads a path. A status code of 400 or above becomes an error.

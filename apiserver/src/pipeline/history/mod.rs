@@ -78,7 +78,7 @@ impl Api {
     ) -> Result<Option<Seat<'_>>, ApiError> {
         trail.set_resource(&read.path, call.verb, &call.attributes());
         let flow = flow_control::Request { user: &call.caller.user, attributes: call.attributes(), path: None };
-        let seat = self.flow_control.admit(flow, state).await?;
+        let seat = self.flow_control.admit(self.flow_control.classify(&flow, state).as_ref(), 0).await?;
         read.authorize(state)?;
         if !is_recorded(&read.row().resource_key()) {
             return Err(bad(format!("history does not record {}, which change constantly", read.row().plural)));

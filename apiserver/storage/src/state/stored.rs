@@ -58,6 +58,15 @@ impl Stored {
         }
     }
 
+    /// About the object's encoded size in bytes, without decompressing it.
+    #[doc(hidden)]
+    pub fn encoded_size(&self) -> usize {
+        match &self.0 {
+            Form::Plain(object) => object.bytes.len(),
+            Form::Compressed(compressed) => compressed.size as usize,
+        }
+    }
+
     /// See [`Object::checksum`].
     pub(super) fn checksum(&self) -> u32 {
         match &self.0 {
