@@ -1,9 +1,10 @@
 //! One client cannot take the API from the others.
 
+use http_body_util::BodyExt;
 use kubus_proto::ApiRequest;
 use kubus_proto::request::Method;
 use kubus_tests::Cluster;
-use kubus_tests::https::request;
+use kubus_tests::https::{Http, request};
 use serde_json::json;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -79,4 +80,63 @@ async fn an_unchanged_openapi_document_does_not_cross_the_bus() {
         .await
         .expect("a response");
     assert_eq!((response.code, &response.body[..]), (304, tag.as_bytes()));
+}
+
+/// `KUBUS_LIST_MB` sets the size of the list, for a measurement.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_large_lists_stream_in_bounded_memory_beside_writes() {
+    const LISTS: usize = 10;
+    const GROWTH_LIMIT_BYTES: u64 = 300_000_000;
+    let count = std::env::var("KUBUS_LIST_MB").map_or(32, |text| text.parse().expect("a number"));
+    let cluster = Cluster::up(&["--runtime=sim", "--nodes=0", "--backup-interval=0"]);
+    cluster.run("kubus create namespace tenant");
+    cluster.run("kubus create clusterrolebinding users --clusterrole=edit --user=greedy --user=quiet");
+    let (client, path) = (cluster.https(1).over(Http::Two), "/api/v1/namespaces/tenant/configmaps");
+    let large = json!({"metadata": {"generateName": "c-", "labels": {"a": "b"}}, "data": {"k": "x".repeat(1_000_000)}});
+    for _ in 0..count {
+        client.create(path, &large).await;
+    }
+    let path = format!("{path}?labelSelector=a");
+    let memory = || cluster.memory_bytes("apiserver-1") + cluster.memory_bytes("gateway-1");
+    let (before, begun) = (memory(), Instant::now());
+    let list = async || {
+        let mut connection = client.connect().await;
+        let response = connection.send(request("GET", &path, &["impersonate-user: greedy"], "")).await;
+        let (mut body, mut bytes) = (response.expect("a response").into_body(), 0);
+        while let Some(frame) = body.frame().await {
+            bytes += frame.expect("a complete body").data_ref().map_or(0, |data| data.len());
+        }
+        assert!(bytes > count * 1_000_000, "{bytes} bytes");
+    };
+    let (mut peak, mut latencies, mut quiet) = (before, Vec::new(), client.connect().await);
+    let writes = async {
+        loop {
+            let (headers, sent) = (["impersonate-user: quiet", "content-type: application/json"], Instant::now());
+            let small = json!({"metadata": {"generateName": "c-"}}).to_string();
+            assert_eq!(quiet.whole(request("POST", CONFIG_MAPS, &headers, small)).await.code, 201);
+            latencies.push(sent.elapsed());
+            peak = peak.max(memory());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        _ = futures::future::join_all((0..LISTS).map(|_| list())) => {}
+        () = writes => {}
+    }
+    latencies.sort();
+    assert!(!latencies.is_empty(), "no write completed during the lists");
+    let (growth, p99) = (peak - before, latencies[latencies.len() * 99 / 100]);
+    println!(
+        "{LISTS} lists of {count} MB: {:?}, {growth} bytes more memory; {} writes, p99 {p99:?}",
+        begun.elapsed(),
+        latencies.len()
+    );
+    assert!(growth < GROWTH_LIMIT_BYTES, "{growth} bytes");
+
+    let mut watch = client.watch(&format!("{path}&watch=true"), &[]).await;
+    let mut added = 0;
+    while added < count {
+        added += watch.count_next().await;
+    }
+    assert_eq!(cluster.run("kubus -n tenant get configmaps -l a --no-headers").lines().count(), count);
 }
