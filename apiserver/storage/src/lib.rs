@@ -8,3 +8,10 @@ pub mod publish;
 pub mod raft;
 pub mod state;
 pub mod store;
+
+/// For Kubus' own crates. This is not part of the public API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_of_store, verify_backup};
+    pub use crate::raft::transfer::SNAPSHOT_STEP;
+}

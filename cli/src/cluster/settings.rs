@@ -33,7 +33,7 @@ pub const VARIABLES: [&str; 7] = [
 /// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
 const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 
-/// Sizes of history in bytes. A snapshot and a backup contain all of it, and must stay below 2 GiB.
+/// Sizes of history in bytes. A snapshot for a member of release 0.2.0 contains all of it, and must stay below 2 GiB.
 const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 
 /// Flags for backups, history, credentials, restarts and OIDC.

@@ -7,7 +7,7 @@ use crate::history::History;
 use crate::network::{self, Network};
 use crate::{RECOVERY_TIMEOUT, Report, bootstrapped, clients, explore, faults, log, number, runtime, simulate};
 use kubus_proto::kinds::config_map;
-use kubus_storage::raft::wire;
+use kubus_storage::internal::SNAPSHOT_STEP;
 use kubus_storage::state::{Action, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_storage::store::{Consensus, MemberChange};
 use openraft::Membership;
@@ -115,7 +115,7 @@ fn a_snapshot_that_is_lost_is_sent_again_soon() {
         }
         stop.cancel();
         writing.await.expect("writes");
-        cluster.network.lose(wire::rpc::SNAPSHOT);
+        cluster.network.lose(SNAPSHOT_STEP);
         cluster.start(behind, disk).await;
         cluster.settle(Duration::from_secs(5)).await.expect("it has the rest");
         assert!(cluster.network.has_lost());

@@ -1,67 +1,114 @@
-//! A whole history as it travels: after the state in a snapshot or a backup, and from one store to its rewritten copy.
+//! History as it travels, one segment at a time: in a snapshot, in a backup, and from a store to its rewritten copy.
 
-use super::segment::{Body, HistoryError, Segment, Summary, damaged};
+use super::segment::{Body, HistoryError, Segment, Summary};
 use super::{Class, Head, History, rows};
 use crate::encryption::Keyring;
-use crate::store::disk::Disk;
+use crate::store::disk::{Batch, Disk};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Deref;
 
-/// A history with its segments compressed and encrypted.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Archive {
-    head: Head,
-    segments: Vec<(Summary, Bytes)>,
+/// A part of a history.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Part {
+    Segment(Packed),
+    End(End),
 }
 
-impl Archive {
-    /// Collects the segments of `history`, whose stored ones are on `disk`.
-    ///
-    /// A queue ends at a segment that was trimmed meanwhile or is unreadable. Damaged history must not prevent a backup
-    /// or keep a member from catching up.
-    pub fn of(history: &History, disk: &dyn Disk, keyring: &Keyring) -> Self {
-        let mut archive = Self { head: history.head(), segments: Vec::new() };
-        for class in Class::ALL {
-            let start = archive.segments.len();
-            for segment in history.segments(class) {
-                let summary = &segment.summary;
-                match packed(&segment, disk, keyring) {
-                    Ok(Some(packed)) => archive.segments.push((summary.clone(), packed)),
-                    missing => {
-                        if let Err(error) = missing {
-                            tracing::error!(%error, revision = summary.last.revision, "leaving out older history");
-                        }
-                        archive.segments.truncate(start);
-                        archive.head.queues[class as usize].0 = summary.last;
-                    }
-                }
-            }
-        }
-        archive
-    }
+/// A segment, compressed and encrypted.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Packed(Summary, Bytes);
 
-    /// Verifies the segments, and encrypts them as `keyring` says, which may differ from the sender's.
-    pub fn open(self, keyring: &Keyring) -> Result<History, HistoryError> {
-        let repack = |(summary, packed): (Summary, Bytes)| {
-            let packed = summary.pack(&summary.unpack(&packed, keyring)?, keyring);
-            Ok(Segment::new(summary, Body::Packed(packed.into())))
-        };
-        let segments = self.segments.into_iter().map(repack).collect::<Result<_, HistoryError>>()?;
-        History::assemble(self.head, segments, |open| match &**open.body.load() {
-            Body::Packed(packed) => open.summary.unpack(packed, keyring),
-            Body::Records(_) | Body::Stored(_) => Err(damaged("a segment is missing")),
-        })
-    }
+/// The head comes last, because its horizons exclude the segments before one that could not be read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct End(Head);
+
+/// Reads the parts of `history`, whose stored segments are on `disk`.
+///
+/// A queue ends at a segment that was trimmed meanwhile or is unreadable. Damaged history must not prevent a backup or
+/// keep a member from catching up.
+pub(crate) fn parts<D, K>(history: &History, disk: D, keyring: K) -> impl Iterator<Item = Part> + use<D, K>
+where
+    D: Deref<Target = dyn Disk>,
+    K: Deref<Target = Keyring>,
+{
+    let mut head = Some(history.head());
+    let mut segments = Class::ALL.map(|class| history.segments(class)).into_iter().flatten();
+    std::iter::from_fn(move || {
+        for segment in segments.by_ref() {
+            let summary = &segment.summary;
+            match packed(&segment, &*disk, &keyring) {
+                Ok(Some(packed)) => return Some(Part::Segment(Packed(summary.clone(), packed))),
+                Ok(None) => {}
+                Err(error) => tracing::error!(%error, revision = summary.last.revision, "leaving out older history"),
+            }
+            head.as_mut()?.queues[summary.class as usize].0 = summary.last;
+        }
+        head.take().map(|head| Part::End(End(head)))
+    })
 }
 
 fn packed(segment: &Segment, disk: &dyn Disk, keyring: &Keyring) -> Result<Option<Bytes>, HistoryError> {
     Ok(match &*segment.body.load_full() {
         Body::Records(records) => Some(segment.summary.pack(records, keyring).into()),
-        Body::Packed(packed) => Some(packed.clone()),
         Body::Stored(generation) => {
             let Some(packed) = rows::body(disk, *generation, &segment.summary)? else { return Ok(None) };
             segment.summary.unpack(&packed, keyring)?;
             Some(packed.into())
         }
     })
+}
+
+impl Part {
+    /// Checks that a segment can be decrypted and decoded.
+    pub fn verify(&self, keyring: &Keyring) -> Result<(), HistoryError> {
+        match self {
+            Part::Segment(Packed(summary, packed)) => summary.unpack(packed, keyring).map(drop),
+            Part::End(_) => Ok(()),
+        }
+    }
+}
+
+impl Packed {
+    /// Adds the segment's rows to `batch`, encrypted as `keyring` says, which may differ from the sender's.
+    pub fn store(&self, batch: &mut Batch, generation: u32, keyring: &Keyring) -> Result<(), HistoryError> {
+        let Self(summary, packed) = self;
+        rows::put_segment(batch, generation, summary, summary.pack(&summary.unpack(packed, keyring)?, keyring));
+        Ok(())
+    }
+}
+
+impl End {
+    /// The history whose segments have been stored in `generation`.
+    pub fn load(self, disk: &dyn Disk, generation: u32, keyring: &Keyring) -> Result<History, HistoryError> {
+        rows::assemble(disk, generation, self.0, keyring)
+    }
+}
+
+/// All parts at once, as release 0.2.0 sends them and as a backup of format 2 has them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Archive {
+    end: End,
+    segments: Vec<Packed>,
+}
+
+impl Archive {
+    /// Collects the [`parts`] of `history`.
+    pub fn of(history: &History, disk: &dyn Disk, keyring: &Keyring) -> Self {
+        let mut archive = Self::default();
+        for part in parts(history, disk, keyring) {
+            match part {
+                Part::Segment(packed) => archive.segments.push(packed),
+                Part::End(end) => archive.end = end,
+            }
+        }
+        archive.segments.retain(|Packed(summary, _)| archive.end.0.includes(summary));
+        archive
+    }
+
+    /// Reverses [`Archive::of`].
+    pub fn into_parts(self) -> impl Iterator<Item = Part> {
+        self.segments.into_iter().map(Part::Segment).chain([Part::End(self.end)])
+    }
 }

@@ -7,7 +7,7 @@
 //!
 //! Events, Leases and status updates are not recorded.
 
-mod archive;
+pub(crate) mod archive;
 mod origin;
 mod reader;
 pub(crate) mod rows;
@@ -16,7 +16,6 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use archive::Archive;
 pub(crate) use origin::Origin;
 pub use origin::{Author, Class, DEFAULT_AGE_S, DEFAULT_BYTES, Retention, StatusUpdates, is_recorded};
 pub use reader::{Reader, Scan};
@@ -101,6 +100,13 @@ struct Head {
     lost: Arc<[Lost]>,
     /// Each queue's horizon, and whether its last segment is open.
     queues: [(Horizon, bool); 3],
+}
+
+impl Head {
+    /// Whether a segment is within its queue's horizon.
+    fn includes(&self, summary: &segment::Summary) -> bool {
+        summary.id > self.queues[summary.class as usize].0.revision
+    }
 }
 
 /// The history of a state. Immutable and cheap to clone.

@@ -47,7 +47,6 @@ impl Reader {
         let unpack = |packed: &[u8]| segment.summary.unpack(packed, &self.keyring);
         match (&*segment.body.load_full(), &self.disk) {
             (Body::Records(records), _) => Ok(Some(records.clone())),
-            (Body::Packed(packed), _) => unpack(packed).map(Some),
             (Body::Stored(generation), Some(disk)) => {
                 rows::body(&**disk, *generation, &segment.summary)?.as_deref().map(unpack).transpose()
             }

@@ -22,6 +22,12 @@ pub(super) fn body(disk: &dyn Disk, generation: u32, summary: &Summary) -> Resul
     disk.get(&key).or_else(|_| disk.get(&key))
 }
 
+/// Adds the rows of a segment.
+pub(super) fn put_segment(batch: &mut Batch, generation: u32, summary: &Summary, packed: Vec<u8>) {
+    batch.put(key(generation, HISTORY_BODY, summary.class, summary.id), packed);
+    batch.put(key(generation, HISTORY_SUMMARY, summary.class, summary.id), layout::encode(summary));
+}
+
 fn summaries(disk: &dyn Disk, generation: u32) -> Result<Vec<Summary>, HistoryError> {
     let (start, end) = (layout::kind_key(generation, HISTORY_SUMMARY), layout::kind_end(generation, HISTORY_SUMMARY));
     disk.range(&start, &end).map(|row| rmp_serde::from_slice(&row?.1).map_err(damaged)).collect()
@@ -38,8 +44,19 @@ pub(crate) fn load(
     let head: Option<(u64, Head)> = head.map(|row| rmp_serde::from_slice(&row)).transpose().map_err(damaged)?;
     // If a binary without history has written the state since, history has a gap and must start afresh.
     let Some((_, head)) = head.filter(|(written_at, _)| *written_at == revision) else { return Ok(History::default()) };
-    let stored = |summary| Segment::new(summary, Body::Stored(generation));
-    History::assemble(head, summaries(disk, generation)?.into_iter().map(stored).collect(), |open| {
+    assemble(disk, generation, head, keyring)
+}
+
+/// The history of `head` and the segments in `generation`.
+pub(super) fn assemble(
+    disk: &dyn Disk,
+    generation: u32,
+    head: Head,
+    keyring: &Keyring,
+) -> Result<History, HistoryError> {
+    let included = summaries(disk, generation)?.into_iter().filter(|summary| head.includes(summary));
+    let segments = included.map(|summary| Segment::new(summary, Body::Stored(generation))).collect();
+    History::assemble(head, segments, |open| {
         let packed = body(disk, generation, &open.summary)?.ok_or_else(|| damaged("a segment is missing"))?;
         open.summary.unpack(&packed, keyring)
     })
@@ -112,11 +129,9 @@ impl Rows {
         let summary = &segment.summary;
         let packed = match &**segment.body.load() {
             Body::Records(records) => summary.pack(records, keyring),
-            Body::Packed(packed) => packed.to_vec(),
             Body::Stored(_) => return,
         };
-        batch.put(key(self.generation, HISTORY_BODY, summary.class, summary.id), packed);
-        batch.put(key(self.generation, HISTORY_SUMMARY, summary.class, summary.id), layout::encode(summary));
+        put_segment(batch, self.generation, summary, packed);
         let stored = &mut self.segments[summary.class as usize];
         stored.pop_back_if(|(id, _)| *id == summary.id);
         stored.push_back((summary.id, summary.last.revision));

@@ -117,8 +117,6 @@ pub(super) struct Summary {
 pub(super) enum Body {
     /// In memory, until the writer has stored them.
     Records(Vec<Arc<Record>>),
-    /// In memory as they came in a snapshot, until the writer has stored them.
-    Packed(Bytes),
     /// On disk, in this generation of the state.
     Stored(u32),
 }

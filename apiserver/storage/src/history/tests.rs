@@ -44,6 +44,12 @@ fn content(reader: &Reader, filter: &Filter) -> (Vec<(Class, Arc<Record>)>, [Hor
     (scan.by_ref().collect::<Result<_, _>>().expect("reads"), Class::ALL.map(|class| scan.horizon(class)))
 }
 
+/// Copies the history of `state` to another disk, as a snapshot does.
+fn copy(state: &State, from: &dyn Disk, to: &dyn Disk, keyring: &Keyring) -> History {
+    let records = archive::parts(state.history(), from, keyring).map(crate::store::records::Record::History);
+    crate::store::staging::Staged::write(to, 0, records, keyring).expect("copies").history
+}
+
 fn names(state: &State) -> Vec<String> {
     let (records, _) = content(&Reader::in_memory(Arc::new(state.clone())), &Filter::default());
     records.iter().map(|(_, record)| record.name.name.to_string()).collect()
@@ -125,8 +131,9 @@ fn writing_restarting_and_snapshots_do_not_change_history() {
                 continue;
             }
             if random.random_bool(0.2) {
-                let history = Archive::of(state.history(), &*disk, &keyring).open(&keyring).expect("opens");
-                (state, disk, rows) = (state.with_history(history), Arc::default(), Rows::empty(0));
+                let target = Arc::new(MemoryDisk::default());
+                let history = copy(&state, &*disk, &*target, &keyring);
+                (state, rows, disk) = (state.with_history(history), Rows::read(&*target, 0).expect("reads"), target);
             }
             let mut batch = Batch::default();
             rows.update(&mut batch, state.history(), state.revision(), &keyring);
@@ -159,8 +166,8 @@ fn secrets_need_their_key_and_a_gap_discards_history() {
     disk.write(batch).expect("writes");
     assert!(rows::load(&disk, 0, 1, &keyring).expect("loads").is_on());
     assert!(matches!(rows::load(&disk, 0, 1, &Keyring::default()), Err(HistoryError::Unseal(_))));
-    let archive = Archive::of(state.history(), &disk, &keyring);
-    assert!(matches!(archive.open(&Keyring::default()), Err(HistoryError::Unseal(_))));
+    let packed = archive::parts(state.history(), &disk as &dyn Disk, &*keyring).next().expect("a segment");
+    assert!(matches!(packed.verify(&Keyring::default()), Err(HistoryError::Unseal(_))));
     assert!(!rows::load(&disk, 0, 2, &keyring).expect("loads").is_on());
 }
 
@@ -176,7 +183,9 @@ fn a_damaged_segment_fails_reads_but_not_backups() {
     rows.written();
     let reader = Reader::new(Arc::new(state.clone()), disk.clone(), keyring.clone());
     assert!(reader.scan(&Filter::default(), u64::MAX, i64::MIN).any(|record| record.is_err()));
-    let history = Archive::of(state.history(), &*disk, &keyring).open(&keyring).expect("opens");
+    let target = Arc::new(MemoryDisk::default());
+    let history = copy(&state, &*disk, &*target, &keyring);
     let lost = history.queue(Class::User).horizon.revision;
-    assert!((1..20).contains(&lost) && names(&state.with_history(history)).len() as u64 == 40 - lost);
+    let (kept, _) = content(&Reader::new(Arc::new(state.with_history(history)), target, keyring), &Filter::default());
+    assert!((1..20).contains(&lost) && kept.len() as u64 == 40 - lost);
 }

@@ -24,6 +24,7 @@ mod server;
 pub mod simulation;
 mod start;
 mod state_machine;
+pub(crate) mod transfer;
 mod transport;
 mod types;
 mod usage;
@@ -52,6 +53,7 @@ pub use watermark::Mark;
 
 use crate::encryption::Keyring;
 use crate::history::{Author, Reader, Retention};
+use crate::internal::BackupPieces;
 use crate::state::{Outcome, State, Transaction};
 use crate::store::disk::Disk;
 use crate::store::{Consensus, MemberChange, StoreError};
@@ -191,9 +193,16 @@ impl Consensus for Replica {
         async move {
             self.barrier.wait().await?;
             let (state, disk, keyring) = (self.state(), self.disk.clone(), self.keyring.clone());
-            let made = tokio::task::spawn_blocking(move || backup::create(&state, &*disk, &keyring)).await;
-            let unavailable = |error: &dyn std::fmt::Display| StoreError::Unavailable(error.to_string());
-            made.map_err(|error| unavailable(&error))?.map_err(|error| unavailable(&error))
+            let made = tokio::task::spawn_blocking(move || backup::create_whole(&state, &*disk, &keyring)).await;
+            made.map_err(|error| StoreError::Unavailable(error.to_string()))
+        }
+        .boxed()
+    }
+
+    fn backup_in_pieces(&self) -> BoxFuture<'_, Result<BackupPieces, StoreError>> {
+        async move {
+            self.barrier.wait().await?;
+            Ok(backup::pieces::create(self.state(), self.disk.clone(), self.keyring.clone()))
         }
         .boxed()
     }

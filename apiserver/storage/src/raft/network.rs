@@ -1,13 +1,12 @@
 //! The client side of Raft RPCs: requests on the NATS subject `kubus.raft.<id>.<rpc>`.
 
-use super::blocking::block_in_place;
 use super::notices::Notices;
+use super::state_machine::SnapshotData;
+use super::transfer;
 use super::transport::Transport;
-use super::types::{SnapshotMeta, TypeConfig, Vote};
+use super::types::{TypeConfig, Vote};
 use super::wire::{self, rpc};
-use crate::encryption::{Keyring, UnsealError};
-use crate::history::Archive;
-use crate::state::{Snapshot, SnapshotRef, State};
+use crate::encryption::Keyring;
 use crate::store::disk::Disk;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -22,16 +21,14 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a follower may take to sync a few entries. When a NATS server dies, requests in flight are lost and writes
 /// stall until they are resent; duplicates are harmless. Heartbeats have their own, shorter timeout.
 const APPEND_TIMEOUT: Duration = Duration::from_millis(600);
-/// How long a follower may take to install a small snapshot. Nothing else is sent to it meanwhile.
-const INSTALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// The timeout of a large message grows by one millisecond for this many bytes.
 const BYTES_PER_MS: usize = 1_000;
 
@@ -56,8 +53,8 @@ pub enum CallError {
 #[derive(Clone)]
 pub struct Peers {
     transport: Arc<dyn Transport>,
-    disk: Arc<dyn Disk>,
-    keyring: Arc<Keyring>,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) keyring: Arc<Keyring>,
     pub(super) notices: Notices,
 }
 
@@ -79,7 +76,7 @@ impl Peers {
         self.send(target, rpc, wire::frames(rng::random(), request), timeout).await
     }
 
-    async fn send<Response: DeserializeOwned>(
+    pub(super) async fn send<Response: DeserializeOwned>(
         &self,
         target: u64,
         rpc: &str,
@@ -128,51 +125,6 @@ fn rpc_error(error: CallError) -> RPCError<TypeConfig> {
     }
 }
 
-/// Associated data for the encrypted part of a snapshot.
-const AAD: &[u8] = b"raft snapshot";
-
-/// A snapshot on the wire. The [`Archive`] of its history follows it, except from release 0.1.0.
-#[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotMessage<S = Snapshot> {
-    pub vote: Vote,
-    pub meta: SnapshotMeta,
-    /// The state without the encrypted resources.
-    image: S,
-    /// The encrypted resources.
-    sealed: Bytes,
-}
-
-/// A received snapshot cannot be decrypted or decoded.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SnapshotMessageError {
-    #[error(transparent)]
-    Unseal(#[from] UnsealError),
-    #[error("damaged snapshot: {0}")]
-    Decode(#[from] rmp_serde::decode::Error),
-}
-
-impl<'a> SnapshotMessage<SnapshotRef<'a>> {
-    pub(super) fn of(
-        vote: Vote,
-        meta: SnapshotMeta,
-        state: &'a State,
-        keyring: &Keyring,
-    ) -> Result<Self, wire::WireError> {
-        let (image, part) = state.split_snapshot(|resource| keyring.covers(resource));
-        let sealed = keyring.seal_mixed(AAD, rmp_serde::to_vec(&part)?).into();
-        Ok(Self { vote, meta, image, sealed })
-    }
-}
-
-impl SnapshotMessage {
-    /// Decrypts and reassembles the whole state.
-    pub(super) fn open(self, keyring: &Keyring) -> Result<(Vote, SnapshotMeta, Snapshot), SnapshotMessageError> {
-        let Self { vote, meta, mut image, sealed } = self;
-        image.put_back(rmp_serde::from_slice(&keyring.open(AAD, &sealed)?)?);
-        Ok((vote, meta, image))
-    }
-}
-
 impl Peer {
     async fn call<Request: Serialize, Response: DeserializeOwned>(
         &self,
@@ -185,7 +137,7 @@ impl Peer {
 }
 
 impl RaftNetworkV2<TypeConfig> for Peer {
-    type SnapshotData = Arc<State>;
+    type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
@@ -227,18 +179,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: SnapshotOf<TypeConfig, Arc<State>>,
+        snapshot: SnapshotOf<TypeConfig, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        tracing::info!(target = self.target, objects = snapshot.snapshot.len(), "sending a snapshot");
-        let (peers, target) = (self.peers.clone(), self.target);
-        let frames = block_in_place(|| {
-            let message = SnapshotMessage::of(vote, snapshot.meta, &snapshot.snapshot, &peers.keyring)?;
-            let history = Archive::of(snapshot.snapshot.history(), &*peers.disk, &peers.keyring);
-            wire::frames_with_trailer(rng::random(), &message, Some(&history))
-        });
-        let send = async move { peers.send(target, rpc::SNAPSHOT, frames, INSTALL_TIMEOUT).await };
+        let send = transfer::send(&self.peers, self.target, vote, snapshot.meta, snapshot.snapshot.state);
         let cancel = std::pin::pin!(cancel.fuse());
         let send = std::pin::pin!(send.fuse());
         match futures::future::select(cancel, send).await {

@@ -8,12 +8,13 @@ use super::open::Damage;
 use super::start::StartError;
 use super::types::{Entry, ProposalError};
 use crate::encryption::Keyring;
-use crate::history::Archive;
 use crate::state::State;
 use crate::store::disk::{Batch, Disk, DiskError};
 use crate::store::layout::{self, Applied, LoadError, Sealing};
-use crate::store::{SledDisk, StoreDirs};
+use crate::store::staging::Staged;
+use crate::store::{SledDisk, StoreDirs, records};
 use openraft::EntryPayload;
+use std::sync::Arc;
 
 /// Batch size for copying the log, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
@@ -101,8 +102,8 @@ fn copy(
     }
     layout::mark_sealing(&mut batch, &Sealing::of(keyring));
     fresh.write(batch)?;
-    let history = Archive::of(state.history(), old, keyring).open(keyring)?;
-    layout::replace_with_history(fresh, &state.snapshot(), &history, applied, keyring)?;
+    let records = records::of_state(Arc::new(state.clone()), old as &dyn Disk, keyring);
+    Staged::write(fresh, applied.generation, records, keyring)?.commit(fresh, applied, keyring)?;
     Ok(fresh.sync()?)
 }
 

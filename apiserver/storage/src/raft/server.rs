@@ -1,21 +1,17 @@
 //! The server side of Raft RPCs.
 
 use super::barrier;
-use super::blocking::block_in_place;
 use super::health::Reporter;
-use super::network::SnapshotMessage;
 use super::notices::Notices;
+use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::Raft;
 use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
-use crate::history::Archive;
-use crate::state::{Limits, State};
 use crate::store::disk::Disk;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::subject;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
-use openraft::storage::Snapshot;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,12 +20,14 @@ use tokio::time::Instant;
 
 /// Maximum number of requests handled concurrently. Others wait in the subscription.
 const CONCURRENT: usize = 256;
+/// The start of the error for an RPC that a member does not know. It is the same in every release.
+pub(super) const UNKNOWN_REQUEST: &str = "unknown request";
 
 /// Handles the RPCs of one member.
 pub struct Server {
     raft: Raft,
     disk: Arc<dyn Disk>,
-    keyring: Arc<Keyring>,
+    snapshots: Arc<Receiver>,
     /// Partly received multi-frame messages.
     reassembler: Mutex<Reassembler>,
     /// Time of the last message from a leader.
@@ -54,11 +52,11 @@ impl Server {
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
+            snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk.clone(), keyring),
             raft,
             disk,
             reporter,
             notices,
-            keyring,
             reassembler: Mutex::default(),
             leader_contact,
             no_votes_until: Instant::now() + vote_delay,
@@ -118,7 +116,8 @@ impl Server {
                 Ok(request) => encode(self.raft.handle_transfer_leader(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            rpc::SNAPSHOT => encode(self.install(message).await),
+            rpc::SNAPSHOT => encode(self.snapshots.whole(message).await.map_err(text)),
+            SNAPSHOT_STEP => encode(self.snapshots.step(message).await),
             rpc::READ => {
                 let index = barrier::read_index(&self.raft).await;
                 encode(index.inspect(|index| self.notices.release(*index)).map_err(text))
@@ -129,7 +128,7 @@ impl Server {
                 Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            other => encode::<()>(Err(format!("unknown request {other}"))),
+            other => encode::<()>(Err(format!("{UNKNOWN_REQUEST} {other}"))),
         }
     }
 
@@ -147,20 +146,6 @@ impl Server {
             self.leader_contact.send_replace(Instant::now());
         }
         Ok(response)
-    }
-
-    async fn install(&self, message: Message) -> Result<SnapshotResponse<super::TypeConfig>, String> {
-        if let Some(reason) = self.disk.full() {
-            return Err(reason);
-        }
-        let (vote, meta, state) = block_in_place(|| {
-            let (message, history) = message.with_trailer::<SnapshotMessage, Archive>().map_err(text)?;
-            let history = history.unwrap_or_default().open(&self.keyring).map_err(text)?;
-            let (vote, meta, image) = message.open(&self.keyring).map_err(text)?;
-            Ok::<_, String>((vote, meta, State::restore(image, Limits::default()).map_err(text)?.with_history(history)))
-        })?;
-        tracing::info!(objects = state.len(), revision = state.revision(), "installing a snapshot");
-        self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: Arc::new(state) }).await.map_err(text)
     }
 }
 

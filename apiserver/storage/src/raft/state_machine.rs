@@ -1,13 +1,15 @@
 //! Raft's state machine. It decodes and applies commands, makes the new state visible to readers, and passes the
 //! changes to the writer and the publisher.
 
+use super::blocking::block_in_place;
 use super::types::{LogId, Membership, SnapshotMeta, TypeConfig};
 use super::watermark::Watermark;
 use crate::encryption::Keyring;
 use crate::publish::Outbox;
 use crate::state::{Entry, Outcome, State};
 use crate::store::layout::Applied;
-use crate::store::writer::{Write, Writer};
+use crate::store::staging::Staged;
+use crate::store::writer::{Done, Write, Writer};
 use arc_swap::ArcSwap;
 use futures::{Stream, TryStreamExt};
 use openraft::entry::RaftEntry;
@@ -123,6 +125,13 @@ impl StateMachine {
     }
 }
 
+/// The content of a snapshot.
+pub struct SnapshotData {
+    pub(super) state: Arc<State>,
+    /// The rows of a snapshot that this member has received, and stored as they came.
+    pub(super) staged: Option<Box<Staged>>,
+}
+
 /// A snapshot is the immutable state itself: building one costs nothing, and it is encoded only when a follower needs it.
 pub struct Builder {
     meta: SnapshotMeta,
@@ -130,21 +139,21 @@ pub struct Builder {
 }
 
 impl Builder {
-    fn snapshot(&self) -> openraft::alias::SnapshotOf<TypeConfig, Arc<State>> {
-        Snapshot { meta: self.meta.clone(), snapshot: self.state.clone() }
+    fn snapshot(&self) -> openraft::alias::SnapshotOf<TypeConfig, SnapshotData> {
+        Snapshot { meta: self.meta.clone(), snapshot: SnapshotData { state: self.state.clone(), staged: None } }
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Arc<State>;
+    type SnapshotData = SnapshotData;
 
-    async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<TypeConfig, Arc<State>>> {
+    async fn build_snapshot(&mut self) -> io::Result<openraft::alias::SnapshotOf<TypeConfig, SnapshotData>> {
         Ok(self.snapshot())
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Arc<State>;
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
@@ -188,25 +197,26 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.builder()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Arc<State>) -> io::Result<()> {
-        self.state = State::clone(&snapshot);
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        self.state = State::clone(&snapshot.state);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let (done, finished) = oneshot::channel();
-        let write = Write::Replace {
-            image: Box::new(snapshot.snapshot()),
-            applied: self.mark()?,
-            done: Box::new(move |result| _ = done.send(result)),
+        let (applied, done): (_, Done) = (self.mark()?, Box::new(move |result| _ = done.send(result)));
+        let queued = match snapshot.staged {
+            Some(staged) => self.writer.send_staged(staged, applied, done).await,
+            None => self.writer.send(Write::Replace { image: Box::new(self.state.snapshot()), applied, done }).await,
         };
-        self.writer.send_state(write, self.state.history().clone()).await.map_err(io::Error::other)?;
+        queued.map_err(io::Error::other)?;
         finished.await.map_err(io::Error::other)?.map_err(io::Error::other)?;
-        self.shared.publish(&self.state, self.applied);
+        // This frees the old state.
+        block_in_place(|| self.shared.publish(&self.state, self.applied));
         self.watermark.as_ref().map_or(Ok(()), |watermark| watermark.raise(self.applied))
     }
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, Arc<State>>>> {
+    ) -> io::Result<Option<openraft::alias::SnapshotOf<TypeConfig, SnapshotData>>> {
         // The state itself is persisted, so a current snapshot can be built at any time and none is stored.
         Ok(self.applied.map(|_| self.builder().snapshot()))
     }

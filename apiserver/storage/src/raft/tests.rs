@@ -114,7 +114,7 @@ fn jane() -> Author {
     Author { user: "jane".into(), class: Class::User, ..Author::default() }
 }
 
-fn history(replica: &Replica) -> Vec<(Class, Arc<Record>)> {
+pub(super) fn history(replica: &Replica) -> Vec<(Class, Arc<Record>)> {
     replica.history().scan(&Filter::default(), u64::MAX, i64::MIN).collect::<Result<_, _>>().expect("reads")
 }
 
@@ -126,7 +126,7 @@ pub(super) fn put_sized(i: u64, name: &str, size: usize) -> Transaction {
     put_text(&config_map::ROW, i, name, &"x".repeat(size))
 }
 
-fn put_text(row: &KindRow, i: u64, name: &str, text: &str) -> Transaction {
+pub(super) fn put_text(row: &KindRow, i: u64, name: &str, text: &str) -> Transaction {
     let data = json!({"i": i.to_string(), "v": text});
     let object = json!({"metadata": {"name": name, "namespace": "d", "uid": i.to_string()}, "data": data});
     let key = Key::new(row.resource_key(), "d", name);
@@ -224,7 +224,7 @@ fn holders(directory: &Path, text: &str) -> usize {
     members.filter(|member| files(&member.as_ref().expect("member").path())).count()
 }
 
-const SECRET: &str = "correct horse battery staple";
+pub(super) const SECRET: &str = "correct horse battery staple";
 const OPEN: &str = "to be or not to be";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -382,6 +382,8 @@ fn the_previous_release_reads_entries_and_snapshots_that_have_a_trailer() {
             frames.iter().find_map(|frame| reassembler.push(frame).expect("a frame")).expect("a message")
         };
         assert_eq!(receive().decode::<u8>().expect("decodes"), 7);
-        assert!(receive().with_trailer::<u8, String>().expect("decodes") == (7, trailer.clone()));
+        let mut reader = rmp_serde::Deserializer::new(receive());
+        assert_eq!(<u8 as serde::Deserialize>::deserialize(&mut reader).expect("decodes"), 7);
+        assert!(wire::trailer::<String>(&mut reader).expect("decodes") == trailer);
     }
 }

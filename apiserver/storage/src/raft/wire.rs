@@ -25,7 +25,7 @@ pub mod rpc {
     pub const VOTE: &str = "vote";
     /// Pre-vote, which does not change the term.
     pub const PRE_VOTE: &str = "prevote";
-    /// A whole snapshot.
+    /// A snapshot as one message, from or to release 0.2.0 and earlier.
     pub const SNAPSHOT: &str = "snapshot";
     /// Leadership transfer.
     pub const TRANSFER: &str = "transfer";
@@ -47,7 +47,7 @@ const FRAME_BYTES: usize = HEADER_BYTES + CHUNK_BYTES;
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of partial messages. Each sender has at most one snapshot and one append in flight.
 const TRANSFERS_LIMIT: usize = 16;
-/// Maximum message size, in bytes.
+/// Maximum message size, in bytes. Only the snapshot of an earlier release comes close.
 const MESSAGE_LIMIT: usize = 2 << 30;
 
 /// A message is malformed.
@@ -142,13 +142,6 @@ impl Message {
         let mut reader = rmp_serde::Deserializer::new(self);
         reader.set_max_depth(codec::DEPTH_LIMIT);
         Ok(T::deserialize(&mut reader)?)
-    }
-
-    /// Decodes a message from [`frames_with_trailer`].
-    pub(super) fn with_trailer<T: DeserializeOwned, U: DeserializeOwned>(self) -> Result<(T, Option<U>), WireError> {
-        let mut reader = rmp_serde::Deserializer::new(self);
-        reader.set_max_depth(codec::DEPTH_LIMIT);
-        Ok((T::deserialize(&mut reader)?, trailer(&mut reader)?))
     }
 
     fn length(&self) -> usize {

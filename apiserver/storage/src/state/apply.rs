@@ -6,7 +6,7 @@ use crate::history::{Horizon, Origin};
 use std::sync::Arc;
 
 /// The resources whose objects are compressed in memory.
-const COMPRESSED: [&str; 2] = ["/pods", "/events"];
+pub(super) const COMPRESSED: [&str; 2] = ["/pods", "/events"];
 /// Objects of each that are visited per change. Each costs some nanoseconds, or microseconds if it is compressed.
 const SWEEP_COUNT: usize = 8;
 

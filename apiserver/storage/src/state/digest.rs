@@ -1,26 +1,23 @@
 //! A checksum over all objects. It is a sum, so a change updates it without reading the others. It detects accidents, not forgery.
 
-use super::{Entry, Object, Snapshot, State};
+use super::{Entry, Object, State};
 
 /// The encoded object contains its kind, name and revision, so the key adds nothing.
 fn summand(revision: u64, checksum: u32) -> u64 {
     (revision << 32) | u64::from(checksum)
 }
 
-fn of_object(object: &Object) -> u64 {
-    summand(object.revision, object.checksum())
+impl Object {
+    /// What this object adds to the digest, with wrapping.
+    pub(crate) fn digest(&self) -> u64 {
+        summand(self.revision, self.checksum())
+    }
 }
 
 impl Entry {
     /// What this change adds to the digest, with wrapping.
     pub(crate) fn digest_delta(&self) -> u64 {
-        self.after.as_deref().map_or(0, of_object).wrapping_sub(self.before.as_deref().map_or(0, of_object))
-    }
-}
-
-impl Snapshot {
-    pub(crate) fn digest(&self) -> u64 {
-        self.objects.iter().map(|(_, object)| of_object(object)).fold(0, u64::wrapping_add)
+        self.after.as_deref().map_or(0, Object::digest).wrapping_sub(self.before.as_deref().map_or(0, Object::digest))
     }
 }
 

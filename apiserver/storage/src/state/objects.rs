@@ -113,6 +113,14 @@ impl Objects {
         }
     }
 
+    /// Stores an object of a snapshot: as `known` if that is the same, and otherwise compressed if `compress` is set.
+    pub fn restore(&mut self, name: &Arc<Name>, object: Arc<Object>, known: Option<&Stored>, compress: bool) {
+        let same = known.filter(|known| known.revision() == object.revision && known.load() == object).cloned();
+        let form = same.or_else(|| compress.then(|| self.compressor.compress(&object))?);
+        self.set(name, Some(object));
+        self.by_name.extend(form.map(|form| (name.clone(), form)));
+    }
+
     /// Visits at least the next `count` objects, and compresses those older than `revision`. It stops at the last
     /// object, and the next call starts over.
     pub fn sweep(&mut self, count: usize, revision: u64) {

@@ -1,7 +1,8 @@
 //! Snapshots: the state as plain records, as it is stored on disk and sent to followers.
 
+use super::apply::COMPRESSED;
 use super::log::{ChangeLog, Entry};
-use super::{Key, Limits, Name, Object, RequestId, Resource, State};
+use super::{Key, Limits, Name, Object, RequestId, Resource, State, Stored};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -79,6 +80,11 @@ impl Snapshot {
         SnapshotPart { objects, undo }
     }
 
+    /// See [`State::log_first`].
+    pub(crate) fn log_first(&self) -> u64 {
+        self.undo.first().map_or(self.revision + 1, |undo| undo.revision)
+    }
+
     /// Reverses [`Snapshot::take`].
     pub fn put_back(&mut self, taken: SnapshotPart) {
         self.objects.extend(taken.objects);
@@ -118,14 +124,30 @@ impl State {
                 .list(None, None)
                 .map(move |(name, stored)| (Key::new(&**resource, &*name.namespace, &*name.name), stored.load()))
         });
-        Snapshot {
-            revision: self.revision,
-            now_ms: self.now_ms,
-            resources: self.all_revisions(),
-            objects: objects.collect(),
-            undo: self.log.iter().map(|entry| Undo::from(&**entry)).collect(),
-            began: self.began,
-        }
+        let undo = self.log.iter().map(|entry| Undo::from(&**entry));
+        Snapshot { objects: objects.collect(), undo: undo.collect(), ..self.head() }
+    }
+
+    /// The snapshot without its objects and changes.
+    pub(crate) fn head(&self) -> Snapshot {
+        let Self { revision, now_ms, began, .. } = *self;
+        Snapshot { revision, now_ms, began, resources: self.all_revisions(), ..Snapshot::default() }
+    }
+
+    /// The objects of the snapshot, decompressed one at a time.
+    pub(crate) fn walk(self: Arc<Self>) -> impl Iterator<Item = (Key, Arc<Object>)> {
+        let resources: Vec<Arc<str>> = self.resources.keys().cloned().collect();
+        resources.into_iter().flat_map(move |resource| {
+            let (state, mut last) = (self.clone(), None::<Arc<Name>>);
+            std::iter::from_fn(move || {
+                let after = last.take();
+                let after = after.as_ref().map(|name| (&*name.namespace, &*name.name));
+                let (name, stored) = state.scan(&resource, None, after).next()?;
+                last = Some(name.clone());
+                Some((Key::new(&*resource, &*name.namespace, &*name.name), stored.load()))
+            })
+            .fuse()
+        })
     }
 
     pub(super) fn all_revisions(&self) -> Vec<ResourceRevisions> {
@@ -139,18 +161,30 @@ impl State {
 
     /// Rebuilds a state from a snapshot.
     pub fn restore(snapshot: Snapshot, limits: Limits) -> Result<State, SnapshotError> {
+        State::with_limits(limits).restore_rest(snapshot)
+    }
+
+    /// Adds an object of a snapshot whose change log starts at `log_first`. It shares the memory of `known` if that is
+    /// the same object. Otherwise it is compressed now if `apply` would do so later.
+    pub(crate) fn restore_object(&mut self, key: Key, object: Arc<Object>, log_first: u64, known: Option<&Stored>) {
+        self.hold(&key, &[], &object.claims);
+        let compress = object.revision < log_first && COMPRESSED.contains(&key.resource.as_str());
+        let resource = self.interned(&key.resource);
+        let name = Arc::new(Name { namespace: key.namespace.into(), name: key.name.into() });
+        self.resources.entry(resource).or_default().objects.restore(&name, object, known, compress);
+    }
+
+    /// Completes a state that has only objects with `snapshot`, which has any further objects and all else.
+    pub(crate) fn restore_rest(self, snapshot: Snapshot) -> Result<State, SnapshotError> {
         let Snapshot { revision, now_ms, began, .. } = snapshot;
-        let mut state = State { revision, now_ms, began, limits, ..State::default() };
+        let mut state = State { revision, now_ms, began, ..self };
         for rows in snapshot.resources {
-            let scopes = rows.scopes.into_iter().map(|(scope, last)| (scope.into_boxed_str(), last)).collect();
-            let resource = Resource { last: rows.last, scopes, ..Resource::default() };
-            state.resources.insert(rows.resource.into(), resource);
+            let resource = state.resources.entry(rows.resource.into()).or_default();
+            resource.last = rows.last;
+            resource.scopes = rows.scopes.into_iter().map(|(scope, last)| (scope.into_boxed_str(), last)).collect();
         }
         for (key, object) in snapshot.objects {
-            state.hold(&key, &[], &object.claims);
-            let resource = state.interned(&key.resource);
-            let name = Arc::new(Name { namespace: key.namespace.into(), name: key.name.into() });
-            state.resources.entry(resource).or_default().objects.set(&name, Some(object));
+            state.restore_object(key, object, 0, None);
         }
         let mut expected = snapshot.revision;
         // Walk back in time. `past` holds the earlier version of each object whose change has been undone so far.

@@ -266,6 +266,10 @@ impl Disk for CompactingDisk {
         Box::new(self.0.disk.load_full().rows(start, end))
     }
 
+    fn keys(&self, start: &[u8], end: &[u8]) -> Result<Vec<Vec<u8>>, DiskError> {
+        self.0.disk.load_full().keys(start, end)
+    }
+
     fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError> {
         self.0.disk.load().last(start, end)
     }

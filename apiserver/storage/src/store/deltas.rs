@@ -114,7 +114,8 @@ impl Deltas {
     /// Reads which segments a generation has.
     pub fn read(disk: &dyn Disk, generation: u32) -> Result<Self, DiskError> {
         let damaged = || DiskError::Damaged("the key of a change segment is malformed".to_owned());
-        let stored = segments(disk, generation).map(|row| span_of(&row?.0).ok_or_else(damaged));
+        let keys = disk.keys(&layout::kind_key(generation, DELTA), &layout::kind_end(generation, DELTA))?;
+        let stored = keys.iter().map(|key| span_of(key).ok_or_else(damaged));
         Ok(Self { stored: stored.collect::<Result<_, _>>()?, ..Self::empty(generation) })
     }
 

@@ -75,6 +75,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Rows from `start` (inclusive) to `end` (exclusive).
     fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_>;
 
+    /// The keys of [`Disk::range`], without reading large values.
+    #[doc(hidden)]
+    fn keys(&self, start: &[u8], end: &[u8]) -> Result<Vec<Vec<u8>>, DiskError> {
+        self.range(start, end).map(|row| Ok(row?.0)).collect()
+    }
+
     /// The last row from `start` (inclusive) to `end` (exclusive).
     fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError>;
 

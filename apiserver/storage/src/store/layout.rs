@@ -23,13 +23,14 @@
 pub use crate::compat::layout::*;
 
 use super::disk::{Batch, Disk, DiskError};
+use super::records;
+use super::staging::Staged;
 use crate::encryption::{KeyId, Keyring, UnsealError};
-use crate::history::rows::{self, Rows};
-use crate::history::{History, HistoryError};
+use crate::history::{HistoryError, rows};
 use crate::state::{Entry, Key, Limits, Object, ResourceRevisions, Snapshot, SnapshotError, State, Undo};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 const LOG: u8 = b'l';
@@ -45,8 +46,8 @@ pub(crate) const HISTORY_SUMMARY: u8 = b'i';
 pub(crate) const HISTORY_BODY: u8 = b'j';
 /// Rows of an old generation removed in one batch.
 const REMOVE_COUNT: usize = 4_096;
-/// Size of a batch in which a snapshot is written, in bytes.
-const SNAPSHOT_BATCH_BYTES: usize = 4 << 20;
+/// Their size, in bytes. sled keeps the pages of a batch in memory.
+const REMOVE_BYTES: usize = 4 << 20;
 
 /// Name of the meta row with Raft's vote.
 pub const VOTE: &str = "vote";
@@ -126,6 +127,16 @@ pub enum LoadError {
     Unseal(#[from] UnsealError),
 }
 
+impl LoadError {
+    /// Anything but a failure of the disk is damage.
+    pub(crate) fn into_disk_error(self) -> DiskError {
+        match self {
+            LoadError::Disk(error) => error,
+            error => DiskError::Damaged(error.to_string()),
+        }
+    }
+}
+
 impl From<HistoryError> for LoadError {
     fn from(error: HistoryError) -> Self {
         match error {
@@ -200,10 +211,9 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, LoadError> {
 /// Adds the changes in `entries` to a batch as rows of their own, encrypted according to `keyring`.
 pub fn record(batch: &mut Batch, generation: u32, entries: &[Arc<Entry>], keyring: &Keyring) {
     for entry in entries {
-        let (undo, undo_key) = (Undo::from(&**entry), undo_key(generation, entry.revision));
+        let undo = Undo::from(&**entry);
         put_object(batch, generation, &undo.key, entry.after.as_deref(), keyring);
-        let undo = keyring.seal(&entry.resource, &undo_key, encode(&undo));
-        batch.put(undo_key, undo);
+        put_undo(batch, generation, &undo, keyring);
         put_revision(batch, generation, &entry.resource, entry.scope(), entry.revision);
     }
 }
@@ -214,6 +224,21 @@ pub(super) fn put_object(batch: &mut Batch, generation: u32, key: &Key, object: 
     match object.map(|object| keyring.seal(&key.resource, &row, encode(object))) {
         Some(value) => batch.put(row, value),
         None => batch.remove(row),
+    }
+}
+
+/// Adds an undo record.
+pub(super) fn put_undo(batch: &mut Batch, generation: u32, undo: &Undo, keyring: &Keyring) {
+    let row = undo_key(generation, undo.revision);
+    let value = keyring.seal(&undo.key.resource, &row, encode(undo));
+    batch.put(row, value);
+}
+
+/// Adds the last revisions of a resource and of all its scopes.
+pub(super) fn put_revisions(batch: &mut Batch, generation: u32, rows: &ResourceRevisions) {
+    batch.put(joined_key(generation, RESOURCE, &[&rows.resource]), encode(&rows.last));
+    for (scope, last) in &rows.scopes {
+        batch.put(joined_key(generation, SCOPE, &[&rows.resource, scope]), encode(last));
     }
 }
 
@@ -272,52 +297,15 @@ pub(crate) fn digest(disk: &dyn Disk) -> Result<Option<u64>, LoadError> {
 
 /// Writes a snapshot under `applied.generation` and makes it the current state.
 pub fn replace(disk: &dyn Disk, snapshot: &Snapshot, applied: &Applied, keyring: &Keyring) -> Result<(), DiskError> {
-    replace_with_history(disk, snapshot, &History::default(), applied, keyring).map(drop)
+    Staged::write(disk, applied.generation, records::of_snapshot(snapshot.clone()), keyring)
+        .and_then(|staged| staged.commit(disk, applied, keyring))
+        .map_err(LoadError::into_disk_error)?;
+    remove_other_generations(disk, applied.generation)
 }
 
-/// Like [`replace`], with a history that is in memory. Returns the rows that it now has.
-pub(crate) fn replace_with_history(
-    disk: &dyn Disk,
-    snapshot: &Snapshot,
-    history: &History,
-    applied: &Applied,
-    keyring: &Keyring,
-) -> Result<Rows, DiskError> {
-    // Remove any rows that an interrupted attempt left in this generation.
-    remove_other_generations(disk, applied.generation.wrapping_sub(1))?;
-    let generation = applied.generation;
-    let mut batch = Batch::default();
-    let mut put = |key: Vec<u8>, value: Vec<u8>| -> Result<(), DiskError> {
-        batch.put(key, value);
-        if batch.bytes < SNAPSHOT_BATCH_BYTES { Ok(()) } else { disk.write(std::mem::take(&mut batch)) }
-    };
-    let (mut history_rows, mut history_batch) = (Rows::empty(generation), Batch::default());
-    history_rows.update(&mut history_batch, history, applied.revision, keyring);
-    for (key, value) in history_batch.writes {
-        put(key, value.unwrap_or_default())?;
-    }
-    for rows in &snapshot.resources {
-        put(joined_key(generation, RESOURCE, &[&rows.resource]), encode(&rows.last))?;
-        for (scope, last) in &rows.scopes {
-            put(joined_key(generation, SCOPE, &[&rows.resource, scope]), encode(last))?;
-        }
-    }
-    for (key, object) in &snapshot.objects {
-        let row = joined_key(generation, OBJECT, &[&key.resource, &key.namespace, &key.name]);
-        let value = keyring.seal(&key.resource, &row, encode(&**object));
-        put(row, value)?;
-    }
-    for undo in &snapshot.undo {
-        let row = undo_key(generation, undo.revision);
-        let value = keyring.seal(&undo.key.resource, &row, encode(undo));
-        put(row, value)?;
-    }
-    mark_applied(&mut batch, applied);
-    mark_digest(&mut batch, applied.revision, snapshot.digest());
-    disk.write(batch)?;
-    history_rows.written();
-    remove_other_generations(disk, generation)?;
-    Ok(history_rows)
+/// The generation that holds the state.
+pub(crate) fn generation(disk: &dyn Disk) -> Result<u32, LoadError> {
+    Ok(meta::<Applied>(disk, APPLIED)?.unwrap_or_default().generation)
 }
 
 /// Whether a store has never held anything.
@@ -330,9 +318,14 @@ pub fn remove_other_generations(disk: &dyn Disk, keep: u32) -> Result<(), DiskEr
     let kept = kind_key(keep, 0)..kind_key(keep, u8::MAX);
     for (start, end) in [(vec![STATE], kept.start), (kept.end, vec![STATE + 1])] {
         loop {
-            let mut batch = Batch::default();
+            let (mut batch, mut bytes) = (Batch::default(), 0);
             for row in disk.range(&start, &end).take(REMOVE_COUNT) {
-                batch.remove(row?.0);
+                let (key, value) = row?;
+                batch.remove(key);
+                bytes += value.len();
+                if bytes >= REMOVE_BYTES {
+                    break;
+                }
             }
             if batch.is_empty() {
                 break;
@@ -369,13 +362,6 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
         let snapshot = resources.get_mut(&text(resource)?).ok_or(LoadError::Key)?;
         snapshot.scopes.push((text(scope)?, decode(&value)?));
     }
-    let mut objects = Vec::new();
-    for row in rows(OBJECT) {
-        let (row, value) = row?;
-        let [resource, namespace, name] = split(&row[prefix..])?;
-        let key = Key { resource: text(resource)?, namespace: text(namespace)?, name: text(name)? };
-        objects.push((key, Arc::new(decode::<Object>(&keyring.open(&row, &value)?)?)));
-    }
     let (mut undo, mut log_first) = (Vec::new(), 0);
     for row in rows(UNDO) {
         let (row, value) = row?;
@@ -387,14 +373,27 @@ pub fn load(disk: &dyn Disk, limits: Limits, keyring: &Keyring) -> Result<(State
     }
     let resources = resources.into_values().collect();
     let Applied { revision, now_ms, began, .. } = applied;
-    let mut snapshot = Snapshot { revision, now_ms, resources, objects, undo, began };
+    let first_delta = undo.len();
+    let mut snapshot = Snapshot { revision, now_ms, resources, objects: Vec::new(), undo, began };
+    // The segments come first, so that the rows that they supersede are never in memory.
     super::deltas::load(disk, generation, &mut snapshot, keyring)?;
+    let superseded: HashSet<Key> = snapshot.undo[first_delta..].iter().map(|undo| undo.key.clone()).collect();
     snapshot.undo.retain(|undo| undo.revision >= log_first);
-    if digest(disk)?.is_some_and(|digest| digest != snapshot.digest()) {
+    let mut state = State::with_limits(limits);
+    for row in rows(OBJECT) {
+        let (row, value) = row?;
+        let [resource, namespace, name] = split(&row[prefix..])?;
+        let key = Key { resource: text(resource)?, namespace: text(namespace)?, name: text(name)? };
+        if !superseded.contains(&key) {
+            let object = Arc::new(decode::<Object>(&keyring.open(&row, &value)?)?);
+            state.restore_object(key, object, snapshot.log_first(), None);
+        }
+    }
+    let state = state.restore_rest(snapshot)?;
+    if digest(disk)?.is_some_and(|digest| digest != state.digest()) {
         return Err(DiskError::Damaged("the objects do not match their digest".to_owned()).into());
     }
-    let history = rows::load(disk, generation, revision, keyring)?;
-    Ok((State::restore(snapshot, limits)?.with_history(history), applied))
+    Ok((state.with_history(rows::load(disk, generation, revision, keyring)?), applied))
 }
 
 fn split<const N: usize>(bytes: &[u8]) -> Result<[&[u8]; N], LoadError> {

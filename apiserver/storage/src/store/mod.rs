@@ -9,8 +9,10 @@ pub mod disk;
 pub mod fenced;
 pub mod layout;
 mod local;
+pub(crate) mod records;
 mod sled_disk;
 mod space;
+pub(crate) mod staging;
 pub mod writer;
 
 #[cfg(test)]
@@ -26,6 +28,7 @@ pub use sled_disk::{OpenError, SledDisk};
 pub use space::Space;
 
 use crate::history::{Author, Reader};
+use crate::internal::BackupPieces;
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -112,6 +115,13 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Creates a backup file from which a new cluster can be restored.
     fn backup(&self) -> BoxFuture<'_, Result<Bytes, StoreError>>;
+
+    /// Like [`Consensus::backup`], but each piece of the file is encoded when it is asked for. The default suits a store
+    /// that is small.
+    #[doc(hidden)]
+    fn backup_in_pieces(&self) -> BoxFuture<'_, Result<BackupPieces, StoreError>> {
+        Box::pin(async { Ok(Box::new(std::iter::once(self.backup().await?)) as BackupPieces) })
+    }
 
     /// This replica's view of itself and the cluster.
     fn status(&self) -> ServerStatus;

@@ -213,15 +213,16 @@ impl SledDisk {
                 File::open(parent).and_then(|f| f.sync_all()).map_err(io)?;
             }
         }
+        let disk = Self { database, file, space: Space::of(directory), part_counts: Mutex::default() };
         let mut part_counts: HashMap<Vec<u8>, u16> = HashMap::new();
-        for key in database.scan_prefix([PARTS]).keys() {
-            let key = key.map_err(|error| match failed(error) {
+        for row in disk.evicting(disk.database.scan_prefix([PARTS])) {
+            let (key, _) = row.map_err(|error| match failed(error) {
                 DiskError::Damaged(reason) => damaged(reason),
                 DiskError::Failed(reason) => io(std::io::Error::other(reason)),
             })?;
             note_part(&mut part_counts, &key);
         }
-        Ok(Self { database, file, space: Space::of(directory), part_counts: Mutex::new(part_counts) })
+        Ok(Self { part_counts: Mutex::new(part_counts), ..disk })
     }
 
     fn whole(&self, key: &[u8], stored: &[u8]) -> Result<Vec<u8>, DiskError> {
@@ -323,6 +324,10 @@ impl Disk for SledDisk {
 
     fn range(&self, start: &[u8], end: &[u8]) -> Rows<'_> {
         Box::new(self.evicting(self.database.range(start..end)).map(|row| self.row(row)))
+    }
+
+    fn keys(&self, start: &[u8], end: &[u8]) -> Result<Vec<Vec<u8>>, DiskError> {
+        self.evicting(self.database.range(start..end)).map(|row| Ok(row.map_err(failed)?.0.to_vec())).collect()
     }
 
     fn last(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>, DiskError> {

@@ -1,17 +1,21 @@
-//! Backups: the whole state and its history in one file, encrypted like a snapshot, and the restore that starts a new cluster from it.
+//! Backups: the whole state and its history in one file, encrypted like a snapshot, and the restore that starts a new
+//! cluster from it.
 
 mod envelope;
+pub(crate) mod pieces;
 
-use super::network::SnapshotMessage;
 use super::start::RaftOptions;
+use super::transfer::whole::SnapshotMessage;
 use super::types::{LogId, Membership, SnapshotMeta, TypeConfig, Vote};
-use super::{Mark, state_machine, verify, wire};
+use super::{Mark, state_machine, verify};
 use crate::encryption::Keyring;
-use crate::history::{Archive, History};
+use crate::history::archive::Archive;
 use crate::state::{Draft, Key, Limits, Object, Snapshot, State};
 use crate::store::SledDisk;
 use crate::store::disk::{Batch, Disk, DiskError};
-use crate::store::layout::{self, Applied};
+use crate::store::layout::{self, Applied, LoadError};
+use crate::store::records::Record;
+use crate::store::staging::Staging;
 use bytes::Bytes;
 use kubus_proto::codec;
 use kubus_proto::endpoints::SERVICE_LABEL;
@@ -20,8 +24,8 @@ use kubus_proto::kinds::{config_map, endpoint_slice, endpoints, persistent_volum
 use kubus_proto::storage::LOCAL_FINALIZER;
 use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
-use serde::Deserialize;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// How far a restore advances the revision. Clients may have seen later revisions than the backup has, and those must
 /// not be reused.
@@ -41,17 +45,33 @@ pub enum BackupError {
     Disk(#[from] DiskError),
 }
 
-/// Encodes the state, whose older history is on `disk`, as a backup file.
-pub(super) fn create(state: &State, disk: &dyn Disk, keyring: &Keyring) -> Result<Bytes, wire::WireError> {
-    let message = SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state, keyring)?;
-    let mut content = rmp_serde::to_vec(&message)?;
-    rmp_serde::encode::write(&mut content, &Archive::of(state.history(), disk, keyring))?;
-    Ok(envelope::wrap(content).into())
+impl BackupError {
+    fn of(file: &Path, error: LoadError) -> Self {
+        match error {
+            LoadError::Disk(error @ DiskError::Failed(_)) => Self::Disk(error),
+            error => Self::Damaged(file.to_owned(), error.to_string()),
+        }
+    }
+}
+
+/// Encodes the state, whose older history is on `disk`, as a file of format 2. A caller that wants a backup as a whole
+/// may be of release 0.2.0, and must be able to read it.
+pub(super) fn create_whole(state: &State, disk: &dyn Disk, keyring: &Keyring) -> Bytes {
+    let mut content = layout::encode(&SnapshotMessage::of(Vote::new(0, 0), SnapshotMeta::default(), state, keyring));
+    // Encoding these types into a vector cannot fail.
+    _ = rmp_serde::encode::write(&mut content, &Archive::of(state.history(), disk, keyring));
+    envelope::wrap_whole(content).into()
 }
 
 /// Creates a backup from one member's store. The whole log is applied, since any of its entries may have been
 /// acknowledged.
 pub fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> anyhow::Result<(Mark, Bytes)> {
+    let (mark, state) = replay(disk, watermark, keyring)?;
+    Ok((mark, create_whole(&state, disk, keyring)))
+}
+
+/// Loads a store and applies its whole log.
+fn replay(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> anyhow::Result<(Mark, State)> {
     if let Some(refusal) = verify::newer_format(disk)? {
         anyhow::bail!(refusal);
     }
@@ -65,90 +85,91 @@ pub fn of_store(disk: &dyn Disk, watermark: Option<Mark>, keyring: &Keyring) -> 
         }
     }
     anyhow::ensure!(!state.is_empty(), "the store is empty");
-    Ok((mark, create(&state, disk, keyring)?))
+    Ok((mark, state))
 }
 
 /// Reads a backup and returns its format version and decrypted content.
 pub fn read(file: &Path, keyring: &Keyring) -> Result<(u32, Snapshot), BackupError> {
-    read_with_history(file, keyring).map(|(format, snapshot, _)| (format, snapshot))
-}
-
-fn read_with_history(file: &Path, keyring: &Keyring) -> Result<(u32, Snapshot, History), BackupError> {
-    let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
-    let bytes = std::fs::read(file).map_err(|error| BackupError::Read(file.to_owned(), error))?;
-    let (format, content) = envelope::open(&bytes).map_err(|error| damaged(&error))?;
-    let mut reader = codec::reader(codec::DEPTH_LIMIT, content);
-    let undecodable = |error| damaged(&wire::WireError::Decode(error));
-    let message = SnapshotMessage::deserialize(&mut reader).map_err(undecodable)?;
-    let archive: Option<Archive> = wire::trailer(&mut reader).map_err(undecodable)?;
-    let (_, _, snapshot) = message.open(keyring).map_err(|error| damaged(&error))?;
-    Ok((format, snapshot, archive.unwrap_or_default().open(keyring).map_err(|error| damaged(&error))?))
+    let mut snapshot = Snapshot::default();
+    let format = pieces::read(file, keyring, |record| {
+        match record {
+            Record::Head(head, _) => snapshot = head,
+            Record::History(part) => part.verify(keyring)?,
+            Record::Object(key, object) => snapshot.objects.push((key, object)),
+            Record::Undo(undo) => snapshot.undo.push(undo),
+        }
+        Ok(())
+    })?;
+    Ok((format, snapshot))
 }
 
 /// A backup has no volume contents. A restored local volume must find its directory, not create an empty one.
-fn require_volume_data(snapshot: &mut Snapshot) -> anyhow::Result<()> {
-    let volumes = persistent_volume::ROW.resource_key();
-    for (_, object) in snapshot.objects.iter_mut().filter(|(key, _)| key.resource == volumes) {
-        let mut volume: serde_json::Value = codec::decode(&object.bytes)?;
-        let is_local =
-            volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
-        if let Some(kind) = volume.pointer_mut("/spec/hostPath/type").filter(|_| is_local) {
-            *kind = "Directory".into();
-            *object = Draft::encode(&persistent_volume::ROW, &volume)?.complete(object.revision).into();
-        }
+fn require_volume_data(key: &Key, object: &mut Arc<Object>) -> anyhow::Result<()> {
+    if key.resource != persistent_volume::ROW.resource_key() {
+        return Ok(());
+    }
+    let mut volume: serde_json::Value = codec::decode(&object.bytes)?;
+    let is_local = volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
+    if let Some(kind) = volume.pointer_mut("/spec/hostPath/type").filter(|_| is_local) {
+        *kind = "Directory".into();
+        *object = Draft::encode(&persistent_volume::ROW, &volume)?.complete(object.revision).into();
     }
     Ok(())
 }
 
-/// Removes the addresses of the old control planes: the list that joining hosts use, and the endpoints of the
-/// `kubernetes` Service. The restored cluster creates its own.
-fn remove_control_plane_addresses(snapshot: &mut Snapshot) {
-    let keys = [
-        Key::new(config_map::ROW.resource_key(), "kube-system", CONTROL_PLANES),
-        Key::new(endpoints::ROW.resource_key(), "default", "kubernetes"),
-    ];
-    // Nodes read only the EndpointSlices mirrored from the Endpoints, and would use them until they are garbage
-    // collected.
-    let slices = endpoint_slice::ROW.resource_key();
-    let is_api_slice = |key: &Key, object: &Object| {
-        key.resource == slices
-            && key.namespace == "default"
-            && object.selectable().labels.get(SERVICE_LABEL).is_some_and(|service| service == "kubernetes")
-    };
-    snapshot.objects.retain(|(key, object)| !keys.contains(key) && !is_api_slice(key, object));
+/// Whether an object has the addresses of the old control planes: the list that joining hosts use, and the endpoints of
+/// the `kubernetes` Service. The restored cluster creates its own.
+fn has_control_plane_addresses(key: &Key, object: &Object) -> bool {
+    match (key.namespace.as_str(), key.name.as_str()) {
+        ("kube-system", name) => name == CONTROL_PLANES && key.resource == config_map::ROW.resource_key(),
+        ("default", "kubernetes") if key.resource == endpoints::ROW.resource_key() => true,
+        // Nodes read only the EndpointSlices mirrored from the Endpoints, and would use them until they are garbage
+        // collected.
+        ("default", _) if key.resource == endpoint_slice::ROW.resource_key() => {
+            object.selectable().labels.get(SERVICE_LABEL).is_some_and(|service| service == "kubernetes")
+        }
+        _ => false,
+    }
 }
 
 /// Writes a backup into a new store as if the log had been purged up to it, so members that join later receive a
 /// snapshot. Every initial member must restore the same backup.
 pub(super) fn restore(file: &Path, disk: &SledDisk, options: &RaftOptions) -> Result<(), BackupError> {
-    let damaged = |error: &dyn std::fmt::Display| BackupError::Damaged(file.to_owned(), error.to_string());
-    let (_, mut snapshot, mut history) = read_with_history(file, &options.keyring)?;
-    require_volume_data(&mut snapshot).map_err(|error| damaged(&error))?;
-    history.skip(snapshot.revision, snapshot.revision + REVISION_JUMP);
-    snapshot.revision += REVISION_JUMP;
-    snapshot.began = Some(snapshot.revision);
-    snapshot.undo.clear();
-    remove_control_plane_addresses(&mut snapshot);
+    let (keyring, failed) = (&*options.keyring, |error| BackupError::of(file, error));
+    // A new store uses generation 0. If this restore is interrupted, a start without the backup must not find any of
+    // its rows.
+    let mut staging = Staging::begin(disk, 1).map_err(failed)?;
+    let (mut kept, mut now_ms, mut objects) = (0, 0, 0_u64);
+    pieces::read(file, keyring, |mut record| {
+        match &mut record {
+            Record::Head(head, _) => (kept, now_ms) = (head.revision, head.now_ms),
+            Record::Object(key, object) if has_control_plane_addresses(key, object) => return Ok(()),
+            Record::Object(key, object) => {
+                require_volume_data(key, object).map_err(|error| DiskError::Damaged(error.to_string()))?;
+                objects += 1;
+            }
+            Record::History(_) => {}
+            Record::Undo(_) => return Ok(()),
+        }
+        staging.add(disk, &record, keyring)
+    })?;
+    let (mut staged, revision) = (staging.finish(disk, keyring).map_err(failed)?, kept + REVISION_JUMP);
+    staged.history.skip(kept, revision);
     let first = options.members.iter().min().copied().unwrap_or(options.id);
     let log_id = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(1, first), 1);
     let voters = options.members.iter().copied().collect();
     let membership = openraft::Membership::new_with_defaults(vec![voters], []);
-    let membership = Membership::new(Some(log_id), membership);
-    let encode = |value: Result<Vec<u8>, rmp_serde::encode::Error>| value.map_err(|error| damaged(&error));
-    let raft = encode(rmp_serde::to_vec(&(Some(log_id), &membership)))?;
-    // A new store uses generation 0. If this restore is interrupted, a start without the backup must not find any of
-    // its rows.
-    let applied =
-        Applied { generation: 1, revision: snapshot.revision, now_ms: snapshot.now_ms, raft, began: snapshot.began };
-    let mut batch = Batch::default();
-    batch.put(layout::meta_key(layout::PURGED), encode(rmp_serde::to_vec(&log_id))?);
-    layout::replace_with_history(disk, &snapshot, &history, &applied, &options.keyring)?;
+    let raft = layout::encode(&(Some(log_id), Membership::new(Some(log_id), membership)));
+    let applied = Applied { generation: staged.generation, revision, now_ms, raft, began: Some(revision) };
+    staged.commit(disk, &applied, keyring).map_err(failed)?;
     // Write the purged log id only after the state. With that id and an empty state, this member would receive the
     // entries after the backup but never the backup itself. If the id is missing, openraft purges the log up to the
     // state.
+    let mut batch = Batch::default();
+    layout::put_meta(&mut batch, layout::PURGED, &log_id);
     disk.write(batch)?;
     disk.sync()?;
-    tracing::info!(objects = snapshot.objects.len(), revision = snapshot.revision, "restored a backup");
+    tracing::info!(objects, revision, "restored a backup");
     Ok(())
 }
 
@@ -179,7 +200,7 @@ mod tests {
         state.apply(Command { transactions: vec![Transaction { id, ops: ops.into() }], now_ms: 1 });
         let mut snapshot = state.snapshot();
         assert_eq!(snapshot.objects.len(), 6);
-        remove_control_plane_addresses(&mut snapshot);
+        snapshot.objects.retain(|(key, object)| !has_control_plane_addresses(key, object));
         let mut left: Vec<&str> = snapshot.objects.iter().map(|(key, _)| key.name.as_str()).collect();
         left.sort_unstable();
         assert_eq!(left, ["kubernetes-2", CONTROL_PLANES, "web"]);

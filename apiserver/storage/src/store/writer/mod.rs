@@ -8,6 +8,8 @@ mod task;
 use super::deltas::Deltas;
 use super::disk::{Batch, Disk, DiskError};
 use super::layout::{self, Applied, LoadError};
+use super::records;
+use super::staging::Staged;
 use crate::encryption::Keyring;
 use crate::history::History;
 use crate::history::rows::Rows;
@@ -83,11 +85,13 @@ pub enum Write {
 struct Queued {
     write: Write,
     history: Option<History>,
+    /// For [`Write::Replace`]: the snapshot if it is on the disk already. It takes the place of the image.
+    staged: Option<Box<Staged>>,
 }
 
 impl From<Write> for Queued {
     fn from(write: Write) -> Self {
-        Self { write, history: None }
+        Self { write, history: None, staged: None }
     }
 }
 
@@ -127,7 +131,13 @@ impl Writer {
 
     /// Queues a write of the state, together with its history.
     pub(crate) async fn send_state(&self, write: Write, history: History) -> Result<(), Closed> {
-        self.enqueue(Queued { write, history: Some(history) }).await
+        self.enqueue(Queued { write, history: Some(history), staged: None }).await
+    }
+
+    /// Queues the switch to a snapshot that is on the disk already.
+    pub(crate) async fn send_staged(&self, staged: Box<Staged>, applied: Applied, done: Done) -> Result<(), Closed> {
+        let write = Write::Replace { image: Box::default(), applied, done };
+        self.enqueue(Queued { write, history: None, staged: Some(staged) }).await
     }
 
     async fn enqueue(&self, write: Queued) -> Result<(), Closed> {
@@ -259,7 +269,7 @@ impl Thread {
     fn commit(&mut self, first: Queued) {
         let (mut batch, mut callbacks) = (Batch { in_order: true, ..Batch::default() }, Vec::new());
         let mut next = Some(first);
-        while let Some(Queued { write, history }) = next {
+        while let Some(Queued { write, history, staged }) = next {
             match write {
                 Write::Rows { rows, done } => {
                     for (key, value) in rows {
@@ -285,7 +295,7 @@ impl Thread {
                         self.pending_bytes += object_bytes(entries);
                     }
                     self.pending_since.get_or_insert_with(Instant::now);
-                    self.pending.push_back(Queued { write, history });
+                    self.pending.push_back(Queued { write, history, staged });
                 }
             }
             next = if batch.bytes < BATCH_BYTES { self.queue.try_recv().ok() } else { None };
@@ -323,7 +333,7 @@ impl Thread {
     /// Writes pending state, up to about `limit_bytes`.
     fn catch_up(&mut self, limit_bytes: usize) {
         while self.deltas.added_bytes() < limit_bytes {
-            let Some(Queued { write, history }) = self.pending.pop_front() else { break };
+            let Some(Queued { write, history, staged }) = self.pending.pop_front() else { break };
             match write {
                 Write::Apply { entries, applied, log_first } => {
                     self.pending_count -= entries.len();
@@ -335,24 +345,10 @@ impl Thread {
                     let applied = Applied { generation: self.generation, ..applied };
                     self.collected = Some(Collected { applied, log_first, history });
                 }
-                Write::Replace { image, mut applied, done } => {
+                Write::Replace { image, applied, done } => {
                     self.write_state();
-                    applied.generation = self.generation.wrapping_add(1);
                     self.wait_for_space();
-                    let keyring = self.keyring.clone();
-                    let (history, mut rows) = (history.unwrap_or_default(), Rows::default());
-                    let result = self.change(|disk| {
-                        rows = layout::replace_with_history(disk, &image, &history, &applied, &keyring)?;
-                        disk.sync()
-                    });
-                    if result.is_ok() {
-                        self.history_rows = rows;
-                        self.generation = applied.generation;
-                        self.digest = Some(image.digest());
-                        self.undo = image.undo.first().map_or(0..0, |undo| undo.revision..image.revision + 1);
-                        self.deltas = Deltas::empty(self.generation);
-                    }
-                    done(result);
+                    done(self.replace(*image, staged, &applied));
                 }
                 // Only state writes are ever pending.
                 Write::Rows { .. } | Write::Purge { .. } => break,
@@ -365,6 +361,29 @@ impl Thread {
         if self.pending.is_empty() {
             self.pending_since = None;
         }
+    }
+
+    /// Switches to the next generation. Whoever has staged it removes the old one, which would delay the log here.
+    fn replace(&mut self, image: Snapshot, staged: Option<Box<Staged>>, applied: &Applied) -> Result<(), DiskError> {
+        let (keyring, next, mut replaced) = (self.keyring.clone(), self.generation.wrapping_add(1), None);
+        let replace = |disk: &dyn Disk| -> Result<_, LoadError> {
+            let is_staged = staged.is_some();
+            let write = || Staged::write(disk, next, records::of_snapshot(image), &keyring).map(Box::new);
+            let staged = staged.map_or_else(write, Ok)?;
+            let rows = staged.commit(disk, applied, &keyring)?;
+            if !is_staged {
+                layout::remove_other_generations(disk, next)?;
+            }
+            disk.sync()?;
+            replaced = Some((staged, rows));
+            Ok(())
+        };
+        self.change(|disk| replace(disk).map_err(LoadError::into_disk_error))?;
+        if let Some((staged, rows)) = replaced {
+            (self.generation, self.digest, self.undo) = (staged.generation, Some(staged.digest), staged.undo);
+            (self.history_rows, self.deltas) = (rows, Deltas::empty(self.generation));
+        }
+        Ok(())
     }
 
     /// Writes the collected changes atomically with their applied position.
@@ -381,10 +400,8 @@ impl Thread {
         if let Some(history) = history {
             self.history_rows.update(&mut batch, &history, applied.revision, &self.keyring);
         }
-        let added = self.deltas.write(&*self.disk, &mut batch, log_first, &self.keyring).map_err(|error| match error {
-            LoadError::Disk(error) => error,
-            error => DiskError::Damaged(error.to_string()),
-        });
+        let added =
+            self.deltas.write(&*self.disk, &mut batch, log_first, &self.keyring).map_err(LoadError::into_disk_error);
         self.wait_for_space();
         // The log still has these changes. The next append fails with the same error and stops Raft.
         match self.change(|disk| added.and_then(|()| disk.write(batch))) {
