@@ -1,12 +1,14 @@
 //! `kubus-apiserver backup`: verifies a backup, or creates one from a store's files. The CLI calls it.
 
+use super::file;
 use anyhow::Context;
-use bytes::Bytes;
 use kubus_storage::encryption::Keyring;
-use kubus_storage::raft::{Mark, backup, guarded};
+use kubus_storage::internal::{Verified, backup_of_store, verify_backup};
+use kubus_storage::raft::{Mark, guarded};
 use kubus_storage::store::{SledDisk, StoreDirs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use tempfile::NamedTempFile;
 
 /// The first argument that selects this command.
 pub const COMMAND: &str = "backup";
@@ -34,25 +36,32 @@ impl Offline {
                 let backup = self.read_store(&store[0], &store[1], keyring.clone());
                 backup.inspect_err(|error| eprintln!("cannot back up {}: {error:#}", store[0].display())).ok()
             });
-            let (_, bytes) = backups.max_by_key(|(mark, _)| mark.last).context("this host has no intact store")?;
-            kubus_client::credentials::write_private(&self.file, &bytes)?;
+            let (_, newest) = backups.max_by_key(|(mark, _)| mark.last).context("this host has no intact store")?;
+            newest.persist(&self.file)?;
         }
-        let (format, image) = backup::read(&self.file, &keyring)?;
+        let Verified { format, objects, revision, now_ms } = verify_backup(&self.file, &keyring)?;
         let checksum = if format == 1 { "format 1 has no checksum" } else { "checksum verified" };
-        let time = jiff::Timestamp::from_millisecond(image.now_ms)?;
-        println!("{} objects at revision {}, last written {time:.0}; {checksum}", image.objects.len(), image.revision);
+        let time = jiff::Timestamp::from_millisecond(now_ms)?;
+        println!("{objects} objects at revision {revision}, last written {time:.0}; {checksum}");
         Ok(())
     }
 
     /// Reads a copy, because sled locks a store and rewrites it on opening.
-    fn read_store(&self, data_dir: &Path, watermark: &Path, keyring: Arc<Keyring>) -> anyhow::Result<(Mark, Bytes)> {
+    fn read_store(
+        &self,
+        data_dir: &Path,
+        watermark: &Path,
+        keyring: Arc<Keyring>,
+    ) -> anyhow::Result<(Mark, NamedTempFile)> {
         // Before the copy: a running member may move on.
         let (watermark, place) = (Mark::read(watermark)?, StoreDirs::within(data_dir));
         let copy = tempfile::tempdir_in(self.file.with_file_name("."))?;
         copy_directory(&place.current()?, copy.path())?;
-        let path = copy.path().to_owned();
-        let backup =
-            guarded(place.file_bytes()?, move || backup::of_store(&SledDisk::open(&path)?, watermark, &keyring));
+        let (path, target) = (copy.path().to_owned(), self.file.clone());
+        let backup = guarded(place.file_bytes()?, move || {
+            let (mark, pieces) = backup_of_store(Arc::new(SledDisk::open(&path)?), watermark, keyring)?;
+            Ok((mark, file::write(&target, pieces, |_| Ok(()))?))
+        });
         backup.ok().context("sled panicked or hung while reading it")?
     }
 }

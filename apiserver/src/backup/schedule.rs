@@ -1,9 +1,9 @@
 //! Periodic backups with retention. API servers that share a directory take turns.
 
+use super::file;
 use anyhow::ensure;
 use jiff::Timestamp;
 use kubus_client::backups;
-use kubus_client::credentials::write_private;
 use kubus_storage::store::{Consensus, Space};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,6 +13,8 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Free space that a backup needs, as a multiple of its size. The store may share the disk and needs room to compact.
 const SPACE_FACTOR: u64 = 4;
+/// What the name of a scheduled backup starts with until it is complete.
+const UNFINISHED: &str = "scheduled";
 
 /// When and where backups are written.
 #[derive(Clone, Debug, clap::Args)]
@@ -50,14 +52,29 @@ impl Schedule {
         if existing.iter().any(|(time, _)| now.as_second().abs_diff(time.as_second()) < self.backup_interval) {
             return Ok(());
         }
-        let (bytes, file) = (store.backup().await?, directory.join(backups::name(now)));
-        ensure!(Space::of(directory).has_room_for(SPACE_FACTOR * bytes.len() as u64), "not enough free space");
-        let kept = self.backup_retention.get() - 1;
+        let (pieces, directory) = (store.backup_in_pieces().await?, directory.to_owned());
+        let (kept, (caller, _waiting)) = (self.backup_retention.get() - 1, tokio::sync::oneshot::channel::<()>());
         let write = move || {
-            write_private(&file, &bytes)?;
+            remove_unfinished(&directory)?;
+            let space = Space::of(&directory);
+            let check = |bytes| {
+                ensure!(!caller.is_closed(), "the API server is stopping");
+                ensure!(space.has_room_for((SPACE_FACTOR - 1) * bytes), "not enough free space");
+                Ok(())
+            };
+            file::write(&directory.join(UNFINISHED), pieces, check)?.persist(directory.join(backups::name(now)))?;
             lock.sync_all()?;
-            existing.iter().rev().skip(kept).try_for_each(|(_, old)| std::fs::remove_file(old))
+            Ok(existing.iter().rev().skip(kept).try_for_each(|(_, old)| std::fs::remove_file(old))?)
         };
-        Ok(tokio::task::spawn_blocking(write).await??)
+        tokio::task::spawn_blocking(write).await?
     }
+}
+
+/// Removes what a crash during a backup has left.
+fn remove_unfinished(directory: &Path) -> std::io::Result<()> {
+    directory.read_dir()?.try_for_each(|entry| {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".new")?.rsplit_once('.'));
+        if name.is_some_and(|(name, _)| name == UNFINISHED) { std::fs::remove_file(&path) } else { Ok(()) }
+    })
 }

@@ -22,6 +22,7 @@ fn is_ours(directory: &str, name: &str) -> bool {
         ("", "watermark") | ("nats", "conf") => is_component(stem),
         ("", _) => ["audit-policy.yaml", "kubeconfig", "supervisor", "supervisor.pause"].contains(&name),
         ("backups", "backup") => stem.strip_prefix("recovered-").is_some_and(|time| time.parse::<u64>().is_ok()),
+        ("backups", "") => name == "scheduled",
         ("cache", _) => name == "kinds.json",
         ("credentials", "json") => is_identity(stem),
         ("logs", _) => name.rsplit_once(".log").is_some_and(|(process, _)| {
