@@ -6,6 +6,7 @@ mod aggregated;
 mod apply;
 mod atomic;
 mod authentication;
+mod backup;
 mod bind;
 pub(crate) mod blocking;
 mod call;

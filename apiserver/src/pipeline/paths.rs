@@ -6,7 +6,7 @@ use super::{Api, response, store_error};
 use crate::authenticate::service_accounts;
 use crate::authorize::Attributes;
 use crate::discovery::{self, Document};
-use crate::flow_control::{Request, Seat};
+use crate::flow_control::{Flow, Request, Seat};
 use crate::openapi;
 use crate::{aggregation, bootstrap};
 use kubus_client::etag;
@@ -25,8 +25,13 @@ use std::sync::Arc;
 impl Api {
     /// Applies flow control to a request that is not for a local resource. The components' own endpoints are exempt.
     pub(super) async fn admit_path(&self, call: &PathCall, state: &State) -> Result<Option<Seat<'_>>, ApiError> {
+        self.flow_control.admit(self.path_flow(call, state).as_ref(), call.body.len()).await
+    }
+
+    /// The flow that is charged for such a request, unless it is exempt.
+    pub(super) fn path_flow(&self, call: &PathCall, state: &State) -> Option<Flow> {
         if call.caller.part.is_some() {
-            return Ok(None);
+            return None;
         }
         let (user, aggregated) =
             (&call.caller.user, aggregation::RequestInfo::of(call.method, &call.path, &call.query));
@@ -38,7 +43,7 @@ impl Api {
                 path: Some(&call.path),
             },
         };
-        self.flow_control.admit(self.flow_control.classify(&request, state).as_ref(), call.body.len()).await
+        self.flow_control.classify(&request, state)
     }
 
     /// Serves a request that is not for a local resource.
@@ -81,7 +86,7 @@ impl Api {
             "/openid/v1/jwks" => response::value(200, &self.tokens.public_keys()),
             // The gateway serves metrics itself, and calls this only to authorize the user.
             path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
-            BACKUP_PATH => Ok(response::bytes(200, self.store.backup().await.map_err(store_error)?)),
+            BACKUP_PATH => self.backup(&call).await,
             STATUS_PATH => response::value(200, &self.store.status()),
             IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {

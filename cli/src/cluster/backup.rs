@@ -1,12 +1,15 @@
 //! `kubus backup`: writes all stored API objects to one file, and verifies such files.
 
-use super::progress::step;
+use super::progress::{Step, step};
 use super::spec::ClusterSpec;
-use super::{BackupArgs, BackupCommand, Home, encryption, home, members, process};
+use super::{BackupArgs, BackupCommand, Home, encryption, members, process};
 use anyhow::Context;
+use kubus_client::Bus;
+use kubus_client::internal::request_ok_in_parts;
 use kubus_proto::ApiRequest;
 use kubus_proto::join::BACKUP_PATH;
 use kubus_proto::request::Method;
+use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
@@ -22,9 +25,12 @@ async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
     let progress = step("Reading the cluster's objects");
     match members::connect_to_quorum(home).await {
         Ok(bus) => {
-            let backup = bus.request_ok(ApiRequest::new(Method::Get, BACKUP_PATH)).await?;
-            home::write_private(file, &backup).with_context(|| format!("cannot write {}", file.display()))?;
-            progress.done(format!("{} ({} kB)", file.display(), backup.len() / 1_000));
+            let bytes = tokio::select! {
+                // Dropping the download removes its temporary file.
+                Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted; {} was not written", file.display()),
+                bytes = download(&bus, file, &progress) => bytes?,
+            };
+            progress.done(format!("{} ({} kB)", file.display(), bytes / 1_000));
         }
         Err(error) => {
             eprintln!("Warning: {error:#}. Using this host's store; other hosts may have newer writes.");
@@ -39,6 +45,25 @@ async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
     );
     eprintln!("To restore it:  kubus up --restore {}", file.display());
     Ok(())
+}
+
+/// Writes the cluster's backup to a private temporary file, which replaces `file` once it is complete. Returns its size.
+async fn download(bus: &Bus, file: &Path, progress: &Step) -> anyhow::Result<usize> {
+    let unwritable = || format!("cannot write {}", file.display());
+    let mut temporary = tempfile::NamedTempFile::new_in(file.with_file_name(".")).with_context(unwritable)?;
+    let (first, mut rest) = request_ok_in_parts(bus, ApiRequest::new(Method::Get, BACKUP_PATH)).await?;
+    let (mut next, mut bytes) = (Some(first), 0);
+    while let Some(part) = next.take() {
+        temporary.write_all(&part).with_context(unwritable)?;
+        bytes += part.len();
+        progress.update(&format!("{} MB", bytes / 1_000_000));
+        if let Some(rest) = &mut rest {
+            next = rest.next().await.context("the backup was cut off; run the command again")?;
+        }
+    }
+    temporary.as_file().sync_all().with_context(unwritable)?;
+    temporary.persist(file).with_context(unwritable)?;
+    Ok(bytes)
 }
 
 /// Backs up the most advanced intact store of this host, and describes the result.
