@@ -81,6 +81,31 @@ fn pods_talk_through_source_checks_and_firewalls() {
     assert!(!shell(worker, "iptables-save; nft list tables").contains("kubus-"));
 }
 
+/// A client on another interface, and a container with a published port that the administrator has blocked for it.
+const BLOCKED_CONTAINER: &str = "ip netns add client; ip link add outside type veth peer name eth0 netns client
+    ip address add 203.0.113.1/30 dev outside; ip link set outside up
+    ip -n client address add 203.0.113.2/30 dev eth0; ip -n client link set eth0 up
+    docker run -d -p 18099:80 nginx:1.14.2; iptables -I DOCKER-USER -i outside -j DROP";
+
+#[test]
+fn docker_user_rules_apply_to_all_but_services() {
+    images::ensure();
+    let shell = |script: &str| output(std::process::Command::new("sh").args(["-ec", script]));
+    shell(BLOCKED_CONTAINER).expect("a container");
+    let cluster = Cluster::up(&[]);
+    cluster.run("kubus run web --image=nginx:1.14.2");
+    cluster.run("kubus expose pod web --port=80 --type=NodePort");
+    let port = cluster.run("kubus get service web -o jsonpath={.spec.ports[0].nodePort}");
+    let get = |port: &str| shell(&format!("ip netns exec client curl -sf -m 2 --noproxy '*' 203.0.113.1:{port}")).ok();
+    cluster.wait("the node port responds", TIMEOUT, || get(&port));
+    assert_eq!(get("18099"), None);
+    shell("iptables -D DOCKER-USER -i outside -j DROP").expect("the rule is there");
+    cluster.wait("the published port responds", TIMEOUT, || get("18099"));
+
+    cluster.run("kubus down");
+    assert_eq!(shell("cat /proc/sys/net/ipv4/conf/all/route_localnet").expect("a sysctl").trim(), "0");
+}
+
 #[test]
 #[ignore = "needs a second Docker version; `cargo xtask hosts docker` runs it"]
 fn pods_talk_after_a_docker_upgrade() {

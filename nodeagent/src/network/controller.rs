@@ -9,7 +9,7 @@ use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
 use super::own_address::OwnAddress;
 use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
-use super::subnet::Layout;
+use super::subnet::{Layout, pod_cidrs};
 use super::table::{Part, Table};
 use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules};
 use crate::api::Change;
@@ -221,6 +221,7 @@ impl Controller {
         if let Some(own) = &self.own_address {
             own.forward(&self.cache.own, &mut pods);
         }
+        pods.put("pod_cidrs", pod_cidrs(&inside, false));
         pods.put("peers", hosts.iter().map(ToString::to_string));
         self.table.set(Part::Pods, &pods);
         let script = match self.is_loaded {

@@ -2,8 +2,11 @@
 //!
 //! An `accept` in the node's own nftables table cannot override their `DROP`. The reverse holds too, so these rules never
 //! bypass a NetworkPolicy. Each rule carries the name of the node's table as its comment.
+//!
+//! A rule matches only a [mark](super::marks) of the cluster's connections, or the node's own bridge or pod CIDR.
 
 use super::kernel::{self, KernelError};
+use super::marks::{OWN, TO_POD};
 use super::tunnel;
 use ipnet::IpNet;
 
@@ -35,15 +38,19 @@ impl Openings {
         }
         let is_hooked = listing.lines().any(|line| line.strip_prefix("-A FORWARD -j ") == Some(DOCKER_USER));
         let (forward, bridge) = (if is_hooked { DOCKER_USER } else { "FORWARD" }, &self.bridge);
-        let mut rules: Vec<Rule> = cidrs.map(|cidr| ("-I", format!("{forward} -d {cidr}"))).collect();
-        rules.extend([
-            ("-I", format!("{forward} -m conntrack --ctstate DNAT")),
+        let mut rules = vec![
+            // Ahead of Docker's rules, which drop traffic to unpublished ports and between networks.
+            ("-I", format!("{forward} {}", TO_POD.iptables())),
             // Cluster DNS, and Services whose endpoints are on this host.
-            ("-I", format!("INPUT -i {bridge} -m conntrack --ctstate DNAT")),
-            // Appended: they stand in for Docker's rules after a flush, and override only the chain's policy.
-            ("-A", format!("FORWARD -i {bridge}")),
-            ("-A", format!("FORWARD -o {bridge} -m conntrack --ctstate RELATED,ESTABLISHED")),
-        ]);
+            ("-I", format!("INPUT -i {bridge} {}", OWN.iptables())),
+            // Appended rules override only the chain's policy, and stand in for Docker's after a flush.
+            ("-A", format!("FORWARD {}", OWN.iptables())),
+        ];
+        rules.extend(cidrs.map(|cidr| ("-A", format!("FORWARD -d {cidr}"))));
+        // Docker's default bridge has other containers too.
+        if !self.pod_cidrs.is_empty() {
+            rules.push(("-A", format!("FORWARD -i {bridge}")));
+        }
         if !is_ipv6 && !self.pod_cidrs.is_empty() {
             let tunnel =
                 format!("INPUT -p udp -m udp --dport {} -m mark --mark {PEER_MARK:#x}/{PEER_MARK:#x}", tunnel::PORT);
@@ -103,6 +110,24 @@ mod tests {
         let wanted = [("-I", "DOCKER-USER -d 10.244.0.0/24".to_owned())];
         assert!(plan(&listing, "kubus-a-n1", &wanted).is_empty());
         assert_eq!(plan(&listing, "kubus-a-n2", &wanted), [line("-I", "kubus-a-n2")]);
+    }
+
+    #[test]
+    fn upgrade_removes_rules_that_accept_foreign_traffic() {
+        let old = [
+            "DOCKER-USER -m conntrack --ctstate DNAT",
+            "INPUT -i docker0 -m conntrack --ctstate DNAT",
+            "FORWARD -i docker0",
+        ];
+        let line = |flag, rule| format!("{flag} {rule} -m comment --comment kubus-a-n1 -j ACCEPT");
+        let listing = old.map(|rule| line("-A", rule)).join("\n") + "\n-A FORWARD -j DOCKER-USER";
+        let openings = Openings { bridge: "docker0".to_owned(), ..Openings::default() };
+        for is_ipv6 in [false, true] {
+            let commands = plan(&listing, "kubus-a-n1", &openings.rules("filter", is_ipv6, &listing));
+            let (added, removed) = commands.split_at(commands.len() - old.len());
+            assert!(added.iter().all(|rule| rule.contains("-m connmark")), "{added:?}");
+            assert_eq!(removed, old.map(|rule| line("-D", rule)));
+        }
     }
 
     #[test]

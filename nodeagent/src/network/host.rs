@@ -4,19 +4,20 @@ use super::firewall::{self, Openings};
 use super::kernel::{self, KernelError};
 use super::protocol::Protocol;
 use super::status::{Fault, Status};
-use super::{subnet, tunnel};
+use super::{rules, subnet, tunnel};
 use kubus_client::host::BRIDGE_NETFILTER;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Sysctls: filter bridged traffic, forward packets, and allow Services on loopback addresses.
-const SETTINGS: [(&str, &str); 3] = [
-    (BRIDGE_NETFILTER, "1"),
-    ("/proc/sys/net/ipv4/ip_forward", "1"),
-    ("/proc/sys/net/ipv4/conf/all/route_localnet", "1"),
-];
+/// Sysctls: filter bridged traffic, and forward packets.
+const SETTINGS: [(&str, &str); 2] = [(BRIDGE_NETFILTER, "1"), ("/proc/sys/net/ipv4/ip_forward", "1")];
+
+/// Allows Services on loopback addresses. Without a node's table, it lets the host's neighbors reach loopback.
+const ROUTE_LOCALNET: &str = "/proc/sys/net/ipv4/conf/all/route_localnet";
+/// Any value but 0 turns it on. This one records that an agent did, so that it is turned off with the last node.
+const SET_BY_AGENT: &str = "75";
 
 /// The same for IPv6, in a dual-stack cluster.
 const IPV6_SETTINGS: [(&str, &str); 2] =
@@ -43,6 +44,9 @@ pub enum HostError {
     /// Bridged packets would bypass the packet filter.
     #[error("cannot load the br_netfilter kernel module ({0}); run: modprobe br_netfilter")]
     Module(KernelError),
+    /// The rules that must precede `route_localnet` cannot be loaded.
+    #[error("cannot protect the host's loopback addresses: {0}")]
+    Loopback(KernelError),
 }
 
 /// The name of a node's nftables table.
@@ -50,10 +54,13 @@ pub fn table(cluster: &str, node: &str) -> String {
     format!("kubus-{cluster}-{node}")
 }
 
+fn has_value(path: &str, value: &str) -> bool {
+    std::fs::read_to_string(path).is_ok_and(|current| current.trim() == value)
+}
+
 fn set(settings: &[(&'static str, &'static str)]) -> Result<(), HostError> {
     for &(path, value) in settings {
-        let current = std::fs::read_to_string(path).unwrap_or_default();
-        if current.trim() != value {
+        if !has_value(path, value) {
             std::fs::write(path, value).map_err(|error| HostError::Setting { path, value, error })?;
         }
     }
@@ -66,12 +73,17 @@ pub fn allow_ipv6() -> Result<(), HostError> {
 }
 
 /// Loads the kernel module and sets the sysctls that Services and NetworkPolicy need.
-pub async fn prepare() -> Result<(), HostError> {
+pub async fn prepare(table: &str) -> Result<(), HostError> {
     // Docker 27.3 and newer no longer load it.
     if !Path::new(BRIDGE_NETFILTER).exists() {
         kernel::run("modprobe", &["br_netfilter"], "").await.map_err(HostError::Module)?;
     }
-    set(&SETTINGS)
+    set(&SETTINGS)?;
+    if has_value(ROUTE_LOCALNET, "0") {
+        kernel::nft(&rules::loopback_guard(table)).await.map_err(HostError::Loopback)?;
+        set(&[(ROUTE_LOCALNET, SET_BY_AGENT)])?;
+    }
+    Ok(())
 }
 
 /// Keeps the host prepared and its firewall open, until `openings` is closed. They are `None` until the pod bridge is known.
@@ -84,7 +96,7 @@ pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option
         if let Ok(Err(_)) = tokio::time::timeout(CHECK, openings.changed()).await {
             return;
         }
-        status.report(Fault::HostSetupFailed, &prepare().await);
+        status.report(Fault::HostSetupFailed, &prepare(&table).await);
     }
 }
 
@@ -133,6 +145,13 @@ pub async fn remove(cluster: &str, node: Option<&str>) {
         for error in removed.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, table, "cannot remove part of the node's network setup");
         }
+    }
+    let left = kernel::output("nft", &["list", "tables", "ip"]).await.unwrap_or_default();
+    if !left.contains("table ip kubus-")
+        && has_value(ROUTE_LOCALNET, SET_BY_AGENT)
+        && let Err(error) = set(&[(ROUTE_LOCALNET, "0")])
+    {
+        tracing::warn!(%error, "the host's neighbors can reach its loopback addresses");
     }
 }
 

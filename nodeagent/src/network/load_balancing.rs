@@ -3,6 +3,7 @@
 
 use super::content::Content;
 use super::frontend::Frontend;
+use super::marks::SERVICE;
 use std::net::SocketAddrV4;
 
 /// Marks external traffic for masquerading, so that replies return through this node.
@@ -85,7 +86,7 @@ impl EntryPoint {
         let one_of = |count: usize| {
             let mark = format!("meta mark set numgen random mod {count} offset {first:#x}");
             let key = format!("{address}meta l4proto . {protocol} dport . meta mark");
-            format!("meta l4proto {protocol} {mark} dnat ip to {key} map @{map}")
+            format!("meta l4proto {protocol} {} {mark} dnat ip to {key} map @{map}", SERVICE.set())
         };
         // A backend may be removed between the two lookups. The first one always exists.
         vec![one_of(count), one_of(1)]
@@ -106,7 +107,7 @@ fn affinity_rules(
         let (chain, clients) = (format!("backend-{name}"), format!("clients-{affinity_s}-{name}"));
         known.push(format!("ip saddr @{clients} goto {chain}"));
         any.push(format!("{i} : goto {chain}"));
-        let dnat = format!("meta l4proto {} dnat ip to {backend}", frontend.protocol);
+        let dnat = format!("meta l4proto {} {} dnat ip to {backend}", frontend.protocol, SERVICE.set());
         content.chains.insert(chain, vec![format!("update @{clients} {{ ip saddr }}"), dnat]);
         content.clients.insert(clients, affinity_s);
     }

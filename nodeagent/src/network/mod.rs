@@ -17,6 +17,7 @@ pub mod ipv6;
 mod kernel;
 pub mod links;
 mod load_balancing;
+mod marks;
 mod options;
 mod own_address;
 pub mod policy;
@@ -140,14 +141,15 @@ impl Network {
             let unenforced = Some(Unenforced::start(api, status.recorder.clone()));
             return Self { status: Some(status), unenforced, ..Self::default() };
         }
-        status.report(Fault::HostSetupFailed, &host::prepare().await);
+        let table = host::table(&config.cluster, &config.node);
+        status.report(Fault::HostSetupFailed, &host::prepare(&table).await);
         let names = Arc::new(DnsState::default());
         let (known, asks) = (names.clone(), api.clone());
         tokio::spawn(async move { known.forwarder.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
         let (known, layout) = watch::channel((!config.has_own_range).then(Layout::default));
         let (openings, wanted) = watch::channel(None::<Openings>);
-        tokio::spawn(host::maintain(host::table(&config.cluster, &config.node), wanted, status.clone()));
+        tokio::spawn(host::maintain(table, wanted, status.clone()));
         let shared = Shared { config, options, api, status: status.clone() };
         tokio::spawn(subnet::run(shared.clone(), runtime, known, openings));
         let ipv6 = Ipv6::start(shared.clone(), layout.clone());

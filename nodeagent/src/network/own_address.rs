@@ -3,6 +3,7 @@
 
 use super::cache::Joined;
 use super::content::Content;
+use super::marks::SERVICE;
 use crate::api::Change;
 use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::Pod;
@@ -68,7 +69,7 @@ impl OwnAddress {
         let rules = pods.iter().flat_map(|(address, pod)| {
             let ports = self.ports.get(&pod.uid).into_iter().flatten();
             ports.map(move |(protocol, host, container)| {
-                format!("{protocol} dport {host} dnat ip to {address}:{container}")
+                format!("{protocol} dport {host} {} dnat ip to {address}:{container}", SERVICE.set())
             })
         });
         content.chains.insert(CHAIN.to_owned(), rules.collect());

@@ -6,6 +6,7 @@ use super::content::Content;
 use super::firewall::PEER_MARK;
 use super::frontend::Frontend;
 use super::load_balancing::{INSIDE, MASQUERADE_MARK, NODE, OUTSIDE};
+use super::marks::{self, OWN, SERVICE};
 use super::policy::PolicyChains;
 use super::protocol::Protocol;
 use super::sources;
@@ -19,6 +20,11 @@ pub use crate::compat::rules::*;
 
 /// Every address there is.
 const EVERYTHING: &str = "0.0.0.0/0";
+/// The start of the chain `input`.
+const INPUT_HOOK: &str = "type filter hook input priority -5; policy accept;";
+/// Services on loopback need `route_localnet`, so other traffic to loopback must be dropped.
+const LOOPBACK_RULES: &str = "    iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept
+    iifname != \"lo\" ip daddr 127.0.0.0/8 ct state new,invalid drop";
 
 /// Host addresses and ports that no Service may take over.
 #[derive(Clone, Debug, Default)]
@@ -72,7 +78,8 @@ pub fn dns(dns: Ipv4Addr, dns_port: u16) -> Content {
     let mut content = Content::default();
     for protocol in ["udp", "tcp"].into_iter().filter(|_| dns_port > 0) {
         let chain = format!("names-{protocol}");
-        content.chains.insert(chain.clone(), vec![format!("{protocol} dport 53 redirect to :{dns_port}")]);
+        let redirect = format!("{protocol} dport 53 {} redirect to :{dns_port}", SERVICE.set());
+        content.chains.insert(chain.clone(), vec![redirect]);
         content.put("services", [format!("{dns} . {protocol} . 53 : goto {chain}")]);
     }
     content
@@ -100,10 +107,15 @@ pub fn policies(guards: &PolicyChains) -> Content {
     content
 }
 
+/// The script that protects loopback until the whole table is loaded.
+pub(super) fn loopback_guard(table: &str) -> String {
+    format!("table ip {table} {{\n  chain input {{\n    {INPUT_HOOK}\n{LOOPBACK_RULES}\n  }}\n}}\n")
+}
+
 /// The script that recreates the table with its base chains and empty sets.
 ///
 /// The host picks a source address before DNAT, and the far side of the tunnel has no route back to it, so such traffic
-/// is masqueraded. Services on loopback need `route_localnet`, so other traffic to loopback must be dropped.
+/// is masqueraded. Other programs, such as WireGuard, set packet marks too, so the conntrack mark must match as well.
 ///
 /// Packets to external IPs without a backend here are rejected or dropped. Otherwise they would loop between the router
 /// and this host, which does not own the address.
@@ -114,6 +126,7 @@ pub fn base_table(table: &str, dns_port: u16) -> String {
     };
     let backends: String =
         [INSIDE, OUTSIDE, NODE].iter().map(|entry_point| format!("  {}\n", entry_point.map())).collect();
+    let (is_own, classify) = (OWN.test("=="), marks::chains("ip"));
     format!(
         "add table ip {table}
 delete table ip {table}
@@ -121,6 +134,7 @@ table ip {table} {{
   set pods {{ type ipv4_addr; }}
   set peers {{ type ipv4_addr; }}
   set inside {{ type ipv4_addr; flags interval; }}
+  set pod_cidrs {{ type ipv4_addr; flags interval; }}
   set selves {{ type ipv4_addr . ipv4_addr; }}
   set silent {{ type ipv4_addr . inet_proto . inet_service; }}
   set refused {{ type ipv4_addr . inet_proto . inet_service; }}
@@ -150,16 +164,15 @@ table ip {table} {{
   }}
   chain postrouting {{
     type nat hook postrouting priority 95; policy accept;
-    meta mark and {MASQUERADE_MARK:#x} == {MASQUERADE_MARK:#x} masquerade
+    {is_own} meta mark and {MASQUERADE_MARK:#x} == {MASQUERADE_MARK:#x} masquerade
     ip saddr . ip daddr @selves masquerade
     ip saddr @pods ip daddr != @inside masquerade
-    ip saddr 127.0.0.0/8 oifname != \"lo\" ct status dnat masquerade
+    ip saddr 127.0.0.0/8 oifname != \"lo\" {is_own} masquerade
     oifname \"{DEVICE}\" fib saddr type local ct status dnat masquerade
   }}
   chain input {{
-    type filter hook input priority -5; policy accept;
-{names}    iifname != \"lo\" ip daddr 127.0.0.0/8 ct status dnat accept
-    iifname != \"lo\" ip daddr 127.0.0.0/8 ct state new,invalid drop
+    {INPUT_HOOK}
+{names}{LOOPBACK_RULES}
     udp dport {PORT} ip saddr @peers meta mark set meta mark or {PEER_MARK:#x}
   }}
   chain forward {{
@@ -180,7 +193,7 @@ table ip {table} {{
     ip saddr . ip daddr @selves accept
     ip daddr vmap @arriving
   }}
-  chain refuse {{
+{classify}  chain refuse {{
     type filter hook output priority -5; policy accept;
     ct state new ip daddr . meta l4proto . th dport @silent reject
   }}

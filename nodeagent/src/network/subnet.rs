@@ -33,6 +33,13 @@ pub struct Layout {
     pub hosts: BTreeSet<Ipv4Addr>,
 }
 
+/// The pod CIDRs of one IP family among [`Layout::inside`], which also has single hosts.
+pub(super) fn pod_cidrs(inside: &BTreeSet<IpNet>, is_ipv6: bool) -> impl Iterator<Item = String> {
+    let is_wanted =
+        move |range: &&IpNet| range.addr().is_ipv6() == is_ipv6 && range.prefix_len() < range.max_prefix_len();
+    inside.iter().filter(is_wanted).map(ToString::to_string)
+}
+
 /// Publishes the layout until it has no receivers. It is `None` until the node has a pod CIDR.
 pub(super) async fn run(
     Shared { config, options, api, status }: Shared,

@@ -1,7 +1,9 @@
 //! Renders the IPv6 nftables table. Pure.
 
 use super::services::Port;
+use crate::network::marks::{self, SERVICE};
 use crate::network::policy::PolicyChains;
+use crate::network::subnet::pod_cidrs;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -40,7 +42,7 @@ pub fn content(wanted: &Wanted) -> String {
     let place = |port: &Port| format!("{} . {} . {}", port.address, port.protocol, port.number);
     let chain = |port: &Port| format!("service-{:032x}-{}-{}", u128::from(port.address), port.protocol, port.number);
     for port in &served {
-        let _ = writeln!(text, "  chain {} {{\n    {}\n  }}", chain(port), choice(port));
+        let _ = writeln!(text, "  chain {} {{\n    {}\n    {}\n  }}", chain(port), SERVICE.set(), choice(port));
     }
     for (name, rules) in &guards.chains {
         let _ = writeln!(text, "  chain {name} {{\n    {}\n  }}", rules.join("\n    "));
@@ -53,6 +55,7 @@ pub fn content(wanted: &Wanted) -> String {
         "  set pods {{ type ipv6_addr;{pods} }}
   set selves {{ type ipv6_addr . ipv6_addr;{selves} }}
   set inside {{ type ipv6_addr; flags interval;{inside} }}
+  set pod_cidrs {{ type ipv6_addr; flags interval;{inside} }}
   set silent {{ type ipv6_addr . inet_proto . inet_service;{silent} }}
   map services {{ type ipv6_addr . inet_proto . inet_service : verdict;{served} }}
   map leaving {{ type ipv6_addr : verdict;{leaving} }}
@@ -95,13 +98,13 @@ pub fn content(wanted: &Wanted) -> String {
 ",
         pods = elements(pods.iter().map(ToString::to_string)),
         selves = elements(pods.iter().map(|pod| format!("{pod} . {pod}"))),
-        inside = elements(inside.iter().filter(|range| range.addr().is_ipv6()).map(ToString::to_string)),
+        inside = elements(pod_cidrs(inside, true)),
         silent = elements(silent.into_iter().map(place)),
         served = elements(served.iter().map(|port| format!("{} : goto {}", place(port), chain(port)))),
         leaving = guarded(&guards.egress),
         arriving = guarded(&guards.ingress),
     );
-    text
+    text + &marks::chains("ip6")
 }
 
 /// The DNAT rule that picks one of a port's backends.
