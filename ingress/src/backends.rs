@@ -78,11 +78,11 @@ impl<'a> Backends<'a> {
     }
 
     /// Resolves a cluster DNS name such as `auth.default.svc`, which the host's resolver does not know. Returns `None` for
-    /// other names.
+    /// other names. A missing Service does not make `auth.dev` an outside name, whose server would get the credentials.
     pub(crate) fn of_dns_name(&self, host: &str, port: u16) -> Option<Vec<SocketAddr>> {
         let qualified = host.strip_suffix(".svc.cluster.local").or_else(|| host.strip_suffix(".svc"));
         let (name, namespace) = qualified.unwrap_or(host).split_once('.')?;
-        (qualified.is_some() || self.services.contains_key(&(namespace, name)))
+        (qualified.is_some() || self.services.keys().any(|(known, _)| *known == namespace))
             .then(|| self.of_port(namespace, name, port).addresses)
     }
 
@@ -152,6 +152,14 @@ mod tests {
             let speech = if name == "web:rpc" { BackendProtocol::Http2 } else { BackendProtocol::Http1 };
             assert_eq!(found.speech, speech);
         }
+    }
+
+    #[test]
+    fn missing_service_is_not_resolved_outside_the_cluster() {
+        let service = json!({"metadata": {"namespace": "dev", "name": "web"}});
+        let services = [Arc::new(serde_json::from_value(service).expect("a service"))];
+        let resolve = |host| Backends::new(&services, &[]).of_dns_name(host, 80);
+        assert_eq!((resolve("auth.dev"), resolve("auth.example.dev")), (Some(Vec::new()), None));
     }
 
     #[test]

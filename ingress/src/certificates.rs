@@ -121,9 +121,8 @@ pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig
 /// The configuration for one handshake: `base`, unless a Gateway listener has the certificate, or the host requires one
 /// from the client. Also returns whether it does.
 pub(crate) fn choose(base: &Arc<ServerConfig>, table: &Table, query: &Query<'_>) -> (Arc<ServerConfig>, bool) {
-    let of_ingresses =
-        table.paths_of(query.host).filter(|(_, with_ingresses)| *with_ingresses && query.serves_ingresses);
-    let mut authorities = of_ingresses.flat_map(|(paths, _)| &paths.client_auth).map(|auth| &auth.authority).peekable();
+    let of_ingresses = table.candidates(query).filter(|one| one.with_ingresses);
+    let mut authorities = of_ingresses.flat_map(|one| &one.paths.client_auth).map(|auth| &auth.authority).peekable();
     let asking =
         authorities.peek().is_some().then(|| with_certificate_request(base, CertificateRequest::new(authorities)));
     let mut own = asking.and_then(Result::ok);

@@ -91,6 +91,9 @@ pub fn add<'a>(
             let (true, Ok(certificates)) = (is_valid, certificates) else { continue };
             listener.conflict = claims.claim(listener, certificates).err();
             listener.attachment = listener.conflict.is_none().then(|| attachment(listener, &object.spec, endpoint));
+            if listener.is_served() {
+                claim_host(compiler, &listener.spec.hostname, &key.0);
+            }
         }
         outcomes.insert(key, GatewayOutcome { object, rejected, listeners });
     }
@@ -98,6 +101,13 @@ pub fn add<'a>(
         compiler.compiled.table.paths_mut(&hostname).listener_certificates.push((port, certificates));
     }
     outcomes
+}
+
+/// Keeps the requests for `host`, on every port, from the broader rules of other namespaces.
+pub fn claim_host(compiler: &mut Compiler<'_>, host: &str, namespace: &str) {
+    if !host.is_empty() {
+        compiler.compiled.table.paths_mut(host).gateway_owners.insert(namespace.to_owned());
+    }
 }
 
 /// Settings that restrict who can connect must not be ignored.

@@ -1,7 +1,7 @@
 //! Attaches routes to listeners, and compiles their rules into the table. Pure.
 //! <https://gateway-api.sigs.k8s.io/api-types/httproute/>
 
-use super::listeners::{GatewayOutcome, ListenerOutcome};
+use super::listeners::{GatewayOutcome, ListenerOutcome, claim_host};
 use super::matches::Matcher;
 use super::types::{self, BackendRef, Match, Object, ObjectReference};
 use super::{Endpoint, Fault, Resources, filters};
@@ -93,6 +93,10 @@ fn add_route<'a>(
     for ((key, position), hosts) in attached {
         let Some(listener) = gateways.get_mut(&key).map(|gateway| &mut gateway.listeners[position]) else { continue };
         listener.attached_routes += usize::from(!is_invalid);
+        for host in hosts.iter().filter(|_| listener.is_served()) {
+            claim_host(compiler, host, &source.key.0);
+            claim_host(compiler, host, &key.0);
+        }
         rules.iter().for_each(|rule| rule.insert(compiler, listener, &hosts));
     }
     outcome

@@ -102,6 +102,30 @@ fn a_gateway_with_an_unsupported_restriction_serves_nothing() {
 }
 
 #[test]
+fn unmatched_path_reaches_broader_routes_only_of_the_hosts_namespaces() {
+    let placed = |namespace: &str, mut object: Value| {
+        object["metadata"]["namespace"] = json!(namespace);
+        object
+    };
+    let mut shared = http("l", "");
+    shared["allowedRoutes"] = json!({"namespaces": {"from": "All"}});
+    let gateways = [gateway("g", json!([shared])), placed("own", gateway("h", json!([http("l", "own.test")])))];
+    let parents = json!([{"namespace": "a", "name": "g"}]);
+    let rules = json!([{"matches": [{"path": {"value": "/cart"}}]}]);
+    let shop =
+        placed("shop", object("shop", json!({"parentRefs": parents, "hostnames": ["shop.test"], "rules": rules})));
+    let request = http::Request::new(()).into_parts().0;
+    for (namespace, expected) in [("shop", true), ("a", true), ("other", false)] {
+        let all = placed(namespace, object("all", json!({"parentRefs": parents})));
+        let (table, _) = compile(&gateways, &[shop.clone(), all], 0);
+        let is_served = |host| {
+            table.find(&Query { port: 8080, request: Some(&request), ..Query::of_host(host) }, "/x", b"/x").is_ok()
+        };
+        assert_eq!(["shop.test", "own.test", "blog.test"].map(is_served), [expected, false, true], "{namespace}");
+    }
+}
+
+#[test]
 fn a_route_reports_why_it_is_not_accepted() {
     let gateways = [gateway("g", json!([http("l", "*.a.test")]))];
     let backend = |backend: Value| json!({"rules": [{"backendRefs": [backend]}]});

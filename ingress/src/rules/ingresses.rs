@@ -11,7 +11,7 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend,
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Part, Template};
 use regex::bytes::Regex;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// Stands for the Service of a blocked route, also in the access log. No Service can have this name.
@@ -25,7 +25,7 @@ pub struct Source<'a> {
     spec: &'a IngressSpec,
 }
 
-/// A path of an Ingress, or its default backend.
+/// A path of an Ingress, or its default backend on one of its hosts.
 struct Entry<'a> {
     host: String,
     path: Option<&'a HTTPIngressPath>,
@@ -51,9 +51,9 @@ impl<'a> Entry<'a> {
 
 impl<'a> Source<'a> {
     /// The hosts of its rules; the empty one if it has no rules.
-    fn hosts(&self) -> Vec<String> {
-        let hosts: Vec<String> = self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect();
-        if hosts.is_empty() { vec![String::new()] } else { hosts }
+    fn hosts(&self) -> BTreeSet<String> {
+        let hosts: BTreeSet<String> = self.spec.rules.iter().flatten().map(|rule| host_of(&rule.host)).collect();
+        if hosts.is_empty() { [String::new()].into() } else { hosts }
     }
 
     fn entries(&self) -> Vec<Entry<'a>> {
@@ -62,7 +62,10 @@ impl<'a> Source<'a> {
             let paths = rule.http.iter().flat_map(|http| &http.paths);
             paths.map(move |path| Entry { host: host_of(&rule.host), path: Some(path), backend: &path.backend })
         });
-        let default = spec.default_backend.iter().map(|backend| Entry { host: String::new(), path: None, backend });
+        let default = spec
+            .default_backend
+            .iter()
+            .flat_map(|backend| self.hosts().into_iter().map(move |host| Entry { host, path: None, backend }));
         paths.chain(default).collect()
     }
 
@@ -113,6 +116,7 @@ impl Compiler<'_> {
             }
         }
         for source in &mains {
+            self.claim_hosts(source);
             let shared = self.shared_filters(source);
             for entry in source.entries() {
                 let canary =
@@ -135,6 +139,15 @@ impl Compiler<'_> {
             .iter()
             .filter(|source| source.annotations.routing.redirects_www)
             .for_each(|source| self.add_aliases(source));
+    }
+
+    fn claim_hosts(&mut self, source: &Source<'_>) {
+        for host in source.hosts().iter().filter(|host| !host.is_empty()) {
+            let owners = &mut self.compiled.table.paths_mut(host).ingress_owners;
+            if !owners.contains(&source.key.0) {
+                owners.push(source.key.0.clone());
+            }
+        }
     }
 
     fn add_entry(
@@ -200,7 +213,7 @@ impl Compiler<'_> {
 
     fn insert(&mut self, source: &Source<'_>, entry: &Entry<'_>, regex: Option<Arc<Regex>>, rule: &Arc<Rule>) {
         if entry.path.is_none() {
-            return self.set_default(source, rule);
+            return self.set_default(source, &entry.host, rule);
         }
         let (text, paths) = (entry.text(), self.compiled.table.paths_mut(&entry.host));
         let (scope, rank) = if let Some(regex) = regex {
@@ -218,19 +231,18 @@ impl Compiler<'_> {
         }
     }
 
-    fn set_default(&mut self, source: &Source<'_>, rule: &Arc<Rule>) {
-        // Other hosts would not ask for the certificate.
-        if source.annotations.client_certificate.is_none() {
-            self.compiled.table.anywhere.set_default_rule(rule.clone());
+    fn set_default(&mut self, source: &Source<'_>, host: &str, rule: &Arc<Rule>) {
+        let paths = self.compiled.table.paths_mut(host);
+        if paths.ingress_owners.first().is_some_and(|oldest| *oldest != source.key.0) {
+            let message =
+                format!("the default backend does not serve {host}: an older Ingress in another namespace has it");
+            return self.report(source, "DefaultBackendIgnored", message);
         }
-        for host in source.hosts() {
-            let paths = self.compiled.table.paths_mut(&host);
-            paths.set_default_rule(rule.clone());
-            // Otherwise a wildcard host's routes would come before this default backend.
-            if rule.is_restricted() && source.spec.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
-                let rank = if rule.refusal().is_some() { Rank::exact(b"/") } else { Rank::below(b"/") };
-                paths.guards.add("/", Scope::Prefix, rank, rule);
-            }
+        paths.set_default_rule(rule.clone());
+        // Otherwise the route of a Gateway could come before this default backend.
+        if rule.is_restricted() && source.spec.rules.as_ref().is_some_and(|rules| !rules.is_empty()) {
+            let rank = if rule.refusal().is_some() { Rank::exact(b"/") } else { Rank::below(b"/") };
+            paths.guards.add("/", Scope::Prefix, rank, rule);
         }
     }
 
@@ -238,7 +250,7 @@ impl Compiler<'_> {
     fn block(&mut self, source: &Source<'_>, entry: &Entry<'_>, is_regex: bool) {
         let (text, rule) = (entry.text(), source.blocked(Some(entry.backend)));
         let (path, scope) = match entry.path.map(|path| path.path_type.as_str()) {
-            None => return self.set_default(source, &rule),
+            None => return self.set_default(source, &entry.host, &rule),
             Some("Exact") if !is_regex => (text, Scope::Exact),
             Some("Prefix") if !is_regex => (text, Scope::Prefix),
             Some(_) => (literal_prefix(text), Scope::StringPrefix),
@@ -340,9 +352,16 @@ impl Compiler<'_> {
             if let Err(cause) = self.secret(&source.key.0, secret, |contents| contents.certificate.clone()) {
                 self.report(source, "CertificateUnusable", cause);
             }
-            let named: Vec<String> = tls.hosts.iter().flatten().map(|host| host.to_ascii_lowercase()).collect();
+            let named: BTreeSet<String> = tls.hosts.iter().flatten().map(|host| host.to_ascii_lowercase()).collect();
             // A TLS entry without hosts applies to the hosts of the rules.
             for host in if named.is_empty() { source.hosts() } else { named } {
+                let owners = self.compiled.table.hosts.get(&host).map_or(&[][..], |paths| &paths.ingress_owners);
+                if !owners.is_empty() && !owners.contains(&source.key.0) {
+                    let message =
+                        format!("the certificate is not used for {host}: only other namespaces have rules for it");
+                    self.report(source, "CertificateUnusable", message);
+                    continue;
+                }
                 self.compiled.table.certificates.entry(host).or_insert_with(|| (source.key.0.clone(), secret.clone()));
             }
         }

@@ -35,7 +35,7 @@ fn the_older_ingress_keeps_its_paths_and_foreign_ones_have_none() {
     };
     let table = observed.table();
     let asked = [("foo.com", "/"), ("foo.com", "/new"), ("bar.com", "/")];
-    assert_eq!(services(&table, &asked), ["old:80", "new:80", "rest:80"]);
+    assert_eq!(services(&table, &asked), ["old:80", "new:80", ""]);
     assert_eq!(table.ingresses, 2);
 }
 
@@ -54,6 +54,67 @@ fn certificates_are_for_the_hosts_that_are_named() {
     certificates.sort();
     let found: Vec<_> = certificates.iter().map(|(host, (_, name))| (host.as_str(), name.as_str())).collect();
     assert_eq!(found, [("", "all"), ("bar.com", "bar"), ("foo.com", "all")]);
+}
+
+fn in_namespace(namespace: &str, mut ingress: Arc<Ingress>) -> Arc<Ingress> {
+    Arc::make_mut(&mut ingress).metadata.namespace = Some(namespace.to_owned());
+    ingress
+}
+
+#[test]
+fn unmatched_path_of_a_host_reaches_no_broader_ingress() {
+    let default = backend("other");
+    for spec in [
+        json!({"rules": [rule("blog.test", "/b", "b")], "defaultBackend": default}),
+        json!({"defaultBackend": default}),
+        json!({"rules": [rule("", "/", "other")]}),
+        json!({"rules": [rule("*.test", "/", "other")]}),
+        json!({"rules": [{"host": "*.test"}], "defaultBackend": default}),
+    ] {
+        for namespace in ["a", "b"] {
+            let shop = json!({"rules": [rule("shop.test", "/cart", "shop"), rule("*.shop.test", "/cart", "shop")]});
+            let ingresses =
+                vec![in_namespace(namespace, ingress("other", "01", spec.clone())), ingress("shop", "02", shop)];
+            let table = Observed { ingresses, ..Observed::default() }.table();
+            let asked = [("shop.test", "/cart"), ("shop.test", "/x"), ("eu.shop.test", "/x"), ("blog.test", "/x")];
+            assert_eq!(services(&table, &asked), ["shop:80", "", "", "other:80"], "{spec}");
+        }
+    }
+}
+
+#[test]
+fn default_backend_on_a_shared_host_needs_the_namespace_of_its_oldest_ingress() {
+    for (namespace, expected) in [("a", "late:80"), ("b", "")] {
+        let late = json!({"rules": [rule("shop.test", "/late", "late")], "defaultBackend": backend("late")});
+        let shop = ingress("shop", "01", json!({"rules": [rule("shop.test", "/cart", "shop")]}));
+        let ingresses = vec![shop, in_namespace(namespace, ingress("late", "02", late))];
+        let table = Observed { ingresses, ..Observed::default() }.table();
+        assert_eq!(services(&table, &[("shop.test", "/x"), ("shop.test", "/late")]), [expected, "late:80"]);
+    }
+}
+
+#[test]
+fn default_backend_of_a_canary_stays_on_its_hosts() {
+    for (host, is_split) in [("shop", true), ("blog", false)] {
+        let canary = fixtures::ingress("canary", &format!("{host}/a Prefix"), "canary=true & canary-weight=100");
+        let ingresses = [fixtures::ingress("main", "shop/a Prefix", ""), canary].map(|mut ingress| {
+            ingress.spec.as_mut().expect("a spec").default_backend = serde_json::from_value(backend("rest")).ok();
+            Arc::new(ingress)
+        });
+        let table = Observed { ingresses: ingresses.into(), ..Observed::default() }.table();
+        let found = table.find(&Query::of_host("shop"), "/x", b"/x").expect("the default backend");
+        assert_eq!(found.rule.filters.is_some(), is_split, "{host}");
+    }
+}
+
+#[test]
+fn host_gets_no_certificate_from_a_namespace_without_rules_for_it() {
+    let tls = json!([{"secretName": "default"}, {"hosts": ["shop.test"], "secretName": "named"}]);
+    let other = in_namespace("b", ingress("other", "01", json!({"tls": tls, "defaultBackend": backend("other")})));
+    let ingresses = vec![other, ingress("shop", "02", json!({"rules": [rule("shop.test", "/", "shop")]}))];
+    let table = Observed { ingresses, ..Observed::default() }.table();
+    let secret = |host| table.certificate(host).map(|(_, name)| name.as_str());
+    assert_eq!((secret("shop.test"), secret("blog.test")), (None, Some("default")));
 }
 
 const BLOCKED: &str = "configuration-snippet=deny all;";

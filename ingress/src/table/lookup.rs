@@ -5,6 +5,7 @@ use crate::filters::client_certificate::ClientAuth;
 use crate::path;
 use http::request;
 use rustls::sign::CertifiedKey;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The longest DNS name. A longer host matches no wildcard.
@@ -40,15 +41,60 @@ pub enum Miss {
     Ambiguous,
 }
 
+/// The namespaces that name a host. Its requests carry their users' cookies, so they must not fall back to others.
+#[derive(Clone, Copy)]
+pub(super) struct Owners<'t> {
+    of_ingresses: &'t [String],
+    of_gateways: &'t BTreeSet<String>,
+}
+
+impl<'t> Owners<'t> {
+    pub fn of(paths: &'t Paths, with_ingresses: bool) -> Option<Self> {
+        let of_ingresses = if with_ingresses { &paths.ingress_owners[..] } else { &[] };
+        let is_named = !of_ingresses.is_empty() || !paths.gateway_owners.is_empty();
+        is_named.then_some(Self { of_ingresses, of_gateways: &paths.gateway_owners })
+    }
+
+    pub fn contains(self, namespace: &str) -> bool {
+        self.of_ingresses.iter().any(|owner| owner == namespace) || self.of_gateways.contains(namespace)
+    }
+}
+
+/// The paths of a name that covers the requested host.
+pub(crate) struct Candidate<'t> {
+    pub paths: &'t Paths,
+    /// Whether its Ingress rules apply. As in ingress-nginx, those of the narrowest name hide all others.
+    pub with_ingresses: bool,
+    /// The owners of a narrower name.
+    narrower: Option<Owners<'t>>,
+}
+
+impl Candidate<'_> {
+    fn applies(&self, rule: &Rule, query: &Query<'_>) -> bool {
+        let Some(conditions) = &rule.conditions else { return self.with_ingresses };
+        self.narrower.is_none_or(|owners| owners.contains(&rule.route.ingress.0)) && conditions.hold(query)
+    }
+}
+
 impl Table {
     /// The paths that apply to `host`, the most specific first. Each comes with whether its Ingress rules apply too,
     /// since only a Gateway's wildcard matches several labels.
-    pub(crate) fn paths_of<'t>(&'t self, host: &str) -> impl Iterator<Item = (&'t Paths, bool)> {
+    pub(super) fn paths_of<'t>(&'t self, host: &str) -> impl Iterator<Item = (&'t Paths, bool)> {
         let has_wildcards = host.len() <= HOST_LIMIT_BYTES && !self.hosts.is_empty();
         let parents = host.match_indices('.').take_while(move |_| has_wildcards).enumerate();
         let wildcards = parents
             .filter_map(move |(depth, (at, _))| Some((self.hosts.get(&format!("*{}", &host[at..]))?, depth == 0)));
         self.hosts.get(host).map(|paths| (paths, true)).into_iter().chain(wildcards).chain([(&self.anywhere, true)])
+    }
+
+    /// Where to look for the rule of a request, in order.
+    pub(crate) fn candidates<'t>(&'t self, query: &Query<'_>) -> impl Iterator<Item = Candidate<'t>> {
+        let (mut owners, serves_ingresses) = (None, query.serves_ingresses);
+        self.paths_of(query.host).map(move |(paths, with_ingresses)| {
+            let narrower = owners;
+            owners = narrower.or_else(|| Owners::of(paths, with_ingresses));
+            Candidate { paths, with_ingresses: with_ingresses && serves_ingresses && narrower.is_none(), narrower }
+        })
     }
 
     /// The certificates of the Gateway listener for `host`, unless an Ingress has one for a narrower name.
@@ -91,28 +137,21 @@ impl Table {
     }
 
     fn resolve(&self, query: &Query<'_>, path: &[u8]) -> Option<Found<'_>> {
-        let by_path = self.first(query, |paths, with_ingresses| {
-            paths.find(path, &|rule: &Rule| {
-                rule.conditions.as_ref().map_or(with_ingresses, |conditions| conditions.hold(query))
-            })
-        });
-        by_path.or_else(|| {
-            self.first(query, |paths, with_ingresses| paths.default_backend.as_ref().filter(|_| with_ingresses))
-        })
+        let by_path = self.first(query, |one| one.paths.find(path, &|rule: &Rule| one.applies(rule, query)));
+        by_path.or_else(|| self.first(query, |one| one.paths.default_backend.as_ref().filter(|_| one.with_ingresses)))
     }
 
     fn first<'t>(
         &'t self,
         query: &Query<'_>,
-        rule: impl Fn(&'t Paths, bool) -> Option<&'t Arc<Rule>>,
+        rule: impl Fn(&Candidate<'t>) -> Option<&'t Arc<Rule>>,
     ) -> Option<Found<'t>> {
         let mut client_auth: &[Arc<ClientAuth>] = &[];
-        for (paths, with_ingresses) in self.paths_of(query.host) {
-            let with_ingresses = with_ingresses && query.serves_ingresses;
-            if with_ingresses && !paths.client_auth.is_empty() {
-                client_auth = &paths.client_auth;
+        for candidate in self.candidates(query) {
+            if candidate.with_ingresses && !candidate.paths.client_auth.is_empty() {
+                client_auth = &candidate.paths.client_auth;
             }
-            if let Some(rule) = rule(paths, with_ingresses) {
+            if let Some(rule) = rule(&candidate) {
                 return Some(Found { rule, client_auth });
             }
         }

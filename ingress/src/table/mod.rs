@@ -18,10 +18,11 @@ use crate::filters::client_certificate::ClientAuth;
 use crate::path::{normalize, without_trailing_slashes};
 use crate::settings::Settings;
 use guards::Guards;
+use lookup::Owners;
 use patterns::PrefixIndex;
 use regex::bytes::Regex;
 use rustls::sign::CertifiedKey;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -53,6 +54,10 @@ pub struct Paths {
     patterns: PrefixIndex<(Arc<Regex>, Rank, Arc<Rule>)>,
     /// Used if no path matches.
     default_backend: Option<Arc<Rule>>,
+    /// The namespaces of the Ingresses that name this host, the oldest first.
+    pub(crate) ingress_owners: Vec<String>,
+    /// The namespaces of the routes that name it, and of their Gateways.
+    pub(crate) gateway_owners: BTreeSet<String>,
     pub(crate) guards: Guards,
     /// A client's certificate must satisfy all of these.
     pub(crate) client_auth: Vec<Arc<ClientAuth>>,
@@ -106,9 +111,9 @@ impl Paths {
 pub struct Table {
     /// Rules by lowercase host name, including wildcards such as `*.example.com`.
     pub hosts: HashMap<String, Paths>,
-    /// Rules without a host, which apply to all hosts.
+    /// Rules without a host, which apply to the hosts that no Ingress or Gateway names.
     pub anywhere: Paths,
-    /// TLS Secrets by host. The empty name is the fallback for all other hosts.
+    /// TLS Secrets by host. The empty name is the fallback for other hosts, except those of other namespaces.
     pub certificates: HashMap<String, Key>,
     /// The number of served Ingresses.
     pub ingresses: usize,
@@ -116,7 +121,7 @@ pub struct Table {
 
 impl Table {
     /// Finds the route for a request. Rules for the exact host come first, then wildcard rules, then rules without a
-    /// host, and finally default backends in the same order.
+    /// host, and finally default backends in the same order. The search ends at a host that an Ingress names.
     pub fn route(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
         self.find(&Query::of_host(host), path, &normalize(path)).ok().map(|found| &found.rule.route)
     }
@@ -129,7 +134,11 @@ impl Table {
     /// Finds the TLS Secret for a host.
     pub fn certificate(&self, host: &str) -> Option<&Key> {
         let found = self.certificates.get(host).or_else(|| self.certificates.get(&wildcard(host)?));
-        found.or_else(|| self.certificates.get(""))
+        let is_shared = |key: &&Key| {
+            let owners = self.paths_of(host).find_map(|(paths, with_ingresses)| Owners::of(paths, with_ingresses));
+            owners.is_none_or(|owners| owners.contains(&key.0))
+        };
+        found.or_else(|| self.certificates.get("").filter(is_shared))
     }
 }
 
