@@ -211,8 +211,10 @@ impl Controller {
         }
         if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
             let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);
-            if let Err(error) = enable_hairpin(bridge).await {
-                tracing::debug!(%error, "cannot enable hairpin mode on every bridge port");
+            match enable_hairpin(bridge).await {
+                Err(error) if error.is_timeout() => tracing::warn!(%error, "cannot enable hairpin mode"),
+                Err(error) => tracing::debug!(%error, "cannot enable hairpin mode on every bridge port"),
+                Ok(()) => {}
             }
         }
         // Host-network pods of a node with its own address reach Services like any other pod.
@@ -234,7 +236,10 @@ impl Controller {
         };
         let loaded = if script.is_empty() { Ok(()) } else { kernel::nft(&script).await };
         let had_table = std::mem::replace(&mut self.is_loaded, loaded.is_ok());
-        if let (Err(error), true) = (&loaded, had_table) {
+        if let Err(error) = &loaded
+            && had_table
+            && !error.is_timeout()
+        {
             tracing::warn!(%error, "cannot update the nftables table; reloading it");
             return Some(Instant::now());
         }
@@ -258,8 +263,10 @@ impl Controller {
 
     /// Whether the kernel still has the table.
     async fn has_table(&mut self) -> bool {
-        self.is_loaded = host::has_table("ip", &self.name).await;
-        if !self.is_loaded {
+        let found = host::has_table("ip", &self.name).await;
+        self.status.report(Fault::RulesNotLoaded, &found);
+        self.is_loaded = matches!(found, Ok(true));
+        if matches!(found, Ok(false)) {
             let message = "another program removed the node's nftables rules; restoring Services and NetworkPolicy";
             self.status.warn("NetworkRulesFlushed", message.to_owned());
         }

@@ -84,7 +84,7 @@ pub async fn apply(owner: &str, openings: Option<&Openings>) -> Result<(), Kerne
         }
         let listing = match kernel::output(binary, &["-w", "-t", table, "-S"]).await {
             Ok(listing) => listing,
-            Err(error @ KernelError::Refused(..)) if is_main => return Err(error),
+            Err(error) if error.is_timeout() || (is_main && !error.is_missing()) => return Err(error),
             // A host without this binary or table drops nothing in it.
             Err(_) => continue,
         };

@@ -118,16 +118,14 @@ fn port(line: &str) -> Option<&str> {
     name.split('@').next()
 }
 
-/// Whether a network interface exists. Uses `ip`, because `/sys` shows the network namespace of the process that
-/// mounted it.
-pub async fn has_device(name: &str) -> bool {
-    kernel::output("ip", &["link", "show", "dev", name]).await.is_ok()
+/// Whether a network interface exists. `/sys` would show the network namespace of the process that mounted it.
+pub fn has_device(name: &str) -> bool {
+    nix::net::if_::if_nametoindex(name).is_ok()
 }
 
 /// Whether this table of a family (`ip` or `ip6`) exists and still has its policy rules.
-pub async fn has_table(family: &str, name: &str) -> bool {
-    let chain = kernel::output("nft", &["--terse", "list", "chain", family, name, "arrive"]).await;
-    chain.is_ok_and(|rules| rules.contains("ct state"))
+pub async fn has_table(family: &str, name: &str) -> Result<bool, KernelError> {
+    Ok(kernel::list("nft", &["--terse", "list", "chain", family, name, "arrive"]).await?.contains("ct state"))
 }
 
 /// Removes the nftables tables, firewall rules and routes of one node or, if `node` is `None`, of the whole cluster.

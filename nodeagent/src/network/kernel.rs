@@ -1,18 +1,30 @@
 //! Runs `nft`, `ip` and other network tools.
 
-use std::process::Stdio;
-use tokio::io::AsyncWriteExt;
+use kubus_runtime::subprocess;
+use std::io;
+use std::time::Duration;
 use tokio::process::Command;
+
+/// Timeout of a command without input.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Each such part of the input adds a second, since a table with thousands of Services loads slowly.
+const BYTES_PER_SECOND: u64 = 64 << 10;
 
 /// A network tool failed.
 #[derive(Debug, thiserror::Error)]
-pub enum KernelError {
-    /// It cannot be run.
-    #[error("cannot run {0}: {1}")]
-    Missing(&'static str, std::io::Error),
-    /// It exited with an error.
-    #[error("{0} failed: {1}")]
-    Refused(&'static str, String),
+#[error(transparent)]
+pub struct KernelError(io::Error);
+
+impl KernelError {
+    /// Whether the host lacks the tool.
+    pub fn is_missing(&self) -> bool {
+        self.0.kind() == io::ErrorKind::NotFound
+    }
+
+    /// Whether it hung, which says nothing about the kernel's state.
+    pub fn is_timeout(&self) -> bool {
+        self.0.kind() == io::ErrorKind::TimedOut
+    }
 }
 
 /// Runs an nftables script in one transaction.
@@ -21,41 +33,22 @@ pub async fn nft(script: &str) -> Result<(), KernelError> {
 }
 
 /// Runs a command and returns its standard output.
-pub async fn output(program: &'static str, arguments: &[&str]) -> Result<String, KernelError> {
-    let output = command(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await;
-    let output = output.map_err(|error| KernelError::Missing(program, error))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    Err(refused(program, &output.stderr))
+pub async fn output(program: &str, arguments: &[&str]) -> Result<String, KernelError> {
+    Ok(String::from_utf8_lossy(&execute(program, arguments, "").await?).into_owned())
 }
 
-fn command(program: &str) -> Command {
-    Command::new(kubus_client::host::find_tool(program).unwrap_or_else(|| program.into()))
-}
-
-fn refused(program: &'static str, errors: &[u8]) -> KernelError {
-    KernelError::Refused(program, String::from_utf8_lossy(errors).trim().to_owned())
+/// The same for a command that fails if there is nothing to list. Only a timeout is an error.
+pub async fn list(program: &str, arguments: &[&str]) -> Result<String, KernelError> {
+    output(program, arguments).await.or_else(|error| if error.is_timeout() { Err(error) } else { Ok(String::new()) })
 }
 
 /// Runs a command with `input` as its standard input.
-pub async fn run(program: &'static str, arguments: &[&str], input: &str) -> Result<(), KernelError> {
-    let missing = |error| KernelError::Missing(program, error);
-    let mut child = command(program)
-        .args(arguments)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(missing)?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // If it exits early, its standard error says why.
-        let _ = stdin.write_all(input.as_bytes()).await;
-    }
-    let output = child.wait_with_output().await.map_err(missing)?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(refused(program, &output.stderr))
+pub async fn run(program: &str, arguments: &[&str], input: &str) -> Result<(), KernelError> {
+    execute(program, arguments, input).await.map(drop)
+}
+
+async fn execute(program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>, KernelError> {
+    let mut command = Command::new(kubus_client::host::find_tool(program).unwrap_or_else(|| program.into()));
+    let timeout = TIMEOUT + Duration::from_secs(input.len() as u64 / BYTES_PER_SECOND);
+    subprocess::run_with_input(command.args(arguments), input.as_bytes(), timeout).await.map_err(KernelError)
 }

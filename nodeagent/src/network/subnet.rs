@@ -59,7 +59,7 @@ pub(super) async fn run(
     let mut changes = api.watch_nodes();
     let mut nodes: BTreeMap<String, Node> = BTreeMap::new();
     let mut made: Option<(Vec<IpNet>, Option<PodNetwork>)> = None;
-    let mut links = links(&config, options.network_backend).await;
+    let mut links = links(&config, options.network_backend, Links::default()).await;
     let mut due = Instant::now() + CHECK;
     let mut cluster = ClusterRoutes::default();
     loop {
@@ -74,7 +74,7 @@ pub(super) async fn run(
             }
             () = tokio::time::sleep_until(due) => {
                 is_due = true;
-                links = self::links(&config, options.network_backend).await;
+                links = self::links(&config, options.network_backend, links).await;
             }
             () = layout.closed() => return,
         }
@@ -113,15 +113,15 @@ pub(super) async fn run(
     }
 }
 
-/// The networks that the host is on now.
-async fn links(config: &NetworkConfig, backend: Backend) -> Links {
+/// The networks that the host is on now, or those `known` if they cannot be listed.
+async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links {
     let listed = match kernel::output("ip", &links::LIST).await {
         Ok(json) => Links::read(&json, config.node_ip.parse().ok()).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     let links = listed.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot list the host's subnets; treating all hosts as on-link");
-        Links::default()
+        tracing::warn!(%error, "cannot list the host's subnets; keeping the last list");
+        known
     });
     if backend == Backend::Vxlan { links.tunnelled() } else { links }
 }
@@ -132,7 +132,7 @@ async fn network(
     spec: &NetworkSpec,
 ) -> Result<Option<PodNetwork>, crate::runtime::RuntimeError> {
     let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
-    if !host::has_device(&network.bridge).await {
+    if !host::has_device(&network.bridge) {
         tracing::warn!("the Docker daemon is on another host; pods on other hosts are unreachable");
         return Ok(None);
     }
@@ -164,7 +164,7 @@ async fn apply_routes(wanted: &Routes, metric: u32) -> Result<(), kernel::Kernel
     let mut have = Routes::new();
     for list in routes::LISTS {
         // The host may have no IPv6.
-        have.extend(routes::listed(&kernel::output("ip", &list).await.unwrap_or_default(), metric));
+        have.extend(routes::listed(&kernel::list("ip", &list).await?, metric));
     }
     match routes::script(&have, wanted, metric) {
         script if script.is_empty() => Ok(()),

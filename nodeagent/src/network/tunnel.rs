@@ -14,10 +14,10 @@ pub const PORT: u16 = 4790;
 /// Creates the interface if it is missing. The host's own traffic through it uses `address`, to which remote pods have
 /// a route.
 pub async fn open(address: Ipv4Addr, mtu: u32) -> Result<(), KernelError> {
-    if !has_device(DEVICE).await {
+    if !has_device(DEVICE) {
         let script = format!("link add {DEVICE} type vxlan external gpe dstport {PORT}\n");
         if let Err(error) = kernel::run("ip", &["-batch", "-"], &script).await
-            && !has_device(DEVICE).await
+            && !has_device(DEVICE)
         {
             return Err(error);
         }
@@ -28,12 +28,11 @@ pub async fn open(address: Ipv4Addr, mtu: u32) -> Result<(), KernelError> {
 
 /// Removes the interface once no agent has a route through it.
 pub async fn close_unused() -> Result<(), KernelError> {
-    if !has_device(DEVICE).await {
+    if !has_device(DEVICE) {
         return Ok(());
     }
     for family in ["-4", "-6"] {
-        let routes =
-            kernel::output("ip", &[family, "route", "show", "dev", DEVICE, "proto", "75"]).await.unwrap_or_default();
+        let routes = kernel::list("ip", &[family, "route", "show", "dev", DEVICE, "proto", "75"]).await?;
         if !routes.trim().is_empty() {
             return Ok(());
         }

@@ -207,7 +207,7 @@ async fn run(
                 synced[3] = true;
             }
             _ = check.tick(), if !loaded.is_empty() => {
-                if has_table("ip6", &table).await {
+                if has_table("ip6", &table).await.unwrap_or(false) {
                     continue;
                 }
                 loaded.clear();
