@@ -107,6 +107,21 @@ fn docker_user_rules_apply_to_all_but_services() {
 }
 
 #[test]
+fn node_recreates_its_pruned_network_and_pause_image() {
+    images::ensure();
+    let cluster = Cluster::up(&["--pod-cidr", "10.244.0.0/16"]);
+    cluster.wait("a pod network", TIMEOUT, || run("docker network ls").ok().filter(|all| all.contains("kubus-")));
+    run("docker system prune --force --volumes").expect("the network is removed");
+    run("docker rmi kubus/pause:1").expect("the image is removed");
+    cluster.run("kubus run web --image=nginx:1.14.2 --port=80 --expose");
+    cluster.run("kubus wait pod/web --for=condition=Ready --timeout=60s");
+    let request = ["exec", "web", "--", "sh", "-c", "printf 'GET / HTTP/1.0\r\n\r\n' | nc -w 2 web 80"];
+    cluster
+        .wait("DNS and a Service", TIMEOUT, || text(&cluster.kubus(&request).stdout).contains("nginx").then_some(()));
+    assert!(cluster.run("kubus get events").contains("PodNetworkRemoved"));
+}
+
+#[test]
 #[ignore = "needs a second Docker version; `cargo xtask hosts docker` runs it"]
 fn pods_talk_after_a_docker_upgrade() {
     let newer = std::env::var("KUBUS_NEWER_DOCKER").expect("a directory with a newer dockerd");

@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 /// How often the kernel's routes are checked; they disappear when a link goes down.
 const CHECK: Duration = Duration::from_secs(20);
+/// How often the pod bridge is checked; `docker system prune` removes a network without containers.
+const BRIDGE_CHECK: Duration = Duration::from_secs(1);
 
 /// How the node's pods are connected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +78,10 @@ pub(super) async fn run(
                 is_due = true;
                 links = self::links(&config, options.network_backend, links).await;
             }
+            () = removal(made.as_ref().and_then(|(_, network)| network.as_ref())) => {
+                status.warn("PodNetworkRemoved", "another program removed the pod network; creating it again".to_owned());
+                (made, is_due) = (None, true);
+            }
             () = layout.closed() => return,
         }
         let now = ClusterRoutes::new(nodes.values(), &config.node, &config.node_ip, &links);
@@ -90,7 +96,8 @@ pub(super) async fn run(
         }
         if made.as_ref().is_none_or(|(ranges, _)| *ranges != cluster.own) {
             let spec = NetworkSpec { ranges: cluster.own.clone(), mtu: links.pod_mtu() };
-            let network = network(&*runtime, &spec).await;
+            let had_bridge = layout.borrow().as_ref().is_some_and(|layout| layout.network.is_some());
+            let network = network(&*runtime, &spec, had_bridge).await;
             status.report(Fault::PodNetworkFailed, &network);
             let Ok(network) = network else {
                 due = Instant::now() + host::CHECK;
@@ -113,6 +120,14 @@ pub(super) async fn run(
     }
 }
 
+/// Waits until the bridge of `network` is gone.
+async fn removal(network: Option<&PodNetwork>) {
+    let Some(network) = network else { return std::future::pending().await };
+    while host::has_device(&network.bridge) {
+        tokio::time::sleep(BRIDGE_CHECK).await;
+    }
+}
+
 /// The networks that the host is on now, or those `known` if they cannot be listed.
 async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links {
     let listed = match kernel::output("ip", &links::LIST).await {
@@ -126,13 +141,16 @@ async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links 
     if backend == Backend::Vxlan { links.tunnelled() } else { links }
 }
 
-/// The pod network; `None` if the runtime has none or is on another host.
-async fn network(
-    runtime: &dyn Runtime,
-    spec: &NetworkSpec,
-) -> Result<Option<PodNetwork>, crate::runtime::RuntimeError> {
-    let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
+/// The pod network; `None` if the runtime has none or is on another host, which it is not if the node `had_bridge`.
+async fn network(runtime: &dyn Runtime, spec: &NetworkSpec, had_bridge: bool) -> Result<Option<PodNetwork>, String> {
+    let Some(network) = runtime.pod_network(spec).await.map_err(|error| error.to_string())? else { return Ok(None) };
     if !host::has_device(&network.bridge) {
+        if had_bridge {
+            return Err(format!(
+                "the bridge {} of the network {} is missing; restart Docker",
+                network.bridge, network.name
+            ));
+        }
         tracing::warn!("the Docker daemon is on another host; pods on other hosts are unreachable");
         return Ok(None);
     }

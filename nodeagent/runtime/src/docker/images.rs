@@ -1,6 +1,6 @@
 //! Finds, lists and removes images, and loads the pause image.
 
-use super::{failure, pause};
+use super::{failure, is_missing, pause};
 use crate::{ImageInfo, NamedImage, RuntimeError};
 use bollard::Docker;
 use bollard::models::ImageInspect;
@@ -31,10 +31,8 @@ fn info(reference: &str, details: ImageInspect) -> ImageInfo {
 pub(super) async fn find(docker: &Docker, reference: &str) -> Result<Option<ImageInfo>, RuntimeError> {
     match docker.inspect_image(reference).await {
         Ok(details) => Ok(Some(info(reference, details))),
-        Err(error) => match failure(reference, error) {
-            RuntimeError::NotFound(_) => Ok(None),
-            other => Err(other),
-        },
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(failure(reference, error)),
     }
 }
 
@@ -61,10 +59,8 @@ pub(super) async fn in_use(docker: &Docker) -> Result<BTreeSet<String>, RuntimeE
 pub(super) async fn remove(docker: &Docker, reference: &str) -> Result<(), RuntimeError> {
     match docker.remove_image(reference, None::<RemoveImageOptions>, None).await {
         Ok(_) => Ok(()),
-        Err(error) => match failure(reference, error) {
-            RuntimeError::NotFound(_) => Ok(()),
-            other => Err(other),
-        },
+        Err(error) if is_missing(&error) => Ok(()),
+        Err(error) => Err(failure(reference, error)),
     }
 }
 

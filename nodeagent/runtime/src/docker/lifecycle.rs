@@ -64,8 +64,8 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
                 return Err(RuntimeError::Refused(format!("removed the exited sandbox {name}, which held the name")));
             }
         },
-        // The pause image was removed after the agent started.
-        Err(RuntimeError::NotFound(_)) => {
+        // The pause image may have been removed after the agent started.
+        Err(RuntimeError::Refused(_)) => {
             runtime.prepare().await?;
             match create(docker, &name, &wanted).await? {
                 Creation::New(id) => id,

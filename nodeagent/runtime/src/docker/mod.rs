@@ -62,11 +62,21 @@ pub struct DockerRuntime {
     settings: Settings,
 }
 
-/// Converts a bollard error; `id` names the subject of the request.
+/// Whether the daemon lacks the subject of a request, or something that it needs.
+fn is_missing(error: &bollard::errors::Error) -> bool {
+    matches!(error, bollard::errors::Error::DockerResponseServerError { status_code: 404, .. })
+}
+
+/// Converts a bollard error; `id` names the subject of the request. A 404 for anything but a container, such as its
+/// network or image, keeps Docker's message.
 fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
     use bollard::errors::Error;
     match error {
-        Error::DockerResponseServerError { status_code: 404, .. } => RuntimeError::NotFound(id.to_owned()),
+        Error::DockerResponseServerError { status_code: 404, message }
+            if message.to_lowercase().contains("no such container") =>
+        {
+            RuntimeError::NotFound(id.to_owned())
+        }
         Error::DockerResponseServerError { message, .. } => RuntimeError::Refused(message),
         Error::DockerStreamError { error } => RuntimeError::Refused(error),
         other => RuntimeError::Unreachable(other.to_string()),
@@ -267,5 +277,22 @@ impl Runtime for DockerRuntime {
         address: SocketAddr,
     ) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         dial::reach(&self.docker, sandbox, address).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_network_keeps_dockers_message() {
+        let missing = |message: &str| {
+            failure(
+                "abc",
+                bollard::errors::Error::DockerResponseServerError { status_code: 404, message: message.into() },
+            )
+        };
+        assert_eq!(missing("No such container: abc"), RuntimeError::NotFound("abc".into()));
+        assert_eq!(missing("network pods not found"), RuntimeError::Refused("network pods not found".into()));
     }
 }

@@ -1,6 +1,6 @@
 //! The Docker network of a node's pods: a bridge with the node's pod CIDRs.
 
-use super::{DockerRuntime, failure};
+use super::{DockerRuntime, failure, is_missing};
 use crate::{NetworkSpec, PodNetwork, RuntimeError, SandboxSpec, label};
 use bollard::Docker;
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
@@ -74,16 +74,13 @@ async fn list(docker: &Docker, labels: Vec<String>) -> Result<Vec<(String, Strin
 }
 
 async fn remove_one(docker: &Docker, id: &str) -> Result<(), RuntimeError> {
-    docker.remove_network(id).await.map_err(|e| failure(id, e))
+    docker.remove_network(id).await.or_else(|error| if is_missing(&error) { Ok(()) } else { Err(failure(id, error)) })
 }
 
 /// Removes the networks with these labels. Their containers must be gone.
 pub(super) async fn remove(docker: &Docker, labels: Vec<String>) -> Result<(), RuntimeError> {
     for (id, _) in list(docker, labels).await? {
-        match remove_one(docker, &id).await {
-            Ok(()) | Err(RuntimeError::NotFound(_)) => {}
-            Err(error) => return Err(error),
-        }
+        remove_one(docker, &id).await?;
     }
     Ok(())
 }

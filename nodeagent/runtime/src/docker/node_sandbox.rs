@@ -23,6 +23,7 @@ pub(super) async fn ensure(runtime: &DockerRuntime) -> Result<(String, Ipv4Addr)
         Ok(_) | Err(RuntimeError::NotFound(_)) => {
             lifecycle::remove(docker, &name).await?;
             stop_host_network_pods(runtime).await?;
+            runtime.prepare().await?;
             let options = CreateContainerOptions { name: Some(name.clone()), ..CreateContainerOptions::default() };
             docker.create_container(Some(options), body(runtime)).await.map_err(|error| failure(&name, error))?;
             docker.start_container(&name, None).await.map_err(|error| failure(&name, error))?;
