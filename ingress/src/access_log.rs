@@ -8,11 +8,15 @@ use std::cell::RefCell;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 /// Maximum number of queued lines.
 const QUEUE_COUNT: usize = 10_000;
+/// Maximum size of the queued lines. A client chooses their length.
+const QUEUE_LIMIT_BYTES: usize = 8 << 20;
 /// Initial size of the buffer for a line, in bytes.
 const LINE_BYTES: usize = 256;
 /// Delay between writes, which batches lines.
@@ -95,6 +99,7 @@ impl Line {
 #[derive(Clone)]
 pub struct AccessLog {
     queue: SyncSender<String>,
+    queued_bytes: Arc<AtomicUsize>,
     /// Counts dropped lines.
     pub lost: Counter,
 }
@@ -105,23 +110,27 @@ impl AccessLog {
         let file = LogFile::open(path, LIMITS)?;
         let (queue, lines) = sync_channel(QUEUE_COUNT);
         let lost = Counter::default();
-        let counter = lost.clone();
+        let queued_bytes = Arc::new(AtomicUsize::new(0));
+        let (counter, queued) = (lost.clone(), queued_bytes.clone());
         std::thread::Builder::new()
             .name("access-log".to_owned())
-            .spawn(move || write(file, &lines, &counter))
+            .spawn(move || write(file, &lines, &queued, &counter))
             .map_err(|source| OpenError { path: path.to_owned(), source })?;
-        Ok(Self { queue, lost })
+        Ok(Self { queue, queued_bytes, lost })
     }
 
     /// Queues a line without blocking.
     pub fn append(&self, line: &Line) {
-        if self.queue.try_send(line.text(jiff::Timestamp::now())).is_err() {
+        let text = line.text(jiff::Timestamp::now());
+        let size = text.len();
+        if self.queued_bytes.fetch_add(size, Relaxed) + size > QUEUE_LIMIT_BYTES || self.queue.try_send(text).is_err() {
+            self.queued_bytes.fetch_sub(size, Relaxed);
             self.lost.inc();
         }
     }
 }
 
-fn write(mut file: LogFile, lines: &Receiver<String>, lost: &Counter) {
+fn write(mut file: LogFile, lines: &Receiver<String>, queued_bytes: &AtomicUsize, lost: &Counter) {
     while let Ok(mut text) = lines.recv() {
         let mut count = 1;
         while !file.is_worth_writing(text.len())
@@ -134,6 +143,7 @@ fn write(mut file: LogFile, lines: &Receiver<String>, lost: &Counter) {
             lost.inc_by(count);
             tracing::debug!(%error, count, "failed to write the access log");
         }
+        queued_bytes.fetch_sub(text.len(), Relaxed);
         std::thread::sleep(FLUSH_INTERVAL);
     }
 }
@@ -161,6 +171,16 @@ mod tests {
         assert_eq!(line.text(jiff::Timestamp::UNIX_EPOCH), expected);
         let text = Line::default().text(jiff::Timestamp::UNIX_EPOCH);
         assert!(text.ends_with("\"-\" 0 0 \"-\" \"-\" 0.000 [] - -\n"), "{text}");
+    }
+
+    #[test]
+    fn long_lines_are_dropped_at_the_byte_limit() {
+        let (queue, lines) = sync_channel(QUEUE_COUNT);
+        let log = AccessLog { queue, queued_bytes: Arc::default(), lost: Counter::default() };
+        let long = Line { agent: "x".repeat(QUEUE_LIMIT_BYTES / 4), ..Line::default() };
+        (0..5).for_each(|_| log.append(&long));
+        log.append(&Line::default());
+        assert_eq!((lines.try_iter().count(), log.lost.get()), (4, 2));
     }
 
     #[test]

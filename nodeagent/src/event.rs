@@ -8,6 +8,8 @@ use tokio::sync::mpsc;
 
 /// The capacity of the queue. Events are best effort, so further ones are dropped.
 const QUEUE_LIMIT: usize = 1_024;
+/// The longest message. It can quote a probe's output or a pod's command, and is kept to count repeats.
+const MESSAGE_LIMIT_BYTES: usize = 12 << 10;
 /// The source component of a node agent's events.
 pub const COMPONENT: &str = "kubelet";
 
@@ -62,7 +64,9 @@ impl Recorder {
     }
 
     /// Queues an event without blocking.
-    pub fn record(&self, news: News) {
+    pub fn record(&self, mut news: News) {
+        news.message.truncate(news.message.floor_char_boundary(MESSAGE_LIMIT_BYTES));
+        news.message.shrink_to_fit();
         if self.queue.try_send(news).is_err() {
             tracing::warn!("the event queue is full; dropped an event");
         }

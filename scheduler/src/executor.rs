@@ -29,6 +29,8 @@ const INPUTS_PER_TURN: usize = 1_024;
 const BATCHES_IN_FLIGHT: usize = 4;
 /// The capacity of the report queue. Further reports are dropped, because scheduling must not block on them.
 const REPORT_LIMIT: usize = 8_192;
+/// The longest message of a report. It has an entry for each distinct taint, resource or claim.
+const MESSAGE_LIMIT_BYTES: usize = 4 << 10;
 /// The maximum number of concurrent preemptions and volume preparations.
 const PREPARATIONS_IN_FLIGHT: usize = 64;
 /// The maximum number of concurrent report writes.
@@ -277,6 +279,7 @@ impl<C: Cluster> Executor<C> {
 
     fn refuse(&mut self, pod: &PodInfo, reason: &str, message: String, nominated: Option<&str>) {
         let now = clock::now();
+        let message = message[..message.floor_char_boundary(MESSAGE_LIMIT_BYTES)].to_owned();
         if let Some(write) = ConditionWrite::of(pod, reason, &message, nominated, now) {
             self.report(Report::Condition(write));
         }

@@ -16,10 +16,11 @@ use kubus_proto::kinds::pod;
 use kubus_proto::path::{ResourcePath, encode};
 use kubus_proto::request::Method;
 use kubus_proto::stream::STREAM_ACCEPT;
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiRequest, ApiResponse, codec};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The most times that a rule runs again. Each link of a chain takes two or three.
 const ROUNDS_LIMIT: usize = 32;
@@ -29,6 +30,8 @@ const QUERIES_LIMIT: usize = 1_000;
 const CONCURRENCY_LIMIT: usize = 8;
 const PAGE_SIZE: usize = 1_000;
 const PAGES_LIMIT: usize = 200;
+/// The most response data in one run, which keeps what it has read.
+const RESPONSES_LIMIT_BYTES: usize = 128 << 20;
 /// The most connections to pods in one run.
 const CONNECTIONS_LIMIT: usize = 64;
 /// The most logs read in one run.
@@ -47,11 +50,12 @@ pub struct Fetcher<'a> {
     source: &'a dyn Source,
     cache: Cache,
     now: Timestamp,
+    received_bytes: AtomicUsize,
 }
 
 impl<'a> Fetcher<'a> {
     pub fn new(source: &'a dyn Source) -> Self {
-        Self { source, cache: Cache::default(), now: kubus_proto::clock::now() }
+        Self { source, cache: Cache::default(), now: kubus_proto::clock::now(), received_bytes: AtomicUsize::new(0) }
     }
 
     /// Runs `rule` for each of `0..count` until it needs nothing more. Returns its results and what they left
@@ -94,10 +98,10 @@ impl<'a> Fetcher<'a> {
                 Need::Connection(port) => ports.push(port),
             }
         }
-        let mut reads = Vec::new();
+        let (mut reads, received) = (Vec::new(), &self.received_bytes);
         for query in plan::requests(&self.cache, queries) {
             if self.cache.objects.len() + reads.len() < QUERIES_LIMIT {
-                reads.push(async move { (read(source, &query).await, query) }.boxed());
+                reads.push(async move { (read(source, &query, received).await, query) }.boxed());
             } else {
                 self.cache.objects.insert(query, Err(format!("the limit of {QUERIES_LIMIT} requests was reached")));
             }
@@ -153,7 +157,24 @@ fn request(method: Method, path: String, parameters: &[(&str, &str)], accept: &s
 
 /// Sends a request and decodes the response; `None` for 404.
 async fn send<T: DeserializeOwned>(source: &dyn Source, request: ApiRequest) -> Result<Option<T>, String> {
+    decode(&source.request(request).await?)
+}
+
+/// The same, and adds the response's size to `received`, unless that has reached its limit.
+async fn send_counted(
+    source: &dyn Source,
+    request: ApiRequest,
+    received: &AtomicUsize,
+) -> Result<Option<Value>, String> {
+    if received.load(Relaxed) >= RESPONSES_LIMIT_BYTES {
+        return Err(format!("the limit of {} MiB of responses was reached", RESPONSES_LIMIT_BYTES >> 20));
+    }
     let response = source.request(request).await?;
+    received.fetch_add(response.body.len(), Relaxed);
+    decode(&response)
+}
+
+fn decode<T: DeserializeOwned>(response: &ApiResponse) -> Result<Option<T>, String> {
     match response.code {
         NOT_FOUND => Ok(None),
         400.. => {
@@ -175,10 +196,10 @@ async fn custom_kinds(source: &dyn Source) -> Result<Vec<Resource>, String> {
     Ok(all.ok_or("the API server does not list them")?.into_iter().map(resource).collect())
 }
 
-async fn read(source: &dyn Source, query: &Query) -> Result<Collection, String> {
+async fn read(source: &dyn Source, query: &Query, received: &AtomicUsize) -> Result<Collection, String> {
     let (key, selector) = match &query.filter {
         Filter::Name(_) => {
-            let object = send(source, request(Method::Get, query.path(), &[], codec::JSON)).await?;
+            let object = send_counted(source, request(Method::Get, query.path(), &[], codec::JSON), received).await?;
             return Ok(Collection::new(object.map(|object| trimmed(object, &query.resource)).into_iter().collect()));
         }
         Filter::Label(label) => ("labelSelector", label.clone()),
@@ -189,7 +210,7 @@ async fn read(source: &dyn Source, query: &Query) -> Result<Collection, String> 
     let (mut items, mut token, limit) = (Vec::new(), String::new(), PAGE_SIZE.to_string());
     for _ in 0..PAGES_LIMIT {
         let parameters = [(key, selector.as_str()), ("limit", &limit), ("continue", &token)];
-        let page = send::<Value>(source, request(Method::Get, query.path(), &parameters, accept)).await?;
+        let page = send_counted(source, request(Method::Get, query.path(), &parameters, accept), received).await?;
         let mut page = page.filter(Value::is_object).ok_or("the API server does not serve them")?;
         if let Value::Array(page) = page["items"].take() {
             items.extend(page.into_iter().map(|item| trimmed(item, &query.resource)));

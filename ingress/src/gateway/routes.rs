@@ -77,6 +77,7 @@ fn add_route<'a>(
     if outcome.parents.is_empty() {
         return outcome;
     }
+    compiler.regexes.charge_to(&source.key.0);
     let default = [types::Rule::default()];
     let specs = if object.spec.rules.is_empty() { &default[..] } else { &object.spec.rules };
     let rules: Vec<_> = specs.iter().map(|spec| source.rule(compiler, spec, &mut outcome.unresolved)).collect();

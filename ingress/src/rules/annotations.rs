@@ -13,10 +13,13 @@ use std::sync::Arc;
 
 /// The most user names in an event.
 const NAMED_USERS_LIMIT: usize = 5;
+/// The longest message of an event, which can quote a path of any length.
+const MESSAGE_LIMIT_BYTES: usize = 1_024;
 
 impl Compiler<'_> {
     pub(super) fn report(&mut self, source: &Source<'_>, reason: &'static str, message: String) {
         let (ingress, uid) = (source.key.clone(), source.ingress.metadata.uid.clone());
+        let message = message[..message.floor_char_boundary(MESSAGE_LIMIT_BYTES)].to_owned();
         self.compiled.problems.insert(Problem { ingress, uid, reason, message });
     }
 

@@ -116,6 +116,7 @@ impl Compiler<'_> {
             }
         }
         for source in &mains {
+            self.regexes.charge_to(&source.key.0);
             self.claim_hosts(source);
             let shared = self.shared_filters(source);
             for entry in source.entries() {
@@ -132,6 +133,7 @@ impl Compiler<'_> {
             self.reject_canary(canary, &entry);
         }
         for source in &sources {
+            self.regexes.charge_to(&source.key.0);
             self.add_host_settings(source);
             self.add_certificates(source);
         }
@@ -162,8 +164,9 @@ impl Compiler<'_> {
         let regex = if is_regex { self.regexes.enclosed("(?i)^", text, "") } else { None };
         let Some(shared) = shared else { return self.block(source, entry, is_regex) };
         if is_regex && regex.is_none() {
-            let message =
-                format!("the path {text:?} returns 503: it is not a regular expression in RE2 syntax, or too large");
+            let message = format!(
+                "the path {text:?} returns 503: it is not a regular expression in RE2 syntax, or too large alone or with the namespace's others"
+            );
             self.report(source, "RouteBlocked", message);
             return self.block(source, entry, is_regex);
         }

@@ -4,33 +4,60 @@ use regex::bytes::{Regex, RegexBuilder};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// The largest compiled regular expression.
-const REGEX_LIMIT_BYTES: usize = 1 << 20;
+/// The sizes that a compiled regular expression may have. The first that suffices stands for its size.
+const REGEX_SIZES_BYTES: [usize; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
+/// The size of all regular expressions of a namespace.
+const NAMESPACE_LIMIT_BYTES: usize = 64 << 20;
+/// The cache of each regular expression on each thread, as a multiple of its size.
+const CACHE_FACTOR: usize = 8;
+
+/// A regular expression and its size; `None` if it is invalid or too large.
+type Compiled = Option<(Arc<Regex>, usize)>;
 
 /// Compiled regular expressions, which are kept from one table to the next.
 #[derive(Debug, Default)]
 pub struct Regexes {
-    used: HashMap<String, Option<Arc<Regex>>>,
-    previous: HashMap<String, Option<Arc<Regex>>>,
+    used: HashMap<String, Compiled>,
+    previous: HashMap<String, Compiled>,
+    /// The namespace that is charged.
+    namespace: String,
+    charged_bytes: HashMap<String, usize>,
+}
+
+fn compile(pattern: &str) -> Compiled {
+    let mut builder = RegexBuilder::new(pattern);
+    // An encoded line break must not end a match.
+    builder.unicode(false).dot_matches_new_line(true);
+    REGEX_SIZES_BYTES.into_iter().find_map(|size| {
+        let regex = builder.size_limit(size).dfa_size_limit(CACHE_FACTOR * size).build().ok()?;
+        Some((Arc::new(regex), size))
+    })
 }
 
 impl Regexes {
     /// Forgets those that were not used since the last call.
     pub fn sweep(&mut self) {
         self.previous = std::mem::take(&mut self.used);
+        self.charged_bytes.clear();
     }
 
-    /// Returns `None` if `pattern` is invalid or too large.
+    /// Counts the following ones against the limit of `namespace`.
+    pub fn charge_to(&mut self, namespace: &str) {
+        namespace.clone_into(&mut self.namespace);
+    }
+
+    /// Returns `None` if `pattern` is invalid or too large, or its namespace has reached its limit.
     pub fn get(&mut self, pattern: &str) -> Option<Arc<Regex>> {
-        let build = |pattern: &String| {
-            self.previous.remove(pattern).unwrap_or_else(|| {
-                let mut builder = RegexBuilder::new(pattern);
-                // An encoded line break must not end a match.
-                builder.unicode(false).dot_matches_new_line(true).size_limit(REGEX_LIMIT_BYTES);
-                builder.build().ok().map(Arc::new)
-            })
-        };
-        self.used.entry(pattern.to_owned()).or_insert_with_key(build).clone()
+        if !self.used.contains_key(pattern) {
+            let charged = self.charged_bytes.entry(self.namespace.clone()).or_default();
+            if *charged >= NAMESPACE_LIMIT_BYTES {
+                return None;
+            }
+            let compiled = self.previous.remove(pattern).unwrap_or_else(|| compile(pattern));
+            *charged += compiled.as_ref().map_or(0, |(_, size)| *size);
+            self.used.insert(pattern.to_owned(), compiled);
+        }
+        self.used.get(pattern)?.as_ref().map(|(regex, _)| regex.clone())
     }
 
     /// Like [`Self::get`], for `pattern` between `before` and `after`.
@@ -104,6 +131,18 @@ pub fn literal_prefix(pattern: &str) -> &str {
 mod tests {
     use super::*;
     use std::cell::Cell;
+
+    #[test]
+    fn namespace_at_its_limit_leaves_others_their_regular_expressions() {
+        let mut regexes = Regexes::default();
+        regexes.charge_to("a");
+        assert!(regexes.enclosed("(?i)^", "/app1(/|$)(.*)", "").is_some());
+        assert!(regexes.charged_bytes["a"] <= NAMESPACE_LIMIT_BYTES / 5_000, "5,000 usual paths fit");
+        regexes.charged_bytes.insert("a".to_owned(), NAMESPACE_LIMIT_BYTES - 1);
+        assert!(regexes.get("/last").is_some() && regexes.get("/more").is_none());
+        regexes.charge_to("b");
+        assert!(regexes.get("/more").is_some());
+    }
 
     #[test]
     fn a_lookup_tries_as_many_values_among_5000_as_among_10() {

@@ -10,8 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Smaller objects are read again.
 const LARGE_BYTES: usize = 64 << 10;
-/// How many objects are kept.
-const LIMIT: usize = 8;
+/// The size of the cache.
+const LIMIT_BYTES: usize = 8 << 20;
 const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
 /// Paths and objects, the newest first.
@@ -42,7 +42,9 @@ impl LargeObjects {
         all.retain(|(known, _)| *known != path);
         if object.len() >= LARGE_BYTES {
             all.push_front((path, object.clone()));
-            all.truncate(LIMIT);
+            while all.iter().map(|(_, object)| object.len()).sum::<usize>() > LIMIT_BYTES {
+                all.pop_back();
+            }
         }
         Ok(object)
     }

@@ -5,6 +5,7 @@ use super::container::{domain, hostname};
 use super::state::spec;
 use crate::runtime::BindMount;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use std::io::Read;
 use std::path::Path;
 
 const PATH: &str = "/etc/hosts";
@@ -47,7 +48,10 @@ pub fn mount(pod: &Pod, container: &Container, pod_dir: &Path, addresses: &str) 
     }
     let (file, text) = (pod_dir.join("etc-hosts"), content(pod, addresses));
     // Containers may have appended entries, and those that run must never read a truncated file.
-    if !std::fs::read(&file).is_ok_and(|present| present.starts_with(text.as_bytes())) {
+    let mut start = vec![0; text.len()];
+    if std::fs::File::open(&file).and_then(|mut present| present.read_exact(&mut start)).is_err()
+        || start != text.as_bytes()
+    {
         std::fs::create_dir_all(pod_dir)?;
         let next = pod_dir.join(format!("etc-hosts.{}", container.name));
         std::fs::write(&next, text)?;

@@ -8,7 +8,7 @@ use crate::directories::entries;
 use crate::pod::state::{PodState, Run, container};
 use crate::runtime::{LogQuery, Runtime, RuntimeError};
 use file::LogFile;
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Log entries that are written at once.
-const BATCH_LIMIT: usize = 256;
+/// Records are written once they have this size, or no more are ready.
+const BATCH_LIMIT_BYTES: usize = 64 << 10;
 /// The pause after Docker or the disk failed.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -131,14 +131,17 @@ async fn copy(runtime: &dyn Runtime, id: &str, tty: bool, path: &Path, max_size:
     for follow in [true, false] {
         let since = file.last_time().await?.map(|last| last + jiff::SignedDuration::from_nanos(1));
         let query = LogQuery { follow, since, timestamps: true, tty, tail_lines: None };
-        let (mut batches, mut lines) = (runtime.logs(id, &query).ready_chunks(BATCH_LIMIT), format::Lines::default());
-        while let Some(batch) = batches.next().await {
-            let mut records = Vec::new();
-            for entry in batch {
+        let (mut entries, mut lines) = (runtime.logs(id, &query).fuse(), format::Lines::default());
+        while let Some(first) = entries.next().await {
+            let (mut records, mut next) = (Vec::new(), Some(first));
+            while let Some(entry) = next.take() {
                 match entry {
                     Ok(entry) => lines.push(entry, &mut records),
                     Err(RuntimeError::NotFound(_) | RuntimeError::Refused(_)) => break,
                     Err(error) => return Err(error.into()),
+                }
+                if records.len() < BATCH_LIMIT_BYTES {
+                    next = entries.next().now_or_never().flatten();
                 }
             }
             file.append(&records).await?;

@@ -29,6 +29,20 @@ async fn ten_thousand_broken_pods_take_a_few_lists_and_are_one_problem() {
 }
 
 #[tokio::test]
+async fn endless_list_ends_at_the_byte_limit() {
+    struct Endless(ApiResponse);
+    impl Source for Endless {
+        fn request(&self, _: ApiRequest) -> BoxFuture<'_, Result<ApiResponse, String>> {
+            Box::pin(async { Ok(self.0.clone()) })
+        }
+    }
+    let page = json!({"metadata": {"continue": "more"}, "padding": "x".repeat(16 << 20)});
+    let body = codec::encode(&page).expect("a page").into();
+    let found = problems(&Endless(ApiResponse { code: 200, body, ..ApiResponse::default() }), None).await;
+    assert!(found.unchecked.iter().any(|line| line.contains("MiB of responses")), "{found:#?}");
+}
+
+#[tokio::test]
 async fn symptoms_are_grouped_under_the_workload_nearest_to_the_cause() {
     let ingress = "spec: {defaultBackend: {service: {name: web, port: {number: 80}}}},
         status: {loadBalancer: {ingress: [{ip: 10.0.0.9}]}}";

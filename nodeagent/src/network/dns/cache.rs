@@ -5,8 +5,10 @@ use hickory_proto::rr::{RData, Record};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// The most cached responses.
-const LIMIT: usize = 10_000;
+/// The size of the cache.
+const LIMIT_BYTES: usize = 4 << 20;
+/// What an entry costs besides its query and response.
+const ENTRY_BYTES: usize = 128;
 /// The longest time a response is cached: records change before their TTL expires.
 const MAX_TTL: Duration = Duration::from_secs(30);
 
@@ -14,40 +16,50 @@ const MAX_TTL: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub struct Cache {
     answers: HashMap<Vec<u8>, Entry>,
+    bytes: usize,
 }
 
 #[derive(Debug)]
 struct Entry {
-    message: Message,
-    /// Its original size. Re-encoded, it could exceed what the client accepts.
-    length: usize,
+    /// As it was received. Parsed, it can be a hundred times as large.
+    message: Box<[u8]>,
     since: Instant,
     until: Instant,
+}
+
+impl Entry {
+    fn bytes(&self, key: &[u8]) -> usize {
+        ENTRY_BYTES + key.len() + self.message.len()
+    }
 }
 
 impl Cache {
     /// The cached response to a query, with its TTLs reduced by its age.
     pub fn find(&self, query: &[u8], now: Instant) -> Option<Vec<u8>> {
         let answer = self.answers.get(query.get(2..)?).filter(|answer| answer.until > now)?;
-        let mut message = answer.message.clone();
+        let mut message = Message::from_vec(&answer.message).ok()?;
         message.metadata.id = u16::from_be_bytes([*query.first()?, *query.get(1)?]);
         let age_s = u32::try_from(now.saturating_duration_since(answer.since).as_secs()).unwrap_or(u32::MAX);
         for records in [&mut message.answers, &mut message.authorities, &mut message.additionals] {
             records.iter_mut().for_each(|record| record.ttl = record.ttl.saturating_sub(age_s));
         }
-        message.to_vec().ok().filter(|bytes| bytes.len() <= answer.length)
+        // Re-encoded, it could exceed what the client accepts.
+        message.to_vec().ok().filter(|bytes| bytes.len() <= answer.message.len())
     }
 
     /// Caches a response if it is cacheable.
     pub fn keep(&mut self, query: &[u8], answer: &[u8], now: Instant) {
         let (Some(key), Ok(message)) = (query.get(2..), Message::from_vec(answer)) else { return };
         let Some(ttl) = ttl(&message) else { return };
-        if self.answers.len() >= LIMIT {
+        let entry = Entry { message: answer.into(), since: now, until: now + ttl };
+        let size = entry.bytes(key);
+        if self.bytes + size > LIMIT_BYTES {
             self.answers.retain(|_, answer| answer.until > now);
+            self.bytes = self.answers.iter().map(|(key, answer)| answer.bytes(key)).sum();
         }
-        if self.answers.len() < LIMIT {
-            let length = answer.len();
-            self.answers.insert(key.to_vec(), Entry { message, length, since: now, until: now + ttl });
+        if self.bytes + size <= LIMIT_BYTES {
+            self.bytes += size;
+            self.bytes -= self.answers.insert(key.to_vec(), entry).map_or(0, |old| old.bytes(key));
         }
     }
 }
@@ -116,6 +128,17 @@ mod tests {
                 assert!(record.ttl >= 1 && u64::from(record.ttl) <= 300 - last, "{record}");
             }
         }
+    }
+
+    #[test]
+    fn large_queries_fill_the_cache_only_to_its_limit() {
+        let record = Record::from_rdata(Name::root(), 10, RData::A(A::new(192, 0, 2, 1)));
+        let response = message(1, ResponseCode::NoError, vec![record], vec![]);
+        let (mut cache, now) = (Cache::default(), Instant::now());
+        (0..100).for_each(|number| cache.keep(&vec![number; 60_000], &response, now));
+        assert_eq!(cache.answers.len(), LIMIT_BYTES / (60_000 + ENTRY_BYTES + response.len()));
+        cache.keep(&vec![100; 60_000], &response, now + MAX_TTL);
+        assert_eq!(cache.answers.len(), 1, "expired entries make room");
     }
 
     #[test]

@@ -18,6 +18,8 @@ use tokio::task::{Id, JoinSet};
 const TTL_S: u32 = 5;
 /// Concurrent queries; further ones wait.
 const QUERIES_LIMIT: usize = 1_024;
+/// The longest query. Longer ones are dropped, since compressed names take much more memory once they are parsed.
+const QUERY_LIMIT_BYTES: usize = 4_096;
 /// Concurrent TCP connections; further ones wait.
 const CONNECTIONS_LIMIT: usize = 512;
 /// TCP connections per client. Further ones are closed, so that one pod cannot take them all.
@@ -101,6 +103,9 @@ async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Sem
 
 /// The response to a message; `None` if it is not a query.
 async fn answer(bytes: &[u8], names: &DnsState, stream: bool) -> Option<Vec<u8>> {
+    if bytes.len() > QUERY_LIMIT_BYTES {
+        return None;
+    }
     let message = Message::from_vec(bytes).ok()?;
     let query = message.queries.first()?;
     let lookup = names.lookup(&query.name().to_ascii(), wanted(query.query_type()));

@@ -1,6 +1,6 @@
 //! gRPC probes: <https://github.com/grpc/grpc/blob/master/doc/health-checking.md>.
 
-use super::{Target, authority, dial_text};
+use super::{OUTPUT_LIMIT, Target, authority, dial_text};
 use crate::pod::probe::Outcome;
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -59,7 +59,7 @@ async fn call(address: &str, connection: Box<dyn crate::runtime::Connection>, se
         std::future::ready(connection.take().ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset)))
     });
     let channel = endpoint.connect_with_connector(connector).await.map_err(|e| broken(&e))?;
-    let mut client = tonic::client::Grpc::new(channel);
+    let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(OUTPUT_LIMIT);
     client.ready().await.map_err(|e| broken(&e))?;
     let codec = tonic_prost::ProstCodec::<HealthCheckRequest, HealthCheckResponse>::default();
     let path = http::uri::PathAndQuery::from_static("/grpc.health.v1.Health/Check");

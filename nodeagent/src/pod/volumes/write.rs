@@ -108,8 +108,9 @@ pub fn files(directory: &Path, files: &BTreeMap<PathBuf, File>, group: Option<u3
 fn holds(data: &Path, files: &BTreeMap<PathBuf, File>, mode: &dyn Fn(&File) -> u32) -> bool {
     let same = |(path, file): (&PathBuf, &File)| {
         let at = data.join(path);
-        fs::metadata(&at).is_ok_and(|found| found.permissions().mode() & 0o7777 == mode(file))
-            && fs::read(&at).is_ok_and(|content| content == file.content)
+        fs::metadata(&at).is_ok_and(|found| {
+            found.permissions().mode() & 0o7777 == mode(file) && found.len() == file.content.len() as u64
+        }) && fs::read(&at).is_ok_and(|content| content == file.content)
     };
     count(data) == files.len() && files.iter().all(same)
 }
