@@ -16,7 +16,7 @@ use crate::{bootstrap, history, monitor};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::metrics::{self, Registry};
-use kubus_client::{Bus, Credentials, open_files};
+use kubus_client::{Bus, Credentials, open_files, panics};
 use kubus_storage::encryption::Keyring;
 use kubus_storage::raft::{self, RaftOptions, Safeguards};
 use kubus_storage::store::{Consensus, StoreDirs};
@@ -28,6 +28,9 @@ use tokio_util::sync::CancellationToken;
 
 /// The default of `KUBUS_LOG`. openraft logs every vote and message at `info`.
 const LOG_FILTER: &str = "info,openraft=warn";
+
+/// How long a failed API server waits for its store to close. The disk may hang.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "Examples:
   # Start the first replica of a new three-member cluster
@@ -136,7 +139,13 @@ pub fn main() -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == offline::COMMAND) {
         return Offline::parse_from(std::env::args_os().skip(1)).run();
     }
-    kubus_client::process::run(LOG_FILTER, Box::pin(run()))
+    kubus_client::process::run_server(LOG_FILTER, Box::pin(run()))
+}
+
+/// Wraps a task that returns at once if its flags disable it.
+async fn optional(task: impl Future<Output = ()>) {
+    task.await;
+    std::future::pending().await
 }
 
 async fn run() -> anyhow::Result<()> {
@@ -166,6 +175,8 @@ async fn run() -> anyhow::Result<()> {
         options.keyring = Arc::new(Keyring::load(file)?);
     }
     let replica = raft::start(options, arguments.safeguards.clone()).await.context("cannot start the store")?;
+    // Not earlier: while the store is opened, a panic in sled means damage, which is reported with its remedy.
+    panics::fatal_in_threads(&["store", "sled-io", "audit"]);
     replica.retain_history(arguments.history.into());
     let store: Arc<dyn Consensus> = replica.clone();
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
@@ -187,6 +198,7 @@ async fn run() -> anyhow::Result<()> {
         }
         api = api.with_join_handler(join_handler);
     }
+    // The process exits when one of these panics or returns.
     let mut tasks = tokio::task::JoinSet::new();
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
@@ -211,7 +223,7 @@ async fn run() -> anyhow::Result<()> {
     tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(api.for_own_tasks().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
-    tasks.spawn(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl));
+    tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
     tasks.spawn(monitor::run(store.clone(), latest));
     registry.register_collector(Box::new(monitor::Metrics {
@@ -221,7 +233,7 @@ async fn run() -> anyhow::Result<()> {
         backups: arguments.backups.backup_dir.clone(),
         certificates: arguments.bus_authority.map(|file| file.with_file_name(".")),
     }));
-    tasks.spawn(arguments.backups.run(store.clone()));
+    tasks.spawn(optional(arguments.backups.run(store.clone())));
     let stop = CancellationToken::new();
     let mut serving = tokio::spawn({
         let server =
@@ -237,16 +249,19 @@ async fn run() -> anyhow::Result<()> {
     tasks.spawn(metrics::serve(bus.clone(), Arc::new(registry)));
 
     let failure = tokio::select! {
+        // Other tasks end because the store failed.
+        biased;
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
         reason = replica.failed() => Some(format!("the store failed: {reason}")),
         ended = &mut serving => Some(format!("the request server exited: {ended:?}")),
+        Some(ended) = tasks.join_next() => Some(format!("a background task exited: {ended:?}")),
     };
     tracing::info!("stopping");
     tasks.abort_all();
     stop.cancel();
     if let Some(failure) = failure {
-        replica.stop().await;
+        _ = tokio::time::timeout(STOP_TIMEOUT, replica.stop()).await;
         anyhow::bail!(failure);
     }
     // Finish the requests in flight while the store still runs, then transfer leadership.

@@ -1,6 +1,9 @@
 //! The API server: the request pipeline with authentication, authorization and admission, and discovery, OpenAPI and
 //! aggregation. The rules of each kind are in `kubus-validation`, and the replicated store is `kubus-storage`.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod admission;
 pub mod aggregation;
 pub mod audit;

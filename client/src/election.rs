@@ -124,14 +124,14 @@ pub fn start_after(bus: &Bus, config: ElectionConfig, ready: impl Future<Output 
     let candidate = Candidate::new(bus, config, sender);
     let since = candidate.since.clone();
     let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
-    let task = tokio::spawn(async move {
+    let task = tokio::spawn(crate::panics::fatal(async move {
         tokio::select! {
             biased;
             () = ready => {}
             () = candidate.leads.closed() => return,
         }
         candidate.compete().await;
-    });
+    }));
     Election { leads, since, holding, task }
 }
 

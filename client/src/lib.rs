@@ -3,6 +3,9 @@
 //!
 //! The API server's own NATS traffic (serving requests, Raft, publishing changes) uses `async_nats` directly.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod backoff;
 pub mod backups;
 pub mod bus;
@@ -23,6 +26,7 @@ pub mod kube_service;
 pub mod log_file;
 pub mod metrics;
 pub mod open_files;
+pub mod panics;
 pub mod process;
 pub mod secondary_connection;
 pub mod stored;

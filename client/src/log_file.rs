@@ -77,7 +77,10 @@ impl LogFile {
             self.rotate(Timestamp::now())?;
         }
         match &mut self.file {
-            Some(file) => file.write_all(lines)?,
+            Some(file) => file.write_all(lines).inspect_err(|_| {
+                // A full disk takes part of a line, which would also spoil the next one.
+                _ = file.metadata().and_then(|now| file.set_len(now.len().min(self.written_bytes)));
+            })?,
             None => io::stdout().lock().write_all(lines)?,
         }
         self.written_bytes += lines.len() as u64;
@@ -93,10 +96,13 @@ impl LogFile {
         // Keep names unique and ordered if files fill within a millisecond.
         let time = old.first().map_or(now, |(newest, _)| now.max(*newest + Duration::from_millis(1)));
         let backup = self.path.with_file_name(format!("{start}{}{end}", time.strftime(TIME_FORMAT)));
-        std::fs::rename(&self.path, &backup)?;
+        match std::fs::rename(&self.path, &backup) {
+            // The file was deleted, or the last rotation could not create it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            renamed => renamed.map(|()| old.insert(0, (time, backup)))?,
+        }
         let (file, written_bytes) = open(&self.path)?;
         (self.file, self.written_bytes) = (Some(file), written_bytes);
-        old.insert(0, (time, backup));
         let FileLimits { backup_count, age, .. } = self.limits;
         for (position, (time, path)) in old.into_iter().enumerate() {
             let is_surplus = backup_count > 0 && position >= backup_count;
@@ -131,6 +137,18 @@ mod tests {
         let mut files: Vec<String> = files.map(|name| name.into_string().expect("text")).collect();
         files.sort();
         files
+    }
+
+    #[test]
+    fn rotation_recreates_a_missing_file() {
+        let directory = tempfile::tempdir().expect("directory");
+        let path = directory.path().join("audit.log");
+        let limits = FileLimits { size_bytes: 10, backup_count: 2, age: Duration::ZERO };
+        let mut file = LogFile::open(&path, limits).expect("opens");
+        file.write(b"line 1\n").expect("writes");
+        std::fs::remove_file(&path).expect("removes");
+        file.write(b"line 2\n").expect("writes");
+        assert_eq!(std::fs::read_to_string(&path).expect("reads"), "line 2\n");
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! The controllers: each is a pure function from what is wanted and seen to a plan; one executor carries plans out.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod api;
 pub mod autoscaler;
 pub mod back_offs;

@@ -22,8 +22,8 @@ pub enum ReplicaError {
     /// Subscribing to node heartbeats or disconnects failed.
     #[error("cannot subscribe to node heartbeats: {0}")]
     Nodes(#[from] BusError),
-    /// The leader election task exited.
-    #[error("leader election has ended")]
+    /// The leader election task exited, or another one that the controllers need.
+    #[error("leader election, a watch or a subscription has ended")]
     ElectionEnded,
 }
 
@@ -61,6 +61,7 @@ pub async fn run(
         biased;
         () = runtime.run() => Err(ReplicaError::ElectionEnded),
         () = stop => Ok(()),
+        _ = tasks.join_next() => Err(ReplicaError::ElectionEnded),
     };
     // Stop all work, then release the Lease so that a standby need not wait for it to expire.
     tasks.shutdown().await;

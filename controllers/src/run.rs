@@ -15,6 +15,7 @@ use crate::queue::WorkQueue;
 use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use futures::{Stream, StreamExt};
+use kubus_client::panics;
 use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::rng::{self, HashMap};
@@ -199,8 +200,10 @@ impl<A: ApiServer> Runtime<A> {
         let lane = &self.lanes[lane];
         loop {
             let key = self.next_key(lane).await;
-            if self.is_acting() {
-                self.reconcile(lane, &key).await;
+            // One object must not end every replica in turn.
+            if self.is_acting() && panics::contain(self.reconcile(lane, &key)).await.is_none() {
+                tracing::error!(controller = lane.controller.name, %key, "reconciliation panicked; retrying");
+                lock(&lane.queue).retry(key.clone(), self.executor.monotonic());
             }
             lock(&lane.queue).done(&key);
             lane.wake.notify_one();

@@ -5,7 +5,7 @@ use crate::tls::serving::{ServingCertificate, ServingFiles};
 use crate::{Gateway, listen, tls};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::{Bus, Credentials, metrics, open_files};
+use kubus_client::{Bus, Credentials, metrics, open_files, panics};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ struct Arguments {
 
 /// Runs `kubus-gateway` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run("info", Box::pin(run()))
+    kubus_client::process::run_server("info", Box::pin(run()))
 }
 
 async fn run() -> anyhow::Result<()> {
@@ -95,8 +95,8 @@ async fn run() -> anyhow::Result<()> {
         // A gateway with a certificate from another CA needs the key for nothing else.
         Err(error) => tracing::warn!(%error, "cannot read --authority-key; dashboard sign-in is disabled"),
     }
-    tokio::spawn(serving.clone().watch(stop.clone()));
-    let connecting = tokio::spawn({
+    tokio::spawn(panics::fatal(serving.clone().watch(stop.clone())));
+    let mut connecting = tokio::spawn({
         let gateway = gateway.clone();
         async move {
             let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
@@ -109,6 +109,7 @@ async fn run() -> anyhow::Result<()> {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
         ended = &mut serving => Some(format!("the HTTPS server exited unexpectedly: {ended:?}")),
+        ended = &mut connecting => Some(format!("the NATS connection closed: {ended:?}")),
     };
     tracing::info!("stopping");
     connecting.abort();

@@ -3,6 +3,8 @@
 //! [`listen`] accepts connections, [`route`] classifies each request, and [`Gateway`] forwards it or passes it to
 //! [`watch`] or [`upgrade`]. The gateway is stateless: several can run, and a restart loses only open connections.
 #![forbid(unsafe_code)]
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod body;
 pub mod body_budget;

@@ -1,11 +1,14 @@
 //! The gateway's HTTPS listeners. [`kubus_http`] provides the accept loop, limits and timeouts.
 
-use crate::Gateway;
 use crate::credentials::Peer;
 use crate::tls::Tls;
+use crate::{Gateway, response};
+use futures::FutureExt;
+use kubus_client::panics;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, serve_connection, tls_handshake,
 };
+use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +30,7 @@ pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: u
     let mut accepting = tokio::task::JoinSet::new();
     for socket in sockets {
         let (tls, gateway, connections, limit) = (tls.clone(), gateway.clone(), connections.clone(), limit.clone());
-        accepting.spawn(async move {
+        accepting.spawn(panics::fatal(async move {
             let stop = gateway.stopping().clone();
             let serve = |stream, address, permit| {
                 let (tls, gateway, limit) = (tls.clone(), gateway.clone(), limit.clone());
@@ -40,7 +43,7 @@ pub async fn serve(sockets: Vec<TcpListener>, tls: Tls, gateway: Gateway, max: u
                 () = stop.cancelled() => {}
                 () = kubus_http::accept(&socket, &connections, &limit, serve) => {}
             }
-        });
+        }));
     }
     while accepting.join_next().await.is_some() {}
     kubus_http::drain(&connections).await;
@@ -62,7 +65,9 @@ async fn connection(stream: TcpStream, address: SocketAddr, tls: &Tls, gateway: 
     let stop = gateway.stopping().clone();
     let handle = move |request| {
         let (gateway, peer) = (gateway.clone(), peer.clone());
-        async move { gateway.handle(&peer, request).await }
+        let response = panics::contain(async move { gateway.handle(&peer, request).await });
+        let error = || ApiError::new(Reason::InternalError, "Internal error occurred: the request handler panicked");
+        response.map(move |response| response.unwrap_or_else(|| response::from_error(&error())))
     };
     serve_connection(stream, address, handle, activity, limit, &stop).await;
     drop(guard);

@@ -5,6 +5,8 @@
 //! and [`proxy`] runs each rule's filters and forwards the request. The controller is stateless: several can run, and a
 //! restart loses only open connections and the counts of rate limits.
 #![forbid(unsafe_code)]
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod access_log;
 mod authority;

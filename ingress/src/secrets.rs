@@ -113,7 +113,10 @@ pub(crate) async fn follow_into(
             stays
         });
         for key in now {
-            let follow = |key: &Key| tokio::spawn(follow_one(bus.clone(), key.clone(), stores.clone())).abort_handle();
+            let follow = |key: &Key| {
+                tokio::spawn(kubus_client::panics::fatal(follow_one(bus.clone(), key.clone(), stores.clone())))
+                    .abort_handle()
+            };
             followed.entry(key).or_insert_with_key(follow);
         }
         if wanted.changed().await.is_err() {

@@ -1,5 +1,9 @@
 //! The `kubus-*` launchers. They stand in for symbolic links to `kubus`, which Cargo can neither build nor install.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
@@ -8,6 +12,10 @@ pub fn launch(component: &str) -> ExitCode {
     let launcher = std::env::current_exe().unwrap_or_default();
     let kubus = launcher.with_file_name("kubus");
     let error = Command::new(&kubus).arg0(launcher.with_file_name(component)).args(std::env::args_os().skip(1)).exec();
-    eprintln!("error: cannot run {}: {error}; install kubus in the same directory as {component}", kubus.display());
+    let kubus = kubus.display();
+    _ = writeln!(
+        std::io::stderr(),
+        "error: cannot run {kubus}: {error}; install kubus in the same directory as {component}"
+    );
     ExitCode::FAILURE
 }

@@ -16,6 +16,7 @@ use crate::static_pods::source::Sources;
 use crate::stats::Stats;
 use crate::sync::{self, Pods};
 use crate::{static_pods, usage};
+use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use kubus_proto::storage::LOCAL_DIRECTORY;
 use std::collections::BTreeMap;
@@ -133,7 +134,8 @@ impl Agent {
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
             tasks.spawn(host.csi.clone().run(context.recorder.clone()));
-            tasks.spawn(host.devices.clone().run());
+            // It returns if device plugins are off.
+            tasks.spawn(host.devices.clone().run().then(|()| std::future::pending()));
             devices = host.devices.counts();
         }
         tasks.spawn(collector::run(context.clone(), config.images));
@@ -167,6 +169,14 @@ impl Agent {
 
     pub(crate) fn stats(&self) -> Arc<Stats> {
         self.stats.clone()
+    }
+
+    /// Returns when a task that the agent needs has exited.
+    pub(crate) async fn failed(&mut self) {
+        tokio::select! {
+            _ = self.tasks.join_next() => {}
+            _ = &mut self.heartbeat => {}
+        }
     }
 
     /// Terminates every pod for a host shutdown, then stops the agent.

@@ -21,6 +21,7 @@ use crate::static_pods::source::Sources;
 use crate::streams;
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
+use futures::stream::{FuturesUnordered, StreamExt};
 use kubus_client::credentials::follow_servers;
 use kubus_client::secondary_connection::SecondaryConnection;
 use kubus_client::{Bus, Credentials, metrics};
@@ -104,7 +105,7 @@ async fn run() -> anyhow::Result<()> {
         }
         anyhow::Ok(agents)
     };
-    let agents = tokio::select! {
+    let mut agents = tokio::select! {
         agents = start => agents?,
         _ = terminate.recv() => return Ok(()),
         _ = interrupt.recv() => return Ok(()),
@@ -113,6 +114,9 @@ async fn run() -> anyhow::Result<()> {
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
+        () = first_failure(&mut agents) => {
+            bail!("a background task exited; containers keep running");
+        }
         _ = power.recv() => {
             tracing::info!("the host is shutting down; terminating all pods");
             let periods = arguments.shutdown();
@@ -123,6 +127,10 @@ async fn run() -> anyhow::Result<()> {
     tracing::info!("exiting; containers keep running");
     futures::future::join_all(agents.into_iter().map(Agent::leave)).await;
     Ok(())
+}
+
+async fn first_failure(agents: &mut [Agent]) {
+    agents.iter_mut().map(Agent::failed).collect::<FuturesUnordered<_>>().next().await;
 }
 
 /// The credentials of every node that this process runs, with their files.

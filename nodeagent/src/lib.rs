@@ -1,5 +1,8 @@
 //! The node agent: runs the pods bound to its node and reports their status, as the kubelet and kube-proxy do.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod agent;
 pub mod api;
 mod command;

@@ -21,6 +21,8 @@ pub const JOIN_CONTROL_PLANE: &str = "join-control-plane";
 pub const CONTROL_PLANES: &str = "kubus-control-planes";
 /// The key of the next id in that ConfigMap. Ids are never reused.
 pub const NEXT_ID: &str = "next";
+/// The annotation of that ConfigMap with the comma-separated ids of the control planes that cannot serve.
+pub const UNREADY_ANNOTATION: &str = "kubus.io/unready";
 /// The files that all control plane hosts share, in one directory: the CA, the service account signing key, the
 /// encryption keys and the NATS operator keys.
 pub const SHARED_FILES: [&str; 5] = ["ca.crt", "ca.key", "service-account.key", "encryption.yaml", "bus.json"];

@@ -3,6 +3,9 @@
 //! `watch` sends changes to `executor`, which feeds them to the I/O-free `scheduler`. That maintains `snapshot` and
 //! `queue` and runs a `cycle` of `plugins` for each pod. `executor` then writes the decisions through `cluster`.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod budget;
 pub mod change;
 pub mod claim_users;

@@ -31,6 +31,7 @@ pub async fn run(
         biased;
         ended = Executor::new(cluster, bus.identity(), profiles, inputs, leading).run() => ended,
         () = stop => Ok(()),
+        _ = tasks.join_next() => Err(ExecutorError::WatchesEnded),
     };
     // The executor has stopped, so nothing is bound after the Lease is released.
     tasks.shutdown().await;

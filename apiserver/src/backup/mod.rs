@@ -1,5 +1,6 @@
 //! Scheduled backups, and the backup command that works without a running cluster.
 
 mod file;
+#[allow(clippy::print_stdout, clippy::print_stderr, reason = "a command with output, not a server")]
 pub(crate) mod offline;
 pub(crate) mod schedule;

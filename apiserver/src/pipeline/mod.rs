@@ -64,6 +64,7 @@ use crate::webhook::Webhooks;
 use call::{Call, Parsed};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::election::LEASE_LOST;
+use kubus_client::panics::contain;
 use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;
@@ -79,6 +80,11 @@ use write_locks::WriteLocks;
 
 /// `Retry-After` for transient errors.
 const RETRY_AFTER_SECONDS: u32 = 1;
+
+/// The response to a request whose handler panicked.
+pub(crate) fn panicked() -> ApiResponse {
+    response::error(&internal("the request failed", &"its handler panicked"))
+}
 
 /// Everything a request needs. Clones share it.
 #[derive(Clone)]
@@ -185,7 +191,11 @@ impl Api {
     }
 
     /// Like [`Api::handle`], but a large response is left for the client to pull in parts.
-    pub(crate) async fn handle_in_parts(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
+    pub(crate) async fn handle_in_parts(&self, identity: &str, request: ApiRequest) -> ApiResponse {
+        contain(self.audit_and_route(identity, request)).await.unwrap_or_else(panicked)
+    }
+
+    async fn audit_and_route(&self, identity: &str, mut request: ApiRequest) -> ApiResponse {
         if let Some(response) = self.aggregated_watch(&mut request).boxed().await {
             return response;
         }

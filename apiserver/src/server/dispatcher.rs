@@ -105,7 +105,8 @@ impl Dispatcher {
             match (ApiRequest::decode(&payload), subscription) {
                 (Err(error), _) => refuse(Reason::BadRequest, format!("the request cannot be read: {error}")).into(),
                 (Ok(request), Subscription::Pulls) => {
-                    within_timeout(dispatcher.api.handle_pull(request.method, &request.path)).await.into()
+                    let pull = kubus_client::panics::contain(dispatcher.api.handle_pull(request.method, &request.path));
+                    within_timeout(async { pull.await.unwrap_or_else(crate::pipeline::panicked) }).await.into()
                 }
                 (Ok(request), Subscription::Requests(Route::Read)) if request.method.is_write() => {
                     refuse(Reason::BadRequest, "a write must be sent to the leader").into()

@@ -1,6 +1,9 @@
 //! The API server's replicated store: the state machine, its sled layout, encryption at rest, Raft, event publishing
 //! and object history.
 
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod compat;
 pub mod encryption;
 pub mod history;

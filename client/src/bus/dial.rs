@@ -94,7 +94,7 @@ impl Connection {
             nats: None,
             read_subject: subject::api(identity, subject::Route::Read).into(),
             write_subject: subject::api(identity, subject::Route::Write).into(),
-            dispatcher: tokio::spawn(replies.clone().dispatch(inbox)).abort_handle(),
+            dispatcher: tokio::spawn(crate::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
             identity: identity.to_owned(),
             servers: servers.to_owned(),
             replies,

@@ -27,14 +27,14 @@ impl Bookmarks {
     pub(crate) async fn subscribe(transport: &dyn Transport) -> Result<Self, String> {
         let mut messages = transport.subscribe(subject::BOOKMARKS.into()).await?;
         let (sender, newest) = watch::channel(None);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(crate::panics::fatal(async move {
             while let Some(message) = messages.next().await {
                 match codec::decode::<Bookmark>(&message.payload) {
                     Ok(bookmark) => drop(sender.send_replace(Some(Arc::new(bookmark)))),
                     Err(error) => tracing::warn!(%error, "failed to decode a bookmark"),
                 }
             }
-        });
+        }));
         Ok(Self { newest, _task: Arc::new(StopOnDrop(task.abort_handle())) })
     }
 

@@ -1,6 +1,8 @@
 //! The HTTP server that the gateway and the Ingress controller share: accept loop, TLS handshake, connection limit,
 //! timeouts and the response body type. It knows nothing of Kubernetes or NATS.
 #![forbid(unsafe_code)]
+// These macros panic when the log's disk is full or has failed.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod activity;
 mod body;

@@ -129,7 +129,8 @@ pub(crate) fn spawn_with(
         drained: Arc::default(),
     };
     tokio::spawn(async move {
-        task.run(pod, observed, reception).await;
+        // One pod must not end the agent of every node that it is sent to. Its containers are left as they are.
+        let Some(()) = kubus_client::panics::contain(task.run(pod, observed, reception)).await else { return };
         // There is no receiver once the agent stops.
         let _ = done.send(uid);
     });

@@ -14,7 +14,7 @@ use super::server::Server;
 use super::state_machine::StateMachine;
 use super::transport::Transport;
 use super::types::TypeConfig;
-use super::{Replica, types};
+use super::{Replica, spawn, types};
 use crate::encryption::Keyring;
 use crate::publish::{Inbox, Publisher};
 use crate::store::disk::Disk;
@@ -71,12 +71,11 @@ impl Components {
         let server =
             Arc::new(Server::new(reporter, peers.notices.clone(), keyring.clone(), leader_contact, vote_delay));
         let tasks = vec![
-            tokio::spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())).abort_handle(),
-            tokio::spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())).abort_handle(),
-            tokio::spawn(publisher.run(inbox)).abort_handle(),
-            tokio::spawn(compact::run(raft.clone(), log, position.clone())).abort_handle(),
-            tokio::spawn(leadership_transfer::run(id, raft.clone(), disk.clone(), peers.clone(), leadership.clone()))
-                .abort_handle(),
+            spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())),
+            spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
+            spawn(publisher.run(inbox)),
+            spawn(compact::run(raft.clone(), log, position.clone())),
+            spawn(leadership_transfer::run(id, raft.clone(), disk.clone(), peers.clone(), leadership.clone())),
         ];
         let replica = Replica {
             id,

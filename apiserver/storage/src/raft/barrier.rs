@@ -38,7 +38,7 @@ impl Barrier {
     /// Starts the task that sends ReadIndex requests.
     pub fn start(raft: Raft, peers: Peers, position: watch::Receiver<Position>) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
-        tokio::spawn(ReadIndexTask { raft, peers, position }.run(waiting));
+        super::spawn(ReadIndexTask { raft, peers, position }.run(waiting));
         Self { queue }
     }
 

@@ -87,6 +87,11 @@ pub struct Replica {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// Spawns a task without which the replica cannot work.
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    tokio::spawn(kubus_client::panics::fatal(task)).abort_handle()
+}
+
 impl Replica {
     /// Starts the member `options.id`: opens or creates its store, bootstraps the cluster if it is new and has the
     /// lowest id, and serves Raft RPCs.

@@ -51,7 +51,7 @@ impl Proposer {
     ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
         let origin = Arc::<ArcSwap<Origin>>::default();
-        tokio::spawn(run(raft, notices, waiting, keyring, origin.clone(), clock));
+        super::spawn(run(raft, notices, waiting, keyring, origin.clone(), clock));
         Self { queue, disk, origin }
     }
 

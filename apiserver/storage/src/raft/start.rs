@@ -6,7 +6,7 @@ use super::log::Log;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::state_machine::{StateMachine, decode_applied};
-use super::{BackupError, Replica, config, health, history_start, server};
+use super::{BackupError, Replica, config, health, history_start, server, spawn};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -157,14 +157,12 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
     let requests = server::subscribe(&nats, id).await?;
     let components = Components { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock };
     let (mut replica, server) = components.assemble().await.map_err(StartError::Raft)?;
-    replica.tasks.push(tokio::spawn(server.run(nats, requests, safeguards.epoch)).abort_handle());
-    replica.tasks.push(tokio::spawn(watermark.keep_synced()).abort_handle());
+    replica.tasks.push(spawn(server.run(nats, requests, safeguards.epoch)));
+    replica.tasks.push(spawn(watermark.keep_synced()));
     // A cluster with objects may be in the middle of an upgrade. A new one records from its first entry.
     replica.proposer.delay_history(!others.is_empty() && replica.state().revision() > 0);
     let (raft, peers, shared) = (replica.raft.clone(), replica.peers.clone(), replica.shared.clone());
-    replica
-        .tasks
-        .push(tokio::spawn(history_start::run(id, raft, peers, shared, replica.proposer.clone())).abort_handle());
+    replica.tasks.push(spawn(history_start::run(id, raft, peers, shared, replica.proposer.clone())));
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
     warn_if_members_differ(&replica, &options);
     replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;

@@ -5,6 +5,7 @@ use super::records::{Lookup, QueryType, RecordData};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use kubus_client::panics::contain;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -51,7 +52,7 @@ async fn serve_datagrams(socket: Arc<UdpSocket>, names: Arc<DnsState>, permits: 
         let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
         tokio::spawn(async move {
             let _permit = permit;
-            if let Some(answer) = answer(&request, &names, false).await {
+            if let Some(answer) = contain(answer(&request, &names, false)).await.flatten() {
                 let _ = socket.send_to(&answer, client).await;
             }
         });
@@ -92,7 +93,7 @@ async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Sem
         tokio::time::timeout(IDLE_TIMEOUT, stream.read_exact(&mut request)).await??;
         // Acquired per query, so that an idle connection holds no permit.
         let permit = permits.acquire().await;
-        let Some(answer) = answer(&request, names, true).await else { return Ok(()) };
+        let Some(answer) = contain(answer(&request, names, true)).await.flatten() else { return Ok(()) };
         drop(permit);
         let length = u16::try_from(answer.len()).unwrap_or(u16::MAX);
         let message = [&length.to_be_bytes()[..], &answer].concat();
