@@ -10,7 +10,7 @@ use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
 use crate::pipeline::{Api, JoinHandler};
 use crate::server::{BusStreams, Server};
-use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status};
+use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status, unready_members};
 use crate::usage::{self, UsageCache};
 use crate::{bootstrap, history, monitor};
 use anyhow::Context;
@@ -225,7 +225,9 @@ async fn run() -> anyhow::Result<()> {
     let event_ttl = Duration::from_secs(arguments.event_ttl);
     tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
-    tasks.spawn(monitor::run(store.clone(), latest));
+    let (polled, unready) = tokio::sync::watch::channel(Default::default());
+    tasks.spawn(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
+    tasks.spawn(monitor::run(store.clone(), latest, unready));
     registry.register_collector(Box::new(monitor::Metrics {
         members,
         leadership: store.leadership(),

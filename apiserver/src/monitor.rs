@@ -6,6 +6,7 @@ use kubus_storage::store::{Consensus, StoreDirs};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,8 +18,12 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before the first comparison, for members that start together.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 
-/// Publishes the health of the members until it is dropped.
-pub async fn run(store: Arc<dyn Consensus>, latest: watch::Sender<Vec<Member>>) {
+/// Publishes the health of the members until it is dropped. A change of `unready` starts the next comparison early.
+pub async fn run(
+    store: Arc<dyn Consensus>,
+    latest: watch::Sender<Vec<Member>>,
+    mut unready: watch::Receiver<BTreeSet<u64>>,
+) {
     tokio::time::sleep(FIRST_DELAY).await;
     loop {
         let members = store.members().await;
@@ -28,7 +33,9 @@ pub async fn run(store: Arc<dyn Consensus>, latest: watch::Sender<Vec<Member>>) 
             );
         }
         latest.send_replace(members);
-        tokio::time::sleep(INTERVAL).await;
+        if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, unready.changed()).await {
+            return;
+        }
     }
 }
 

@@ -1,5 +1,6 @@
-//! Maintains the Endpoints of the `kubernetes` Service: the gateways of all current control plane hosts, except failed
-//! ones. The mirroring controller turns them into the EndpointSlices that nodes watch.
+//! Maintains the Endpoints of the `kubernetes` Service: the gateways of all current control plane hosts, except those that
+//! the Raft leader names as unready or whose nodes have failed.
+//! The mirroring controller turns them into the EndpointSlices that nodes watch.
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Object};
@@ -8,7 +9,7 @@ use crate::node_lifecycle::is_ready;
 use crate::object::Key;
 use crate::plan::{Action, Found, Lookup, Plan, Target};
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Node};
-use kubus_proto::join::CONTROL_PLANES;
+use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
 use kubus_proto::kinds::{config_map, endpoints, node, service};
 use kubus_proto::network::NODE_LOCAL_LABEL;
 use serde_json::{Value, json};
@@ -67,13 +68,18 @@ fn lost(nodes: &[Arc<Node>]) -> BTreeSet<IpAddr> {
     addresses(false).difference(&addresses(true)).copied().collect()
 }
 
-/// The listed control plane addresses without failed hosts, unless all have failed. The entry with the next id is
-/// skipped.
+/// The listed control plane addresses without unready and lost hosts. A criterion that would leave none is ignored. The
+/// entry with the next id is skipped.
 fn reachable(list: &Value, lost: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
-    let data = list["data"].as_object().into_iter().flatten();
-    let all: BTreeSet<IpAddr> = data.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect();
-    let well: BTreeSet<IpAddr> = all.difference(lost).copied().collect();
-    if well.is_empty() { all } else { well }
+    let without = |ids: &str| -> BTreeSet<IpAddr> {
+        let data = list["data"].as_object().into_iter().flatten();
+        let kept = data.filter(|(id, _)| !ids.split(',').any(|other| other == id.as_str()));
+        kept.filter_map(|(_, address)| address.as_str()?.parse().ok()).collect()
+    };
+    let ready = without(list["metadata"]["annotations"][UNREADY_ANNOTATION].as_str().unwrap_or_default());
+    let ready = if ready.is_empty() { without("") } else { ready };
+    let well: BTreeSet<IpAddr> = ready.difference(lost).copied().collect();
+    if well.is_empty() { ready } else { well }
 }
 
 /// Endpoints for gateways that listen on loopback, which no Endpoints may name. They name the Service's own address instead:
@@ -179,6 +185,15 @@ mod tests {
         }
         simulation.settle();
         assert_eq!(addresses(&simulation), ["192.0.2.1", "192.0.2.2"]);
+        let both = &["192.0.2.1", "192.0.2.2"][..];
+        for (unready, expected) in
+            [(Some("2"), &both[..1]), (Some("1,2"), both), (Some("1,12"), &both[1..]), (None, both)]
+        {
+            let patch = json!({"metadata": {"annotations": {UNREADY_ANNOTATION: unready}}});
+            simulation.patch(&config_map::ROW, LIST_NAMESPACE, CONTROL_PLANES, patch);
+            simulation.settle();
+            assert_eq!(addresses(&simulation), expected, "unready: {unready:?}");
+        }
         for (name, is_ready, expected) in [
             ("a", false, &["192.0.2.2"][..]),
             // Where all seem to be lost, the nodes are more likely to be wrong.

@@ -47,6 +47,7 @@ struct Inner {
     sessions: OnceLock<Sessions>,
     lists: ListCache,
     unsent: Unsent,
+    last_probe: health::LastProbe,
     metrics: Metrics,
     in_flight: Semaphore,
     stop: CancellationToken,
@@ -62,6 +63,7 @@ impl Gateway {
                 sessions: OnceLock::new(),
                 lists: ListCache::default(),
                 unsent: Unsent::default(),
+                last_probe: health::LastProbe::default(),
                 metrics: Metrics::new(),
                 in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
                 stop,
@@ -83,6 +85,10 @@ impl Gateway {
 
     pub(crate) fn sessions(&self) -> Option<&Sessions> {
         self.inner.sessions.get()
+    }
+
+    pub(crate) fn last_probe(&self) -> &health::LastProbe {
+        &self.inner.last_probe
     }
 
     /// Whether the serving certificate is within its validity period.

@@ -4,19 +4,23 @@
 use crate::Gateway;
 use crate::response;
 use http::{Response, StatusCode};
+use kubus_client::Bus;
 use kubus_http::Body;
+use kubus_proto::chunk::Joiner;
 use kubus_proto::path::query_pairs;
 use kubus_proto::request::Method;
-use kubus_proto::server_status::{STATUS_PATH, ServerStatus};
-use kubus_proto::{ApiRequest, codec};
+use kubus_proto::{ApiRequest, ApiResponse, codec, subject};
 use std::fmt::Write;
+use std::net::IpAddr;
 use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
 
 #[doc(hidden)]
 pub use crate::compat::health::*;
 
-/// Timeout of the API server status request.
-const STATUS_TIMEOUT_MS: u64 = 2_000;
+/// Timeout of the request for the API server's readiness.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Content type of the responses.
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -29,7 +33,7 @@ enum Check {
     Certificate,
     /// The gateway is connected to NATS.
     Bus,
-    /// An API server responds and knows the leader.
+    /// An API server can serve.
     Apiserver,
     /// The gateway is not shutting down.
     Shutdown,
@@ -64,22 +68,50 @@ impl Check {
             Check::Ping => true,
             Check::Certificate => gateway.certificate_is_valid(),
             Check::Bus => gateway.bus().is_ok_and(|bus| bus.is_connected()),
-            Check::Apiserver => apiserver(gateway).await,
+            Check::Apiserver => match gateway.bus() {
+                Ok(bus) => gateway.last_probe().share(Box::pin(apiserver(bus))).await,
+                Err(_) => false,
+            },
             Check::Shutdown => !gateway.stopping().is_cancelled(),
         }
     }
 }
 
-async fn apiserver(gateway: &Gateway) -> bool {
-    let Ok(bus) = gateway.bus() else { return false };
-    let bus = bus.with_deadline(Duration::from_millis(STATUS_TIMEOUT_MS));
-    match bus.request_ok(ApiRequest::new(Method::Get, STATUS_PATH)).await {
-        Ok(body) => codec::decode::<ServerStatus>(&body).is_ok_and(|status| status.leader.is_some()),
-        Err(error) => {
-            tracing::debug!(%error, "API server status request failed");
-            false
+/// The last result of [`Check::Apiserver`] and when it arrived. Concurrent probes share one request, since anyone may
+/// send them.
+#[derive(Default)]
+pub(crate) struct LastProbe(Mutex<Option<(Instant, bool)>>);
+
+impl LastProbe {
+    async fn share(&self, probe: impl Future<Output = bool>) -> bool {
+        let arrived = Instant::now();
+        let mut last = self.0.lock().await;
+        match *last {
+            Some((at, is_ready)) if at > arrived => is_ready,
+            _ => {
+                let is_ready = probe.await;
+                *last = Some((Instant::now(), is_ready));
+                is_ready
+            }
         }
     }
+}
+
+/// On a control plane host of a multi-host cluster, only that host's API server counts. Elsewhere, any one does.
+async fn apiserver(bus: &Bus) -> bool {
+    let request = ApiRequest::new(Method::Get, "/readyz");
+    let own = bus.nats().map(|nats| (nats, nats.server_info())).filter(|(_, server)| {
+        server.host == server.client_ip && server.host.parse::<IpAddr>().is_ok_and(|address| !address.is_loopback())
+    });
+    let Some((nats, server)) = own else { return bus.with_deadline(PROBE_TIMEOUT).request_ok(request).await.is_ok() };
+    let response = async {
+        let subject = subject::api_local(bus.identity(), &server.server_name);
+        let message = nats.request(subject, codec::encode(&request).ok()?.into()).await.ok()?;
+        // The response is a single chunk.
+        ApiResponse::decode(&Joiner::default().push(&message.payload).ok()??).ok()
+    };
+    // A request without a connection would be buffered.
+    bus.is_connected() && matches!(timeout(PROBE_TIMEOUT, response).await, Ok(Some(response)) if response.code == 200)
 }
 
 /// Handles a health request. Returns `None` if `path` is not a health endpoint.
@@ -153,6 +185,17 @@ mod tests {
             let got = report("readyz", &results, verbose);
             assert_eq!((got.0.as_u16(), got.1.as_str()), (code, body), "{results:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn concurrent_probes_share_one_request_and_a_later_one_sends_its_own() {
+        let last = LastProbe::default();
+        let probe = |is_ready| async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            is_ready
+        };
+        assert_eq!(tokio::join!(last.share(probe(true)), last.share(probe(false))), (true, true));
+        assert!(!last.share(probe(false)).await);
     }
 
     #[tokio::test]

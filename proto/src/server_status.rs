@@ -12,7 +12,7 @@ pub const BOOTSTRAP_ROLES_PATH: &str = "/readyz/poststarthook/rbac/bootstrap-rol
 pub struct ServerStatus {
     /// The Raft id of the responding API server.
     pub id: u64,
-    /// Raft id of the leader it knows.
+    /// Raft id of the leader; during an election the previous one. `None` while this API server cannot serve.
     pub leader: Option<u64>,
     /// Raft term.
     pub term: u64,
@@ -22,7 +22,7 @@ pub struct ServerStatus {
     pub last_applied: u64,
     /// Store revision.
     pub revision: u64,
-    /// Why it rejects writes (disk full); empty if it accepts them.
+    /// Why it rejects writes (a full or hung disk); empty if it accepts them.
     #[serde(default)]
     pub read_only: String,
     /// Resident memory in bytes.
@@ -52,7 +52,7 @@ pub struct ClusterIdentity {
 pub enum Health {
     /// It responds and accepts writes.
     Healthy,
-    /// It does not respond.
+    /// It does not respond, or its disk has failed or hangs.
     Unreachable,
     /// Its disk is full.
     DiskFull,

@@ -74,6 +74,7 @@ async fn control_planes_come_and_go_and_no_write_fails() {
         let running = host.running_programs().unwrap();
         let old: Vec<_> = running.iter().filter(|file| file.to_string_lossy().ends_with(" (deleted)")).collect();
         assert!(running.len() >= 2 && old.is_empty(), "{running:?}");
+        testbed.wait("all control planes behind the Service", || Ok(api_endpoints(first)?.len() == 3)).unwrap();
     }
     println!("after a new release: {:?} writes answered and unknown", workload.writes());
 
@@ -115,6 +116,38 @@ async fn control_planes_come_and_go_and_no_write_fails() {
     wrong.extend(history::check(&record.calls).err());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert_eq!(unknown, 0, "writes failed");
+    an_unplugged_control_plane_without_a_node_leaves_the_service(&testbed, first, third);
+}
+
+/// The addresses behind the `kubernetes` Service, as `host` reads them.
+fn api_endpoints(host: &Host) -> anyhow::Result<Vec<String>> {
+    let addresses = host.kubus(&["get", "endpoints", "kubernetes", "-o", "jsonpath={.subsets[0].addresses[*].ip}"])?;
+    Ok(addresses.split_whitespace().map(str::to_owned).collect())
+}
+
+fn an_unplugged_control_plane_without_a_node_leaves_the_service(testbed: &Testbed, other: &Host, cut: &Host) {
+    other.kubus(&["delete", "node", &cut.name]).unwrap();
+    let token = cut.folder.join("token");
+    std::fs::write(&token, other.kubus(&["token", "create", "--control-plane"]).unwrap()).unwrap();
+    cut.kubus(&["join", &format!("@{}", token.display()), "--no-node"]).unwrap();
+    assert!(!other.kubus(&["get", "nodes", "-o", "name"]).unwrap().contains(&cut.name));
+    let is_ready = |host: &Host| {
+        let mut curl = host.command("curl");
+        curl.args(["-sf", "-m", "10", "--noproxy", "*", "--cacert"]).arg(host.home().join("pki/ca.crt"));
+        curl.arg(format!("https://{}:6443/readyz", host.address)).output().unwrap().status.success()
+    };
+    for is_cut in [false, true, false] {
+        cut.set_link(&Link { is_cut, ..Link::default() }).unwrap();
+        let began = Instant::now();
+        let is_shown = || {
+            let listed = api_endpoints(other)?;
+            let is_listed = listed.contains(&cut.address.to_string());
+            Ok((listed.len(), is_listed) == if is_cut { (2, false) } else { (3, true) })
+        };
+        testbed.wait("the endpoints of the kubernetes Service", is_shown).unwrap();
+        testbed.wait("/readyz", || Ok(is_ready(cut) != is_cut && is_ready(other))).unwrap();
+        println!("unplugged: {is_cut}; shown after {:.1} s", began.elapsed().as_secs_f32());
+    }
 }
 
 #[test]

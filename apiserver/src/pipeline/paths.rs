@@ -132,11 +132,14 @@ impl Api {
         }
     }
 
-    /// The readiness check: a Raft leader is known.
+    /// The readiness check: this API server reaches a leader with a quorum, and its store works.
     fn ready(&self) -> Result<ApiResponse, ApiError> {
         match self.store.status().leader {
             Some(_) => response::value(200, "ok"),
-            None => Err(ApiError::new(Reason::ServiceUnavailable, "readyz check failed: no leader is known")),
+            None => Err(ApiError::new(
+                Reason::ServiceUnavailable,
+                "readyz check failed: no leader is reachable, or the disk hangs",
+            )),
         }
     }
 

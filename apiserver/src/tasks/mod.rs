@@ -4,3 +4,4 @@ pub mod api_service_availability;
 pub mod crd_finalizer;
 pub mod event_ttl;
 pub mod quota_status;
+pub(crate) mod unready_members;

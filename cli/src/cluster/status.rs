@@ -58,7 +58,7 @@ fn member_problems(members: &[Member]) -> impl Iterator<Item = String> {
         .then(|| "no leader; start the other members, or run: kubus recover".to_owned());
     no_leader.into_iter().chain(members.iter().filter_map(|Member { id, health, .. }| match health {
         Health::Healthy | Health::Unknown => None,
-        Health::Unreachable => Some(format!("member {id} is unreachable; start it, or run: kubus member remove {id}")),
+        Health::Unreachable => Some(format!("member {id} is unreachable or its disk has failed; see its log and start it, or run: kubus member remove {id}")),
         Health::DiskFull => Some(format!("member {id} has a full disk; free some space")),
         Health::Diverged => Some(format!("member {id} has diverged; on its host run: kubus member repair {id}")),
     }))

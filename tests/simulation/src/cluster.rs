@@ -94,11 +94,12 @@ impl Cluster {
     }
 
     async fn try_start(&self, id: u64, disk: Arc<FaultyDisk>) -> Result<(), String> {
-        let commit_ms = self.commit_ms.clone();
+        let (commit_ms, own) = (self.commit_ms.clone(), disk.clone());
         let commit_latency = move || {
             let usual = runtime::random() % COMMIT_US;
             let usual = if runtime::random().is_multiple_of(50) { usual * SLOW } else { usual };
-            Duration::from_millis(commit_ms.load(Ordering::Relaxed)) + Duration::from_micros(usual)
+            Duration::from_millis(commit_ms.load(Ordering::Relaxed) + own.hang_ms.swap(0, Ordering::Relaxed))
+                + Duration::from_micros(usual)
         };
         let power = disk.power().clone();
         let simulated = SimulatedReplica::start(Environment {
@@ -145,6 +146,13 @@ impl Cluster {
     pub fn fill(&self, id: u64, is_full: bool) {
         if let Some(member) = self.running().get(&id) {
             member.disk.fill(is_full);
+        }
+    }
+
+    /// Makes a replica's next commit hang for `duration`.
+    pub fn hang(&self, id: u64, duration: Duration) {
+        if let Some(member) = self.running().get(&id) {
+            member.disk.hang_ms.store(duration.as_millis() as u64, Ordering::Relaxed);
         }
     }
 

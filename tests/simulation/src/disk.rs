@@ -2,7 +2,7 @@
 
 use kubus_storage::store::disk::{Batch, Disk, DiskError, MemoryDisk, Row, Rows};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +18,8 @@ pub struct FaultyDisk {
     power: CancellationToken,
     /// Whether client writes are rejected for lack of space.
     is_full: AtomicBool,
+    /// Added latency of the next commit, in milliseconds.
+    pub hang_ms: AtomicU64,
 }
 
 #[derive(Default)]

@@ -7,6 +7,7 @@ use crate::history::History;
 use crate::network::{self, Network};
 use crate::{RECOVERY_TIMEOUT, Report, bootstrapped, clients, explore, faults, log, number, runtime, simulate};
 use kubus_proto::kinds::config_map;
+use kubus_proto::server_status::Health;
 use kubus_storage::internal::SNAPSHOT_STEP;
 use kubus_storage::state::{Action, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_storage::store::{Consensus, MemberChange};
@@ -148,6 +149,57 @@ fn a_leader_without_space_hands_over_where_most_have_some() {
         assert_eq!(still.id, leader);
         still.replica.barrier().await.expect("reads go on");
     });
+}
+
+/// The running members that report themselves as ready after `seconds`.
+async fn ready_after(cluster: &Cluster, seconds: f32) -> BTreeSet<u64> {
+    tokio::time::sleep(Duration::from_secs_f32(seconds)).await;
+    cluster.members().iter().filter(|member| member.replica.status().leader.is_some()).map(|member| member.id).collect()
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_transfers_leadership_and_is_unhealthy() {
+    simulate(0, async {
+        let cluster = bootstrapped(0).await;
+        let hung = cluster.leader().expect("a leader");
+        cluster.hang(hung.id, Duration::from_secs(20));
+        // Its followers may commit this without it.
+        _ = tokio::time::timeout(Duration::from_secs(1), hung.replica.propose(vec![create_config_map()])).await;
+        let ready = ready_after(&cluster, 8.0).await;
+        assert!(ready.len() == 2 && !ready.contains(&hung.id), "{ready:?}");
+        let leader = cluster.leader().expect("another leader");
+        assert_ne!(leader.id, hung.id);
+        for member in leader.replica.members().await {
+            assert_eq!(member.health == Health::Healthy, member.id != hung.id, "{member:?}");
+        }
+        assert_eq!(ready_after(&cluster, 15.0).await.len(), 3);
+    });
+}
+
+#[test]
+fn readiness_outlasts_an_election_but_not_a_partition_or_a_lost_quorum() {
+    for seed in 0..3 {
+        simulate(seed, async {
+            let (cluster, all) = (bootstrapped(seed).await, BTreeSet::from(INITIAL_MEMBERS));
+            let cut = cluster.leader().expect("a leader").id;
+            let others = &all - &BTreeSet::from([cut]);
+            // Both ways, then each way alone.
+            for (is_mute, is_deaf) in [(true, true), (true, false), (false, true)] {
+                assert_eq!(ready_after(&cluster, 5.0).await, all);
+                for other in &others {
+                    cluster.network.set_partitioned(cut, *other, is_mute);
+                    cluster.network.set_partitioned(*other, cut, is_deaf);
+                }
+                for _ in 0..70 {
+                    assert!(ready_after(&cluster, 0.1).await.is_superset(&others), "seed {seed}");
+                }
+                assert_eq!(ready_after(&cluster, 0.0).await, others, "seed {seed}");
+                cluster.network.heal();
+            }
+            others.iter().for_each(|id| drop(cluster.end(*id, false)));
+            assert_eq!(ready_after(&cluster, 7.0).await, BTreeSet::new());
+        });
+    }
 }
 
 /// A leader that dies during a membership change leaves the cluster in joint consensus. A host that dies before its

@@ -10,6 +10,7 @@ use super::leadership_transfer;
 use super::log::Log;
 use super::network::Peers;
 use super::propose::Proposer;
+use super::readiness::Readiness;
 use super::server::Server;
 use super::state_machine::StateMachine;
 use super::transport::Transport;
@@ -66,22 +67,32 @@ impl Components {
         let (leader_contact, last_leader_contact) = watch::channel(Instant::now());
         let is_new = shared.state.load().revision() == 0;
         let vote_delay = if is_new { Duration::ZERO } else { Duration::from_millis(LEASE_MS) };
-        let reporter =
-            Reporter { raft: raft.clone(), shared: shared.clone(), disk: disk.clone(), leadership: leadership.clone() };
+        let readiness = Arc::new(Readiness::new(disk.clone()));
+        let barrier = Barrier::start(raft.clone(), peers.clone(), position.clone());
+        let reporter = Reporter {
+            raft: raft.clone(),
+            shared: shared.clone(),
+            disk: disk.clone(),
+            leadership: leadership.clone(),
+            readiness: readiness.clone(),
+        };
         let server =
             Arc::new(Server::new(reporter, peers.notices.clone(), keyring.clone(), leader_contact, vote_delay));
         let tasks = vec![
             spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())),
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),
+            spawn(readiness.clone().check_reads(raft.clone(), barrier.clone(), position.clone())),
+            spawn(readiness.clone().check_writes(log.clone())),
             spawn(compact::run(raft.clone(), log, position.clone())),
-            spawn(leadership_transfer::run(id, raft.clone(), disk.clone(), peers.clone(), leadership.clone())),
+            spawn(leadership_transfer::run(id, raft.clone(), readiness.clone(), peers.clone(), leadership.clone())),
         ];
         let replica = Replica {
             id,
             proposer: Proposer::start(raft.clone(), peers.notices.clone(), disk.clone(), keyring.clone(), clock),
             keyring,
-            barrier: Barrier::start(raft.clone(), peers.clone(), position),
+            barrier,
+            readiness,
             peers,
             raft,
             shared,

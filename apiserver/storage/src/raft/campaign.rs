@@ -33,7 +33,7 @@ const ELECTION_GRACE: Duration = Duration::from_millis(250);
 /// winner writes its committed vote and its first entry.
 const ELECTION_WRITES: u32 = 4;
 /// The slowest disk commit that elections tolerate.
-const SLOWEST_COMMIT: Duration = Duration::from_secs(4);
+pub(super) const SLOWEST_COMMIT: Duration = Duration::from_secs(4);
 
 /// Starts elections until the replica stops. `leader_contact` is the time of the last message from a leader.
 pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: Log, peers: Peers) {

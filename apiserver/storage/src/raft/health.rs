@@ -1,6 +1,7 @@
 //! Members report their progress and state digests to each other. This needs no quorum.
 
 use super::network::{CallError, Peers};
+use super::readiness::Readiness;
 use super::state_machine::SharedState;
 use super::types::{LogId, Raft};
 use super::wire::rpc;
@@ -37,6 +38,7 @@ pub(super) struct Reporter {
     pub shared: Arc<SharedState>,
     pub disk: Arc<dyn Disk>,
     pub leadership: watch::Receiver<bool>,
+    pub readiness: Arc<Readiness>,
 }
 
 impl Reporter {

@@ -1,9 +1,9 @@
-//! Leadership transfer: when the leader shuts down, and when its disk is full, since only the leader accepts writes.
+//! Leadership transfer: when the leader shuts down, and when its disk is full or hangs, since only the leader accepts writes.
 
 use super::network::Peers;
+use super::readiness::Readiness;
 use super::types::{Raft, TypeConfig};
 use super::wire::rpc;
-use crate::store::disk::Disk;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use tokio::sync::watch;
 
 /// How long the old leader waits for the new one.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Interval between the leader's checks for free space.
+/// Interval between the leader's checks of its store.
 const INTERVAL: Duration = Duration::from_millis(1_000);
-/// How long a member may take to report whether it has free space.
+/// How long a member may take to report whether it can store.
 const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// All voters except this member.
@@ -44,13 +44,19 @@ pub(super) async fn to_one_of(members: &[u64], raft: &Raft, own: u64) {
     }
 }
 
-/// Transfers leadership whenever this member leads with a full disk, until the replica stops.
-pub(super) async fn run(own: u64, raft: Raft, disk: Arc<dyn Disk>, peers: Peers, leadership: watch::Receiver<bool>) {
+/// Transfers leadership whenever this member leads and cannot store, until the replica stops.
+pub(super) async fn run(
+    own: u64,
+    raft: Raft,
+    readiness: Arc<Readiness>,
+    peers: Peers,
+    leadership: watch::Receiver<bool>,
+) {
     let mut interval = tokio::time::interval(INTERVAL);
     loop {
         interval.tick().await;
         let leads = *leadership.borrow();
-        let Some(reason) = disk.full().filter(|_| leads) else { continue };
+        let Some(reason) = readiness.store_problem().filter(|_| leads) else { continue };
         let other_voters = other_voters(&raft, own);
         let mut candidates = Vec::new();
         for id in &other_voters {
@@ -61,8 +67,9 @@ pub(super) async fn run(own: u64, raft: Raft, disk: Arc<dyn Disk>, peers: Peers,
         // A new leader must commit an entry before it can serve. If most disks are full, for example because the
         // members share one, it cannot, and reads would fail too.
         if candidates.len() > other_voters.len().div_ceil(2) {
-            tracing::warn!(reason, "the leader's disk is full; transferring leadership");
+            // The log line comes second, since it may go to the disk that hangs.
             to_one_of(&candidates, &raft, own).await;
+            tracing::warn!(reason, "the leader cannot store, and has asked another member to lead");
         }
     }
 }

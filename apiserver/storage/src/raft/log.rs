@@ -137,6 +137,12 @@ impl Log {
         self.cache().last
     }
 
+    /// The index of the oldest entry that is not durable yet.
+    pub(super) fn first_unsynced(&self) -> Option<u64> {
+        let cache = self.cache();
+        (cache.last?.index > cache.durable).then(|| cache.durable + 1)
+    }
+
     /// Changes when a write of the vote starts and when it finishes. openraft itself reports only the end.
     pub fn vote_write(&self) -> watch::Receiver<VoteWrite> {
         self.shared.vote_write.subscribe()

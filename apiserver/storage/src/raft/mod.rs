@@ -18,6 +18,7 @@ mod network;
 mod notices;
 mod open;
 mod propose;
+pub(crate) mod readiness;
 mod rewrite;
 mod runtime;
 mod server;
@@ -78,6 +79,7 @@ pub struct Replica {
     leadership: watch::Receiver<bool>,
     proposer: Proposer,
     barrier: Barrier,
+    readiness: Arc<readiness::Readiness>,
     peers: network::Peers,
     disk: Arc<dyn Disk>,
     keyring: Arc<Keyring>,
@@ -223,12 +225,13 @@ impl Consensus for Replica {
         let usage = usage::of_this_process();
         ServerStatus {
             id: self.id,
-            leader: metrics.current_leader,
+            // Raft keeps naming a leader that it has lost, and names none during an ordinary election.
+            leader: self.readiness.leader_if_ready().map(|last| metrics.current_leader.unwrap_or(last)),
             term: metrics.current_term,
             members: metrics.membership_config.membership().voter_ids().collect(),
             last_applied: self.shared.position.borrow().index,
             revision: self.shared.state.load().revision(),
-            read_only: failed.or_else(|| self.disk.full()).unwrap_or_default(),
+            read_only: failed.or_else(|| self.readiness.store_problem()).unwrap_or_default(),
             memory_bytes: usage.memory_bytes,
             cpu_us: usage.cpu_us,
             version: kubus_proto::VERSION.to_owned(),

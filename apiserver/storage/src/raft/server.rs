@@ -3,6 +3,7 @@
 use super::barrier;
 use super::health::Reporter;
 use super::notices::Notices;
+use super::readiness;
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::Raft;
 use super::wire::{Message, Reassembler, rpc};
@@ -122,8 +123,11 @@ impl Server {
                 let index = barrier::read_index(&self.raft).await;
                 encode(index.inspect(|index| self.notices.release(*index)).map_err(text))
             }
-            rpc::FREE_SPACE => encode(self.disk.full().map_or(Ok(()), Err)),
+            rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
+            readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
             rpc::HISTORY => encode(Ok(())),
+            // Every release shows a member that refuses as unhealthy.
+            rpc::HEALTH if self.reporter.readiness.is_hung() => encode::<()>(Err("its disk hangs".to_owned())),
             rpc::HEALTH => match message.decode() {
                 Ok(digest_at) => encode(Ok(self.reporter.report(digest_at).await)),
                 Err(error) => encode::<()>(Err(text(error))),

@@ -1,0 +1,139 @@
+//! Tracks which members cannot serve. The leader names them in an annotation of the list of control planes, from which
+//! the controller manager maintains the endpoints of the `kubernetes` Service.
+
+use crate::pipeline::Api;
+use kubus_proto::join::{CONTROL_PLANES, UNREADY_ANNOTATION};
+use kubus_proto::kinds::config_map;
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiRequest, codec};
+use kubus_storage::internal::poll_readiness;
+use kubus_storage::raft::Replica;
+use kubus_storage::state::Key;
+use kubus_storage::store::Consensus;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Pause between polls.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive failed polls after which a member is unready.
+const FAILURES_LIMIT: u32 = 3;
+/// Namespace of the list of control planes.
+const NAMESPACE: &str = "kube-system";
+
+/// What the polls have shown.
+#[derive(Default)]
+struct Polls {
+    /// Consecutive failures of each member.
+    failures: BTreeMap<u64, u32>,
+    /// Members that last responded as a release without the check.
+    old: BTreeSet<u64>,
+}
+
+impl Polls {
+    fn record(&mut self, responses: &[(u64, Option<bool>)]) {
+        let before = std::mem::take(self);
+        for &(id, response) in responses {
+            let has_failed = response == Some(false);
+            let failures =
+                if has_failed { before.failures.get(&id).map_or(1, |count| count.saturating_add(1)) } else { 0 };
+            self.failures.insert(id, failures);
+            if response.is_none() || (has_failed && before.old.contains(&id)) {
+                self.old.insert(id);
+            }
+        }
+    }
+
+    fn unready(&self) -> BTreeSet<u64> {
+        self.failures.iter().filter(|(_, count)| **count >= FAILURES_LIMIT).map(|(id, _)| *id).collect()
+    }
+
+    /// The value that the annotation of `list` should have. There is none while a member of an old release could become
+    /// the leader, since it would never update it.
+    fn annotation(&self, list: &Value) -> Option<String> {
+        let annotated = list["metadata"]["annotations"][UNREADY_ANNOTATION].as_str().unwrap_or_default();
+        let is_unready = |id: &&String| match id.parse::<u64>().map(|id| self.failures.get(&id)) {
+            // The entry with the next id.
+            Err(_) | Ok(Some(0)) => false,
+            // A leader that has just started continues from its predecessor's result.
+            Ok(Some(count)) => *count >= FAILURES_LIMIT || annotated.split(',').any(|known| known == id.as_str()),
+            // It is joining or being repaired.
+            Ok(None) => true,
+        };
+        let ids = list["data"].as_object()?.iter().map(|(id, _)| id);
+        let unready: Vec<&str> = ids.filter(is_unready).map(String::as_str).collect();
+        (self.old.is_empty() && !unready.is_empty()).then(|| unready.join(","))
+    }
+}
+
+/// Polls the members until it is dropped, and publishes the unready ones in `unready`.
+pub(crate) async fn run(api: Api, replica: Arc<Replica>, unready: watch::Sender<BTreeSet<u64>>) {
+    let (mut polls, key) = (Polls::default(), Key::new(config_map::ROW.resource_key(), NAMESPACE, CONTROL_PLANES));
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        polls.record(&poll_readiness(&replica).await);
+        let now = polls.unready();
+        if *unready.borrow() != now {
+            tracing::warn!(unready = ?now, "the set of members that cannot serve has changed");
+            unready.send_replace(now);
+        }
+        // A cluster on one machine has no list.
+        let list = api.current().get(&key).and_then(|list| list.decode().ok());
+        let Some(list) = list.filter(|_| replica.is_leader()) else { continue };
+        let wanted = polls.annotation(&list);
+        if list["metadata"]["annotations"][UNREADY_ANNOTATION].as_str() != wanted.as_deref() {
+            let patch = json!({"metadata": {"annotations": {UNREADY_ANNOTATION: wanted}}});
+            let mut request =
+                ApiRequest::new(Method::Patch, ResourcePath::of(&config_map::ROW, NAMESPACE, CONTROL_PLANES, ""));
+            request.content_type = "application/merge-patch+json".to_owned();
+            request.body = codec::encode(&patch).unwrap_or_default().into();
+            let code = api.handle("admin", request).await.code;
+            if code != 200 {
+                tracing::warn!(code, "cannot record the members that cannot serve; retrying");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The annotation after each poll of member 2, starting from `annotated`.
+    fn annotations(annotated: Option<&str>, responses: &[Option<bool>]) -> Vec<String> {
+        let data = json!({"1": "192.0.2.1", "2": "192.0.2.2", "next": "3"});
+        let mut list = json!({"metadata": {"annotations": {UNREADY_ANNOTATION: annotated}}, "data": data});
+        let mut polls = Polls::default();
+        let poll = |response: &Option<bool>| {
+            polls.record(&[(1, Some(true)), (2, *response)]);
+            let annotation = polls.annotation(&list);
+            list["metadata"]["annotations"][UNREADY_ANNOTATION] = json!(annotation);
+            annotation.unwrap_or_default()
+        };
+        responses.iter().map(poll).collect()
+    }
+
+    #[test]
+    fn a_member_is_unready_from_its_third_failure_in_a_row_until_it_recovers() {
+        let (up, down) = (Some(true), Some(false));
+        assert_eq!(annotations(None, &[down, down, up, down, down, down, up]), ["", "", "", "", "", "2", ""]);
+        assert_eq!(annotations(Some("2"), &[down, up]), ["2", ""], "after a change of leader");
+    }
+
+    #[test]
+    fn no_member_is_annotated_until_all_are_upgraded() {
+        let (up, down) = (Some(true), Some(false));
+        assert_eq!(annotations(Some("2"), &[None, down, down, down]), [""; 4]);
+        assert_eq!(annotations(None, &[None, up, down, down, down]), ["", "", "", "", "2"]);
+    }
+
+    #[test]
+    fn a_listed_host_outside_raft_is_unready() {
+        let mut polls = Polls::default();
+        polls.record(&[(1, Some(true))]);
+        assert_eq!(polls.annotation(&json!({"data": {"1": "192.0.2.1", "4": "192.0.2.4"}})).as_deref(), Some("4"));
+    }
+}
