@@ -1,5 +1,13 @@
 //! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and management of this machine's cluster.
 
+/// Replaces the standard macro, which panics if the write fails: the supervisor's log may be on a full disk.
+macro_rules! eprintln {
+    ($($argument:tt)*) => {{
+        use std::io::Write as _;
+        _ = writeln!(std::io::stderr(), $($argument)*);
+    }};
+}
+
 mod arguments;
 pub mod cluster;
 pub mod commands;
@@ -28,6 +36,7 @@ pub mod run;
 pub mod selection;
 pub mod server;
 pub mod session;
+mod subprocess;
 pub mod watching;
 pub mod why;
 pub mod yaml;

@@ -2,6 +2,7 @@
 //! space again.
 
 use kubus_tests::Cluster;
+use nix::sys::signal::Signal;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -35,6 +36,29 @@ impl Drop for SmallDisk {
         // Lazily: the apiserver may still have files open; they end with the cluster.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
+}
+
+#[test]
+fn the_supervisor_restarts_a_process_with_no_byte_free_for_logs_and_pid_files() {
+    kubus_tests::require::root();
+    let mut disk = None;
+    let prepare = |home: &Path| {
+        let small = disk.insert(SmallDisk::mount(&home.join("run")));
+        std::os::unix::fs::symlink(&small.0, home.join("logs")).expect("a link");
+    };
+    let cluster = Cluster::up_prepared(prepare, &["--auto-restart=true", "--nodes", "0", "--runtime", "sim"]);
+    disk.as_ref().expect("mounted").fill();
+    for name in ["supervisor", "apiserver-1"] {
+        // The last page of a file has room for a few more lines.
+        let mut log = std::fs::File::options().append(true).open(cluster.home().join(format!("logs/{name}.log")));
+        while std::io::Write::write_all(log.as_mut().expect("a log"), b"\n").is_ok() {}
+    }
+    let killed = cluster.pid("apiserver-1");
+    cluster.signal("apiserver-1", Signal::SIGKILL);
+    let is_healthy = || cluster.kubus(&["status"]).status.success().then_some(());
+    cluster.wait("a healthy cluster", Duration::from_secs(60), is_healthy);
+    assert_ne!(cluster.pid("apiserver-1"), killed);
+    cluster.run("kubectl create configmap after");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::spec::ClusterSpec;
 use super::{Home, credentials, hosts, logs, process, up};
 use jiff::Timestamp;
-use kubus_client::{Bus, Credentials};
+use kubus_client::{Bus, Credentials, panics};
 use std::time::Duration;
 
 /// Also bounds how long a revocation takes to reach this host.
@@ -13,15 +13,23 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long the cluster may take to respond in one round.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs until it is dropped.
+/// Runs until it is dropped. It starts again after a panic, since nothing restarts a background supervisor.
 pub async fn run(home: Home) {
+    while panics::contain(repeat(&home)).await.is_none() {
+        eprintln!("The supervisor's periodic work panicked; restarting it");
+    }
+}
+
+async fn repeat(home: &Home) {
     let (mut renew_at, mut bus, mut printed) = (Timestamp::MIN, None, Vec::new());
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let Ok(spec) = ClusterSpec::existing(&home) else { continue };
-        let rotated = process::known(&home).iter().try_for_each(|name| logs::rotate(&home.log(name)));
-        let renewed = renew(&spec, &home, &mut renew_at).await;
-        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, &home, &mut bus)).await;
+        let Ok(spec) = ClusterSpec::existing(home) else { continue };
+        // One log that fails must not keep the others from being rotated.
+        let rotated: Vec<_> = process::known(home).iter().map(|name| logs::rotate(&home.log(name))).collect();
+        let rotated: std::io::Result<()> = rotated.into_iter().collect();
+        let renewed = renew(&spec, home, &mut renew_at).await;
+        let followed = tokio::time::timeout(TIMEOUT, follow_cluster(&spec, home, &mut bus)).await;
         let results = [
             ("rotate logs", rotated.map_err(Into::into)),
             ("renew credentials", renewed),

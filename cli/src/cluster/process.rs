@@ -6,7 +6,9 @@ use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -14,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// Timeout of a graceful node shutdown. Node agents give pods 30 s and need some time themselves.
 const POWER_OFF_LIMIT: Duration = Duration::from_secs(45);
+/// Timeout of a component's subcommand, which may read a whole store or remove every container.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Polling interval while waiting for a process to exit.
 const POLL: Duration = Duration::from_millis(10);
 /// Number of log lines shown for a process that exited.
@@ -46,9 +50,7 @@ pub fn command(program: &Path) -> Command {
 
 /// Runs a command and returns its output. What it prints to standard error becomes the error.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command
-        .env("RUST_LIB_BACKTRACE", "0")
-        .output()
+    let output = crate::subprocess::output(command.env("RUST_LIB_BACKTRACE", "0"), COMMAND_TIMEOUT)
         .with_context(|| format!("cannot run {}", command.get_program().display()))?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: "));
@@ -136,18 +138,39 @@ pub fn start(home: &Home, process: &Process) -> anyhow::Result<bool> {
     }
     let launched = launch(home, process);
     if launched.is_err() {
-        forget(home, &process.name);
+        // Earlier PID files stay: on a full disk, they could not be created again.
+        _ = std::fs::remove_file(home.starting(&process.name));
     }
     launched.map(|()| true)
 }
 
+/// Opens the log of a process. If that fails, the process logs to the supervisor's file, or else nowhere.
+fn open_log(home: &Home, name: &str) -> std::io::Result<File> {
+    let open = |path: &Path| File::options().create(true).append(true).open(path);
+    open(&home.log(name)).or_else(|error| {
+        eprintln!("Starting {name} without its log {}: {error}", home.log(name).display());
+        open(&home.log(super::supervise::BACKGROUND)).or_else(|_| open(Path::new("/dev/null")))
+    })
+}
+
+fn is_out_of_space(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Replaces a small file. On a full disk it overwrites the existing one, which needs no new block.
+fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    match super::home::write_private(path, content) {
+        Err(error) if is_out_of_space(&error) => {
+            let file = File::options().write(true).open(path).map_err(|_| error)?;
+            file.write_all_at(content, 0).and_then(|()| file.set_len(content.len() as u64))
+        }
+        written => written,
+    }
+}
+
 /// Spawns a process and records its PID.
 fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
-    let log = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(home.log(&process.name))
-        .with_context(|| format!("cannot write {}", home.log(&process.name).display()))?;
+    let log = open_log(home, &process.name)?;
     let starting = home.starting(&process.name);
     let mut line = process.program.as_os_str().as_bytes().to_vec();
     for argument in &process.arguments {
@@ -155,7 +178,11 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         line.extend_from_slice(argument.as_bytes());
     }
     line.push(0);
-    std::fs::write(&starting, line).with_context(|| format!("cannot write {}", starting.display()))?;
+    match std::fs::write(&starting, line) {
+        // The file matters only if this process is killed before it has recorded the PID.
+        Err(error) if is_out_of_space(&error) && home.pid(&process.name).exists() => {}
+        written => written.with_context(|| format!("cannot write {}", starting.display()))?,
+    }
     // Use a separate process group, so that Ctrl-C in the terminal that ran `up` does not reach the cluster.
     let mut child = super::settings::VARIABLES
         .iter()
@@ -183,7 +210,7 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
 fn record_pid(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
     let Some(started) = start_time(id) else { bail!("{name} exited immediately\n{}", log_tail(home, name)) };
     for (path, text) in [(home.started(name), started), (home.pid(name), id.to_string())] {
-        super::home::write_private(&path, format!("{text}\n").as_bytes())
+        replace(&path, format!("{text}\n").as_bytes())
             .with_context(|| format!("cannot write {}, which is needed to track {name}", path.display()))?;
     }
     // The PID file supersedes it.
@@ -315,6 +342,17 @@ mod tests {
         stop(&home, &["sleeper".into()], Duration::from_secs(5)).expect("ends");
         assert_eq!(running(&home, "sleeper"), None);
         assert!(known(&home).is_empty());
+    }
+
+    #[test]
+    fn a_process_whose_log_cannot_be_opened_is_started() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = Home::at(directory.path().join("home"));
+        home.create().expect("folders");
+        std::fs::remove_dir(home.root().join("logs")).expect("removes");
+        let process = Process { name: "sleeper".into(), program: "sleep".into(), arguments: vec!["600".into()] };
+        assert!(start(&home, &process).expect("starts"));
+        stop(&home, &["sleeper".into()], Duration::from_secs(5)).expect("ends");
     }
 
     #[test]

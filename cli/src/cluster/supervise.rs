@@ -4,6 +4,7 @@
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
 use super::{Home, down, maintenance, up};
+use crate::subprocess;
 use anyhow::{Context, bail};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
@@ -13,6 +14,7 @@ use std::fs::File;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
+use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -31,6 +33,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for systemd to replace a supervisor that exited.
 const SUCCESSOR_PAUSE: Duration = Duration::from_secs(5);
+/// Timeout of `systemctl`. It counts against the time that systemd allows for stopping.
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Uptime after which a process's backoff is reset.
 const BACKOFF_RESET: Duration = Duration::from_secs(30);
 
@@ -235,7 +239,10 @@ pub async fn run_background(home: &Home) {
     tokio::spawn(maintenance::run(home.clone()));
     while home.spec().exists() {
         if let Some(_lock) = up::try_lock(home) {
-            restarter.step(home, false);
+            // Nothing would restart this process. The panic is logged.
+            if std::panic::catch_unwind(AssertUnwindSafe(|| restarter.step(home, false))).is_err() {
+                restarter = Restarter::default();
+            }
         }
         tokio::time::sleep(5 * POLL).await;
         reap();
@@ -305,7 +312,7 @@ impl Restarter {
 
 /// Whether systemd is shutting the host down. Without systemd this is unknown, and containers are left running.
 fn is_host_shutting_down() -> bool {
-    let state = Command::new("systemctl").arg("is-system-running").output();
+    let state = subprocess::output(Command::new("systemctl").arg("is-system-running"), SYSTEMCTL_TIMEOUT);
     state.is_ok_and(|state| state.stdout.starts_with(b"stopping"))
 }
 

@@ -9,12 +9,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 use std::process::Stdio;
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
 
 const V1: &str = "client.authentication.k8s.io/v1";
 const V1BETA1: &str = "client.authentication.k8s.io/v1beta1";
 /// Maximum size of a plugin's output.
 const OUTPUT_LIMIT_BYTES: u64 = 1 << 20;
+/// Timeout of a plugin without the terminal. It leaves time for a login in the browser.
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The credential that a plugin returned.
 #[derive(Debug, Default, Deserialize)]
@@ -26,11 +29,15 @@ pub(super) struct Issued {
     pub expiration_timestamp: Option<Timestamp>,
 }
 
-/// Runs the plugin. It has no timeout, because it may wait for the user to log in.
+/// Runs the plugin. With the terminal it has no timeout, because it may wait for the user to log in.
 pub(super) async fn run(exec: &Exec, cluster: &Cluster) -> Result<Issued> {
     let issued = async {
         let is_interactive = is_interactive(exec, std::io::stdin().is_terminal())?;
-        read_output(exec, &output(exec, cluster, is_interactive).await?)
+        let timeout = if is_interactive { Duration::MAX } else { TIMEOUT };
+        let Ok(output) = tokio::time::timeout(timeout, output(exec, cluster, is_interactive)).await else {
+            fail!("exec: executable {} timed out after {} s", exec.command, TIMEOUT.as_secs());
+        };
+        read_output(exec, &output?)
     };
     issued.await.map_err(|error| match error {
         CliError::Message(text) => {

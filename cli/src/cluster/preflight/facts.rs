@@ -2,6 +2,7 @@
 
 use crate::cluster::spec::ClusterSpec;
 use crate::cluster::{Home, nats};
+use crate::subprocess::{self, QUERY_TIMEOUT};
 use ipnet::Ipv4Net;
 use kubus_client::host::{self, find_tool};
 use std::fs::read_to_string;
@@ -98,7 +99,8 @@ fn docker_version(socket: &Path) -> io::Result<String> {
 }
 
 fn can_load(module: &str) -> bool {
-    let dry_run = find_tool("modprobe").and_then(|modprobe| Command::new(modprobe).args(["-n", module]).output().ok());
+    let dry_run = find_tool("modprobe")
+        .and_then(|modprobe| subprocess::output(Command::new(modprobe).args(["-n", module]), QUERY_TIMEOUT).ok());
     dry_run.is_some_and(|output| output.status.success())
 }
 

@@ -7,10 +7,13 @@ use crate::yaml::to_yaml;
 use kubus_proto::KindRow;
 use serde_json::Value;
 use std::process::Command;
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Environment variable that selects another diff tool, with flags.
 const PROGRAM: &str = "KUBECTL_EXTERNAL_DIFF";
+/// Timeout of `diff`.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Both directories, deleted on drop.
 pub(super) struct Directories {
@@ -43,7 +46,10 @@ impl Directories {
     /// Runs the diff tool and prints its output. Exit code 1 means that there are differences.
     pub(super) fn compare(&self, context: &Context) -> Result<()> {
         let (program, flags) = program(&std::env::var(PROGRAM).unwrap_or_default(), context);
-        let ran = Command::new(&program).args(flags).arg(self.live.path()).arg(self.merged.path()).output();
+        let mut command = Command::new(&program);
+        command.args(flags).arg(self.live.path()).arg(self.merged.path());
+        // The user's own tool may open a window.
+        let ran = if program == "diff" { crate::subprocess::output(&mut command, TIMEOUT) } else { command.output() };
         let output = ran.map_err(|error| CliError::message(format!("failed to run {program:?}: {error}")))?;
         context.console.write(&output.stdout);
         context.console.write_error(&output.stderr);

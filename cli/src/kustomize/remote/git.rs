@@ -6,7 +6,7 @@ use crate::kustomize::Outcome;
 use crate::kustomize::resource::or;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use std::io::{IsTerminal, Read, Seek};
+use std::io::{self, IsTerminal, Read, Seek};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -19,7 +19,6 @@ const TIMEOUT_LIMIT: Duration = Duration::from_secs(3_600);
 const CHECKOUT_LIMIT_BYTES: u64 = 2 << 30;
 /// How much of git's error output is shown.
 const OUTPUT_LIMIT_BYTES: u64 = 4 << 10;
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A git hook sets these, and they would point git at the user's own repository.
 const REPOSITORY_VARIABLES: [&str; 6] =
@@ -68,17 +67,16 @@ fn run(arguments: &[&str], directory: &Path, timeout: Duration) -> Outcome {
     }
     // In a process group of its own, git's helpers can be killed with it. At a terminal it has to stay in the
     // foreground group, to ask for a password and to receive Ctrl-C.
-    let has_own_group = !std::io::stdin().is_terminal();
+    let has_own_group = !io::stdin().is_terminal();
     if has_own_group {
         command.process_group(0).env("GIT_TERMINAL_PROMPT", "0");
     }
     let mut child = command.spawn().map_err(|error| format!("cannot run git, which remote bases need: {error}"))?;
     let status = wait(&mut child, directory, timeout).map_err(|reason| {
-        // Each of these fails only if the process has already exited.
+        // This fails only if the helpers have already exited.
         if has_own_group {
             let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
         }
-        let _ = child.kill().and_then(|()| child.wait());
         failed(reason)
     })?;
     if status.success() {
@@ -95,23 +93,23 @@ fn run(arguments: &[&str], directory: &Path, timeout: Duration) -> Outcome {
 }
 
 fn wait(child: &mut Child, directory: &Path, timeout: Duration) -> Outcome<ExitStatus> {
-    let start = Instant::now();
-    let mut last_size_check = start;
-    loop {
-        if let Some(status) = child.try_wait().map_err(|error| error.to_string())? {
-            return Ok(status);
-        }
-        if start.elapsed() > timeout {
-            return Err(format!("timed out after {timeout:?}; add a longer one to the URL, such as ?timeout=120s"));
-        }
+    let mut last_size_check = Instant::now();
+    let check_size = || {
         if last_size_check.elapsed() > SIZE_CHECK_INTERVAL {
             if size(directory) > CHECKOUT_LIMIT_BYTES {
-                return Err(format!("the checkout is larger than {} GiB", CHECKOUT_LIMIT_BYTES >> 30));
+                return Err(io::Error::other(format!(
+                    "the checkout is larger than {} GiB",
+                    CHECKOUT_LIMIT_BYTES >> 30
+                )));
             }
             last_size_check = Instant::now();
         }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+        Ok(())
+    };
+    crate::subprocess::wait(child, timeout, check_size).map_err(|error| match error.kind() {
+        io::ErrorKind::TimedOut => format!("{error}; add a longer one to the URL, such as ?timeout=120s"),
+        _ => error.to_string(),
+    })
 }
 
 /// The bytes below a directory, without following links.
