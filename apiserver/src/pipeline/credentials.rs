@@ -10,6 +10,7 @@ use kubus_proto::kinds::{config_map, node};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, subject};
+use kubus_storage::internal::Timeline;
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -19,10 +20,10 @@ const NAME: &str = "kubus-credentials";
 /// How often the leader checks for removed nodes and members.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long an expired token stays listed, for NATS servers whose clocks are behind.
-const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
+const CLOCK_SKEW_MS: i64 = 3_600_000;
 
 /// The registry and its revision.
-fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
+pub(crate) fn stored(state: &State) -> Result<(Registry, Option<u64>), ApiError> {
     let Some(object) = state.get(&Key::new(config_map::ROW.resource_key(), "kube-system", NAME)) else {
         return Ok(Default::default());
     };
@@ -128,7 +129,10 @@ impl Api {
             let reconcile = |registry: &mut Registry, state: &State| {
                 // A member that joins or is repaired is listed without being a voter.
                 let members = [self.store.status().members, super::members::listed(state)].concat();
-                registry.reconcile(&members, |name| node_uid(state, name), jiff::Timestamp::now() - CLOCK_SKEW);
+                // By the store's time, so that a clock that jumps ahead does not forget valid tokens.
+                let cutoff_ms = Timeline::of(state).date(state.now_ms() - CLOCK_SKEW_MS);
+                let cutoff = jiff::Timestamp::from_millisecond(cutoff_ms).unwrap_or_default();
+                registry.reconcile(&members, |name| node_uid(state, name), cutoff);
             };
             if let Err(error) = self.change_registry(&reconcile).await {
                 tracing::warn!(%error, "cannot revoke credentials; retrying");

@@ -16,7 +16,7 @@ use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
 use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
-use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
+use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, CLOCKS_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
 use kubus_proto::{ApiError, ApiResponse, Reason, VERSION};
 use kubus_storage::state::{Key, State};
 use serde_json::json;
@@ -88,6 +88,7 @@ impl Api {
             path if path == "/metrics" || path.starts_with("/metrics/") => response::value(200, "ok"),
             BACKUP_PATH => self.backup(&call).await,
             STATUS_PATH => response::value(200, &self.store.status()),
+            CLOCKS_PATH => response::value(200, &self.clocks().await),
             IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {
                 // The namespace controller uses this list to empty a namespace, so it must not be stale.

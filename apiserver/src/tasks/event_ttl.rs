@@ -4,13 +4,14 @@
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
 use jiff::{SignedDuration, Timestamp};
-use kubus_proto::clock;
 use kubus_proto::kinds::event;
 use kubus_proto::rng::{self, HashMap};
+use kubus_storage::internal::Timeline;
 use kubus_storage::state::{Action, Key, Name, Object, Op, RequestId, Require, State, Transaction};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Minimum interval between scans for expired Events.
 const SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -21,7 +22,7 @@ const BATCH_COUNT: usize = 256;
 /// Pause between batches, so that watchers and the change log keep up with a large backlog.
 const BATCH_PAUSE: Duration = Duration::from_millis(250);
 
-/// The revision of each Event and the time of its last update.
+/// The revision of each Event and the store's time of its last update. No jump of the wall clock changes that.
 type Written = HashMap<Arc<Name>, (u64, Timestamp)>;
 
 /// Deletes Events older than `ttl` while this API server leads; a `ttl` of zero disables that. Returns when the store
@@ -30,9 +31,14 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration)
     if ttl.is_zero() {
         return;
     }
-    let mut written = Written::default();
+    let (mut written, mut last_write) = (Written::default(), (i64::MIN, Instant::now()));
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        let (state, now, mut before) = (api.current(), clock::now(), std::mem::take(&mut written));
+        let (state, mut before) = (api.current(), std::mem::take(&mut written));
+        // The store's time advances only with writes.
+        if state.now_ms() != last_write.0 {
+            last_write = (state.now_ms(), Instant::now());
+        }
+        let now = timestamp(last_write.0.saturating_add(last_write.1.elapsed().as_millis() as i64));
         // The first scan decodes every Event.
         let scan = move || (expired(&state, &mut before, now, ttl), before);
         let expired: Vec<Op>;
@@ -57,13 +63,13 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>, ttl: Duration)
 /// scan.
 fn expired(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) -> Vec<Op> {
     let ttl = SignedDuration::try_from(ttl).unwrap_or(SignedDuration::MAX);
-    let before = std::mem::take(written);
+    let (before, timeline) = (std::mem::take(written), Timeline::of(state));
     let mut expired = Vec::new();
     for (name, stored) in state.scan(&event::ROW.resource_key(), None, None) {
         let at = match before.get(name) {
             Some((revision, at)) if *revision == stored.revision() => *at,
             Some(_) => now,
-            None => last_written(&stored.load(), now),
+            None => last_written(&stored.load(), &timeline, now),
         };
         if now.duration_since(at) > ttl {
             let key = Key::new(event::ROW.resource_key(), &*name.namespace, &*name.name);
@@ -74,8 +80,12 @@ fn expired(state: &State, written: &mut Written, now: Timestamp, ttl: Duration) 
     expired
 }
 
-/// An Event's latest timestamp, capped at `now` because its writer's clock may be wrong.
-fn last_written(event: &Object, now: Timestamp) -> Timestamp {
+fn timestamp(ms: i64) -> Timestamp {
+    Timestamp::from_millisecond(ms).unwrap_or_default()
+}
+
+/// An Event's latest timestamp in the store's time, capped at `now` because its writer's clock may be wrong.
+fn last_written(event: &Object, timeline: &Timeline, now: Timestamp) -> Timestamp {
     let event = event.decode().unwrap_or_default();
     let moments = [
         &event["metadata"]["creationTimestamp"],
@@ -83,7 +93,10 @@ fn last_written(event: &Object, now: Timestamp) -> Timestamp {
         &event["eventTime"],
         &event["series"]["lastObservedTime"],
     ];
-    moments.iter().filter_map(|moment| moment.as_str()?.parse().ok()).max().map_or(now, |last: Timestamp| last.min(now))
+    let last = moments.iter().filter_map(|moment| moment.as_str()?.parse().ok()).map(Timestamp::as_millisecond).max();
+    // A clock that went back has given some dates twice. The later reading keeps the Event.
+    let in_store = |date_ms: i64| timeline.time_at(date_ms).max(date_ms.saturating_sub(timeline.offset_ms()));
+    last.map_or(now, |date_ms| timestamp(in_store(date_ms).min(now.as_millisecond())))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub mod store;
 /// For Kubus' own crates. This is not part of the public API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::history::timeline::Timeline;
     pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_of_store, verify_backup};
     pub use crate::raft::readiness::poll_readiness;
     pub use crate::raft::transfer::SNAPSHOT_STEP;

@@ -158,7 +158,7 @@ pub struct Publisher {
     pub leadership: watch::Receiver<bool>,
     /// The current Raft term.
     pub term: Arc<AtomicU64>,
-    /// The wall clock, in milliseconds since the Unix epoch.
+    /// Not read: the age of a change goes by the store's time.
     pub clock: fn() -> i64,
 }
 
@@ -178,7 +178,8 @@ impl Publisher {
                     }
                     scopes = Scopes::default();
                     if self.leads() {
-                        let (state, now_ms) = (self.shown.state.load_full(), (self.clock)());
+                        let state = self.shown.state.load_full();
+                        let now_ms = state.now_ms();
                         scopes.changed_recently(&state, now_ms, Instant::now());
                         bookmarks.reset_immediately();
                         // Bookmarks do not cover touch notifications, so repeat the recent ones.
@@ -255,7 +256,8 @@ impl Publisher {
         if inbox.dropped.swap(false, Ordering::Relaxed) {
             tracing::warn!("the event queue overflowed; watchers will fetch the dropped events from the change log");
             // Reload the state: only the current one is certain to include every dropped change.
-            scopes.changed_recently(&self.shown.state.load(), (self.clock)(), Instant::now());
+            let newest = self.shown.state.load();
+            scopes.changed_recently(&newest, newest.now_ms(), Instant::now());
         }
         state
     }

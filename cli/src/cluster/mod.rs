@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 mod apiserver;
 mod backup;
+mod clocks;
 mod credentials;
 mod down;
 mod encryption;

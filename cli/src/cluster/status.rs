@@ -23,6 +23,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
             Ok(members) => problems.extend(member_problems(&members)),
             Err(error) => problems.push(format!("no API server responds: {error:#}")),
         }
+        problems.extend(super::clocks::check(home).await);
         storage(&spec, home, &mut problems);
     }
     expiries(&spec, home, &mut problems)?;
@@ -86,12 +87,13 @@ fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyh
     let token = Credentials::load(&home.credentials(&identity)).ok().and_then(|own| bus_token::expiry(&own.token));
     let certificates = certificate::list(&home.pki("")).into_iter().map(|(name, found)| (name, found.not_after));
     println!("\n{:<32} EXPIRES", "CERTIFICATE OR TOKEN");
+    let if_right = format!("if this host's clock ({:.0}) is right", Timestamp::now());
     for (name, expiry) in certificates.chain(token.map(|expiry| (format!("{identity}.json"), expiry))) {
         println!("{name:<32} {expiry}");
         if name == "ca.crt" && expiry < Timestamp::now() + CA_WARNING {
-            problems.push(format!("the CA is valid only until {expiry}; run: kubus rotate ca"));
+            problems.push(format!("the CA is valid only until {expiry}; {if_right}, run: kubus rotate ca"));
         } else if expiry < Timestamp::now() {
-            problems.push(format!("{name} has expired; run: kubus up"));
+            problems.push(format!("{name} has expired; {if_right}, run: kubus up"));
         }
     }
     Ok(())

@@ -102,10 +102,11 @@ impl HttpsServer {
                 let address = url.split('/').nth(2).unwrap_or(url);
                 format!("The connection to the server {address} was refused - did you specify the right host or port?")
             }
-            _ if text.starts_with("invalid peer certificate") => format!(
-                "Unable to connect to the server: tls: failed to verify certificate of {url}: {text}\n\
-                 Check the kubeconfig's certificate-authority and server, or pass --tls-server-name."
-            ),
+            _ if text.starts_with("invalid peer certificate") => {
+                let usual = "Check the kubeconfig's certificate-authority and server, or pass --tls-server-name.";
+                let advice = kubus_client::certificate::clock_advice(&text).unwrap_or_else(|| usual.to_owned());
+                format!("Unable to connect to the server: tls: failed to verify certificate of {url}: {text}\n{advice}")
+            }
             _ => format!("Unable to connect to the server: {url}: {text}"),
         })
     }

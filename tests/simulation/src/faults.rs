@@ -16,6 +16,8 @@ const FAULT_MS: u64 = 1_500;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Range of wall clock jumps, in milliseconds.
 const JUMP_MS: u64 = 3_600_000;
+/// The largest jump of [`jump_far`], in milliseconds: 20 years.
+const FAR_JUMP_MS: u64 = 20 * 365 * 24 * 3_600_000;
 
 async fn random_delay() {
     tokio::time::sleep(Duration::from_millis(random() % FAULT_MS)).await;
@@ -58,6 +60,15 @@ pub async fn inject_fault(cluster: Arc<Cluster>) {
                 leader.power.run_until_cancelled(leader.simulated.transfer_leadership()).await;
             }
         }
+    }
+}
+
+/// Sets the clock wrong by seconds to years, either way, until `end`.
+pub async fn jump_far(end: Duration) {
+    while runtime::elapsed() < end {
+        random_delay().await;
+        let size = (random() % FAR_JUMP_MS) as i64 >> (random() % 28);
+        runtime::set_clock(if random().is_multiple_of(2) { size } else { -size });
     }
 }
 

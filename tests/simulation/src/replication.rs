@@ -8,6 +8,7 @@ use crate::network::{self, Network};
 use crate::{RECOVERY_TIMEOUT, Report, bootstrapped, clients, explore, faults, log, number, runtime, simulate};
 use kubus_proto::kinds::config_map;
 use kubus_proto::server_status::Health;
+use kubus_storage::history::{Filter, is_recorded};
 use kubus_storage::internal::SNAPSHOT_STEP;
 use kubus_storage::state::{Action, Draft, Key, Op, RequestId, Require, Transaction};
 use kubus_storage::store::{Consensus, MemberChange};
@@ -27,6 +28,8 @@ const FAULT_PERIOD: Duration = Duration::from_millis(2_500);
 const CLIENTS: u64 = 100;
 /// Maximum number of simultaneous faults.
 const CONCURRENT_FAULTS: usize = 2;
+/// How far a date may be from the leader's clock, in milliseconds.
+const DATE_TOLERANCE_MS: i64 = 2_000;
 
 fn run(seed: u64) -> Report {
     simulate(seed, async {
@@ -66,6 +69,7 @@ async fn scenario(cluster: &Arc<Cluster>, seed: u64) -> Result<(), String> {
             }
         });
     }
+    injectors.spawn(faults::jump_far(FAULT_PERIOD));
     while let Some(ended) = injectors.join_next().await {
         ended.map_err(|error| error.to_string())?;
     }
@@ -84,6 +88,33 @@ async fn scenario(cluster: &Arc<Cluster>, seed: u64) -> Result<(), String> {
             tokio::time::timeout(RECOVERY_TIMEOUT, watching).await.map_err(|_| "a watcher is behind".to_owned())?;
         let received = received.map_err(|error| error.to_string())?;
         cluster.history.watched(watcher as u64, &clients::WATCHED.resource_key(), &received);
+    }
+    check_dates(cluster).await
+}
+
+/// Once the clock is right, a change gets the right date, and history still has every earlier change in order.
+async fn check_dates(cluster: &Cluster) -> Result<(), String> {
+    runtime::set_clock(0);
+    let (began, began_ms) = (runtime::elapsed(), runtime::clock());
+    let write = async || cluster.leader()?.replica.propose(vec![create_config_map("last")]).await.ok();
+    while write().await.is_none() {
+        if runtime::elapsed() > began + RECOVERY_TIMEOUT {
+            return Err("the last write did not complete".to_owned());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    cluster.settle(RECOVERY_TIMEOUT).await?;
+    let (reader, everything) = (cluster.leader().ok_or("no leader")?.replica.history(), Filter::default());
+    let records = reader.scan(&everything, u64::MAX, i64::MIN).map(|found| found.map(|(_, record)| record.at_ms));
+    let dates: Vec<i64> = records.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let made = cluster.history.changes().iter().filter(|entry| is_recorded(&entry.resource)).count();
+    let right = began_ms - DATE_TOLERANCE_MS..=runtime::clock() + DATE_TOLERANCE_MS;
+    if dates.len() != made || !dates.iter().rev().is_sorted() || !dates.first().is_some_and(|last| right.contains(last))
+    {
+        return Err(format!(
+            "history has {} of {made} changes, and at {began_ms} their dates are {dates:?}",
+            dates.len()
+        ));
     }
     Ok(())
 }
@@ -164,7 +195,7 @@ fn a_leader_whose_disk_hangs_transfers_leadership_and_is_unhealthy() {
         let hung = cluster.leader().expect("a leader");
         cluster.hang(hung.id, Duration::from_secs(20));
         // Its followers may commit this without it.
-        _ = tokio::time::timeout(Duration::from_secs(1), hung.replica.propose(vec![create_config_map()])).await;
+        _ = tokio::time::timeout(Duration::from_secs(1), hung.replica.propose(vec![create_config_map("a")])).await;
         let ready = ready_after(&cluster, 8.0).await;
         assert!(ready.len() == 2 && !ready.contains(&hung.id), "{ready:?}");
         let leader = cluster.leader().expect("another leader");
@@ -271,7 +302,7 @@ fn disks_that_take_seconds_elect_a_leader() {
             if seed % 2 == 0 {
                 cluster.start(leader, disk).await;
             }
-            let write = async || cluster.leader()?.replica.propose(vec![create_config_map()]).await.ok();
+            let write = async || cluster.leader()?.replica.propose(vec![create_config_map("a")]).await.ok();
             while write().await.is_none() {
                 assert!(runtime::elapsed() < Duration::from_secs(90), "no write, seed {seed}");
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -282,9 +313,9 @@ fn disks_that_take_seconds_elect_a_leader() {
 }
 
 /// Creates one ConfigMap, always with the same request id.
-fn create_config_map() -> Transaction {
-    let object = json!({"metadata": {"name": "a", "namespace": "d", "uid": "0"}, "data": {"i": "0", "v": "x"}});
-    let key = Key::new(config_map::ROW.resource_key(), "d", "a");
+fn create_config_map(name: &str) -> Transaction {
+    let object = json!({"metadata": {"name": name, "namespace": "d", "uid": "0"}, "data": {"i": "0", "v": "x"}});
+    let key = Key::new(config_map::ROW.resource_key(), "d", name);
     let action = Action::Put(Draft::encode(&config_map::ROW, &object).expect("encodes"));
     let id = RequestId { request: Uuid::from_u128(0), part: 0 };
     Transaction { id, ops: vec![Op { key, require: Require::absent(), action }] }

@@ -10,7 +10,7 @@ use crate::pipeline::call::{Call, PathCall};
 use crate::pipeline::options::Query;
 use crate::pipeline::{Api, internal, response};
 use kubus_proto::history::{Change, History, Operation};
-use kubus_proto::{ApiError, ApiResponse, Verb, clock, codec, duration};
+use kubus_proto::{ApiError, ApiResponse, Verb, codec, duration};
 use kubus_storage::history::{Class, Filter, Reader, Record, Scan};
 use serde_json::Value;
 use std::collections::hash_map::{Entry, HashMap};
@@ -59,25 +59,23 @@ impl Api {
             access: path.access.clone(),
             filter: read.map_or_else(everything, |read| Filter::from(&read.key())),
             get: read.filter(|read| read.verb == Verb::Get).cloned(),
-            since_ms: since_ms(query.text("since"))?,
+            since_ms: self.since_ms(query.text("since")).await?,
             before,
             limit,
         };
         let reader = self.history()?;
         run_blocking(UNREADABLE, move || listing.page(&reader)).await?
     }
-}
 
-/// Reads a time, or a duration before now.
-fn since_ms(text: &str) -> Result<Option<i64>, ApiError> {
-    if text.is_empty() {
-        return Ok(None);
+    /// Reads a time, or a duration before now.
+    async fn since_ms(&self, text: &str) -> Result<Option<i64>, ApiError> {
+        match (text.parse::<jiff::Timestamp>(), duration::parse(text)) {
+            _ if text.is_empty() => Ok(None),
+            (Ok(time), _) => Ok(Some(time.as_millisecond())),
+            (_, Some(ns @ 0..)) => Ok(Some(self.date_ms().await - ns / 1_000_000)),
+            _ => Err(bad(format!("since: Invalid value: {text:?}: must be a time or a duration such as 1h"))),
+        }
     }
-    let ago = || Some(clock::now().as_millisecond() - duration::parse(text).filter(|ns| *ns >= 0)? / 1_000_000);
-    let since = text.parse::<jiff::Timestamp>().ok().map(|time| time.as_millisecond()).or_else(ago);
-    since
-        .map(Some)
-        .ok_or_else(|| bad(format!("since: Invalid value: {text:?}: must be a time or a duration such as 1h")))
 }
 
 impl Listing {

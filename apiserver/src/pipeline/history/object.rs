@@ -11,6 +11,7 @@ use crate::pipeline::{Api, response};
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_storage::history::{Class, Filter, Reader};
+use kubus_storage::internal::Timeline;
 
 impl Api {
     /// Serves the object that `read` gets, at the point in the parameter `at`.
@@ -58,7 +59,7 @@ pub(super) fn find(read: &Call, point: Point, reader: &Reader) -> Result<Past, A
             return Err(ApiError::new(Reason::Gone, message));
         }
         Point::Revision(revision) => Some(revision),
-        Point::Time(at_ms) => state.revision_at(at_ms),
+        Point::Time(date_ms) => state.revision_at(Timeline::of(state).time_at(date_ms)),
     };
     let visible = Visible::of(&read.caller, &read.access, read.attributes(), reader)?;
     // The change log has the last minutes in full, status updates included.

@@ -14,7 +14,10 @@ pub(super) enum Visible {
     /// None.
     Nothing,
     /// Those since this namespace was created. The permission comes from a RoleBinding in it.
-    Since(Key, Horizon),
+    ///
+    /// Records from the given revision on belong to it whatever their date, since its creation time may come from a wrong
+    /// clock.
+    Since(Key, Horizon, u64),
     /// All.
     Everything,
 }
@@ -35,22 +38,27 @@ impl Visible {
         let Some(namespace) = state.get(&key).filter(|_| allows(&attributes)) else { return Ok(Self::Nothing) };
         let mut since = Horizon { revision: 0, at_ms: created_ms(&namespace.bytes).unwrap_or(i64::MAX) };
         // The creation time has only whole seconds.
-        let filter = Filter::from(&key);
+        let (filter, mut certain) = (Filter::from(&key), namespace.revision);
         for found in reader.scan(&filter, u64::MAX, i64::MIN) {
             let (_, record) = found.map_err(unreadable)?;
             if record.before.is_none() || record.after.is_none() {
                 since.revision = record.revision;
+                if record.before.is_none() && record.after.as_deref().and_then(uid).as_ref() == Some(&namespace.uid) {
+                    certain = record.revision;
+                }
                 break;
             }
         }
-        Ok(Self::Since(key, since))
+        Ok(Self::Since(key, since, certain))
     }
 
     /// Whether the caller may read `record`.
     pub fn includes(&self, record: &Record) -> bool {
         match self {
             Self::Nothing => false,
-            Self::Since(_, since) => record.revision >= since.revision && record.at_ms >= since.at_ms,
+            Self::Since(_, since, certain) => {
+                record.revision >= *certain || record.revision >= since.revision && record.at_ms >= since.at_ms
+            }
             Self::Everything => true,
         }
     }
@@ -59,11 +67,16 @@ impl Visible {
     pub fn includes_revision(&self, revision: u64, state: &State) -> bool {
         match self {
             Self::Nothing => false,
-            Self::Since(key, _) => {
+            Self::Since(key, ..) => {
                 let then = state.object_at(key, revision).ok().flatten();
                 then.zip(state.get(key)).is_some_and(|(then, now)| then.uid == now.uid)
             }
             Self::Everything => true,
         }
     }
+}
+
+fn uid(object: &[u8]) -> Option<String> {
+    let object: serde_json::Value = kubus_proto::codec::decode(object).ok()?;
+    object["metadata"]["uid"].as_str().map(str::to_owned)
 }

@@ -5,13 +5,15 @@
 //! trimmed from its old end. The writer compresses a segment and stores it in the same batch as the objects, and from
 //! then on only its summary stays in memory.
 //!
-//! Events, Leases and status updates are not recorded.
+//! Events, Leases and status updates are not recorded. Records are stored and expired in the store's time, and a
+//! [`Reader`] returns them with dates.
 
 pub(crate) mod archive;
 mod origin;
 mod reader;
 pub(crate) mod rows;
 mod segment;
+pub(crate) mod timeline;
 
 #[cfg(test)]
 mod tests;
@@ -20,6 +22,7 @@ pub(crate) use origin::Origin;
 pub use origin::{Author, Class, DEFAULT_AGE_S, DEFAULT_BYTES, Retention, StatusUpdates, is_recorded};
 pub use reader::{Reader, Scan};
 pub use segment::{Filter, HistoryError, Horizon, Record};
+pub(crate) use timeline::Timeline;
 
 use crate::state::Entry;
 use imbl::Vector;

@@ -1,7 +1,7 @@
 //! Reads history, newest first. It blocks on the disk.
 
 use super::segment::{Body, Filter, HistoryError, Horizon, Record, Segment};
-use super::{Class, History, rows};
+use super::{Class, History, Timeline, rows};
 use crate::encryption::Keyring;
 use crate::state::State;
 use crate::store::disk::Disk;
@@ -14,16 +14,17 @@ pub struct Reader {
     state: Arc<State>,
     disk: Option<Arc<dyn Disk>>,
     keyring: Arc<Keyring>,
+    timeline: Timeline,
 }
 
 impl Reader {
     /// For a state that has never been written to a disk.
     pub fn in_memory(state: Arc<State>) -> Self {
-        Self { state, disk: None, keyring: Arc::default() }
+        Self { timeline: Timeline::of(&state), state, disk: None, keyring: Arc::default() }
     }
 
     pub(crate) fn new(state: Arc<State>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
-        Self { state, disk: Some(disk), keyring }
+        Self { timeline: Timeline::of(&state), state, disk: Some(disk), keyring }
     }
 
     /// The state at which history ends.
@@ -31,7 +32,7 @@ impl Reader {
         &self.state
     }
 
-    /// The records that match `filter`, are older than revision `before` and not older than `since_ms`.
+    /// The records that match `filter`, are older than revision `before` and not dated before `since_ms`.
     pub fn scan<'a>(&'a self, filter: &'a Filter, before: u64, since_ms: i64) -> Scan<'a> {
         let history: &History = self.state.history();
         let cursor = |class| Cursor {
@@ -77,15 +78,16 @@ pub struct Scan<'a> {
 impl Scan<'_> {
     /// The moment after which no change by `class` is missing from what this scan has returned.
     pub fn horizon(&self, class: Class) -> Horizon {
-        self.cursors[class as usize].horizon
+        let horizon = self.cursors[class as usize].horizon;
+        Horizon { at_ms: self.reader.timeline.date(horizon.at_ms), ..horizon }
     }
 
     /// Reads the newest segment of a queue, if it can have a match.
     fn advance(&mut self, class: Class) -> Result<(), HistoryError> {
         let cursor = &mut self.cursors[class as usize];
         let Some(segment) = cursor.segments.pop_back() else { return Ok(()) };
-        let summary = &segment.summary;
-        if summary.last.at_ms < self.since_ms {
+        let (summary, timeline) = (&segment.summary, &self.reader.timeline);
+        if timeline.date(summary.last.at_ms) < self.since_ms {
             cursor.segments.clear();
         } else if summary.id < self.before && self.terms.iter().all(|term| summary.terms.binary_search(term).is_ok()) {
             let Some(mut records) = self.reader.records(&segment)? else {
@@ -93,7 +95,14 @@ impl Scan<'_> {
                 cursor.horizon = summary.last;
                 return Ok(());
             };
-            records.retain(|one| one.revision < self.before && one.at_ms >= self.since_ms && self.filter.matches(one));
+            records.retain(|one| one.revision < self.before && self.filter.matches(one));
+            for record in &mut records {
+                let date_ms = timeline.date(record.at_ms);
+                if date_ms != record.at_ms {
+                    Arc::make_mut(record).at_ms = date_ms;
+                }
+            }
+            records.retain(|one| one.at_ms >= self.since_ms);
             cursor.records = records;
         }
         Ok(())

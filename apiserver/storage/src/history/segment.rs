@@ -20,7 +20,7 @@ const UNPACKED_LIMIT: usize = 64 << 20;
 pub struct Record {
     /// Store revision.
     pub revision: u64,
-    /// The leader's clock, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch: the store's time as it is stored, and a date as a reader returns it.
     pub at_ms: i64,
     /// The user who made the change; empty if unknown.
     pub user: Arc<str>,
@@ -95,7 +95,7 @@ fn term(text: &str) -> u32 {
 pub struct Horizon {
     /// The store revision.
     pub revision: u64,
-    /// The leader's clock, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch: the store's time as it is stored, and a date as a reader returns it.
     pub at_ms: i64,
 }
 

@@ -2,6 +2,7 @@
 
 use super::barrier::Barrier;
 use super::campaign;
+use super::clock::StoreClock;
 use super::compact;
 use super::config::LEASE_MS;
 use super::health::Reporter;
@@ -87,6 +88,7 @@ impl Components {
             spawn(compact::run(raft.clone(), log, position.clone())),
             spawn(leadership_transfer::run(id, raft.clone(), readiness.clone(), peers.clone(), leadership.clone())),
         ];
+        let clock = StoreClock::new(id, shared.clone(), clock);
         let replica = Replica {
             id,
             proposer: Proposer::start(raft.clone(), peers.notices.clone(), disk.clone(), keyring.clone(), clock),

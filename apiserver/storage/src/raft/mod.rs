@@ -5,6 +5,7 @@ pub mod backup;
 mod barrier;
 mod blocking;
 mod campaign;
+mod clock;
 mod compact;
 mod config;
 mod epoch;
@@ -216,6 +217,10 @@ impl Consensus for Replica {
 
     fn members(&self) -> BoxFuture<'_, Vec<Member>> {
         health::members(&self.raft, &self.peers, self.state().revision()).boxed()
+    }
+
+    fn clocks(&self) -> BoxFuture<'_, Vec<(u64, i64)>> {
+        clock::of_members(&self.raft, &self.peers).boxed()
     }
 
     fn status(&self) -> ServerStatus {

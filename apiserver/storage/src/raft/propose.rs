@@ -1,5 +1,6 @@
 //! Batches concurrent transactions into few log entries. A lone transaction is proposed without delay.
 
+use super::clock::StoreClock;
 use super::notices::{self, Notices};
 use super::types::{Proposal, Raft};
 use crate::encryption::Keyring;
@@ -47,7 +48,7 @@ impl Proposer {
         notices: Notices,
         disk: Arc<dyn Disk>,
         keyring: Arc<Keyring>,
-        clock: fn() -> i64,
+        clock: StoreClock,
     ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
         let origin = Arc::<ArcSwap<Origin>>::default();
@@ -94,7 +95,7 @@ async fn run(
     mut queue: mpsc::Receiver<Waiting>,
     keyring: Arc<Keyring>,
     origin: Arc<ArcSwap<Origin>>,
-    clock: fn() -> i64,
+    mut clock: StoreClock,
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     while let Some(first) = queue.recv().await {
@@ -114,9 +115,8 @@ async fn run(
             transactions.extend(next.transactions);
         }
         let (raft, notices, keyring) = (raft.clone(), notices.clone(), keyring.clone());
-        let now_ms = clock();
+        let command = clock.command(transactions);
         tokio::spawn(async move {
-            let command = Command { transactions, now_ms };
             let mut outcomes = commit(&raft, &notices, &command, &origin, &keyring).await.map(Vec::into_iter);
             for (count, response) in responses {
                 let part = match &mut outcomes {

@@ -126,6 +126,7 @@ impl Server {
             rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
             readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
             rpc::HISTORY => encode(Ok(())),
+            rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),
             // Every release shows a member that refuses as unhealthy.
             rpc::HEALTH if self.reporter.readiness.is_hung() => encode::<()>(Err("its disk hangs".to_owned())),
             rpc::HEALTH => match message.decode() {

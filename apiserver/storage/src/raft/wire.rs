@@ -37,6 +37,8 @@ pub mod rpc {
     pub const HEALTH: &str = "health";
     /// Asks whether a member records history.
     pub const HISTORY: &str = "history";
+    /// Asks for a member's wall clock.
+    pub(crate) const CLOCK: &str = "clock";
 }
 
 /// Length of a frame header in bytes: transfer id, frame index and frame count.

@@ -77,7 +77,8 @@ pub struct Transaction {
 pub struct Command {
     /// In the order they are applied.
     pub transactions: Vec<Transaction>,
-    /// The leader's clock in milliseconds since the Unix epoch, used to expire the change log.
+    /// The store's time in milliseconds, by which the change log and history expire. It starts as Unix time, and follows
+    /// no jump of the wall clock.
     pub now_ms: i64,
 }
 

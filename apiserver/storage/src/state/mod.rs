@@ -89,7 +89,7 @@ impl State {
         self.revision
     }
 
-    /// The highest leader timestamp of any applied command, in milliseconds since the Unix epoch.
+    /// The store's time: the highest [`Command::now_ms`] that was applied.
     pub fn now_ms(&self) -> i64 {
         self.now_ms
     }

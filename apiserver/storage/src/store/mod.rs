@@ -138,6 +138,12 @@ pub trait Consensus: Send + Sync + 'static {
         Box::pin(std::future::ready(vec![own]))
     }
 
+    /// The id and wall clock of each member that responds. The default suits a store with one replica.
+    #[doc(hidden)]
+    fn clocks(&self) -> BoxFuture<'_, Vec<(u64, i64)>> {
+        Box::pin(std::future::ready(vec![(self.status().id, kubus_proto::clock::now().as_millisecond())]))
+    }
+
     /// Whether this replica is the leader and accepts writes.
     fn is_leader(&self) -> bool {
         *self.leadership().borrow()

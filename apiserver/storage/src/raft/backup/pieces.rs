@@ -3,6 +3,7 @@
 use super::envelope::{self, EnvelopeError};
 use super::{BackupError, Mark};
 use crate::encryption::Keyring;
+use crate::history::Timeline;
 use crate::raft::transfer::whole;
 use crate::state::State;
 use crate::store::disk::Disk;
@@ -24,7 +25,7 @@ pub struct Verified {
     pub objects: usize,
     /// See [`State::revision`].
     pub revision: u64,
-    /// See [`State::now_ms`].
+    /// The date of the last write, in milliseconds since the Unix epoch.
     pub now_ms: i64,
 }
 
@@ -45,17 +46,22 @@ pub fn backup_of_store(
 
 /// Checks that a backup is intact and that `keyring` decrypts it.
 pub fn verify_backup(file: &Path, keyring: &Keyring) -> Result<Verified, BackupError> {
-    let mut verified = Verified::default();
+    let (mut verified, mut timeline, lease) = (Verified::default(), Timeline::default(), Timeline::key());
     let format = read(file, keyring, |record| {
         match record {
             Record::Head(head, _) => (verified.revision, verified.now_ms) = (head.revision, head.now_ms),
             Record::History(part) => part.verify(keyring)?,
-            Record::Object(..) => verified.objects += 1,
+            Record::Object(key, object) => {
+                verified.objects += 1;
+                if key == lease {
+                    timeline = Timeline::read(Some(&object));
+                }
+            }
             Record::Undo(_) => {}
         }
         Ok(())
     })?;
-    Ok(Verified { format, ..verified })
+    Ok(Verified { format, now_ms: timeline.date(verified.now_ms), ..verified })
 }
 
 /// Passes the records of a backup to `visit`, and returns its format. They are complete only if this succeeds.
