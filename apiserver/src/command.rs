@@ -6,6 +6,7 @@ use crate::audit::{Auditor, FileLimits};
 use crate::authenticate::jws::SigningKey;
 use crate::authenticate::oidc::{Oidc, OidcArguments};
 use crate::authenticate::tokens::Tokens;
+use crate::backup::access::{self, Access};
 use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
 use crate::pipeline::{Api, JoinHandler};
@@ -138,6 +139,9 @@ impl AuditArguments {
 pub fn main() -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == offline::COMMAND) {
         return Offline::parse_from(std::env::args_os().skip(1)).run();
+    }
+    if std::env::args_os().nth(1).is_some_and(|first| first == access::COMMAND) {
+        return Access::parse_from(std::env::args_os().skip(1)).run();
     }
     kubus_client::process::run_server(LOG_FILTER, Box::pin(run()))
 }

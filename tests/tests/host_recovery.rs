@@ -180,3 +180,50 @@ fn hosts_change_their_addresses() {
     assert!(members.contains(&format!("{}0 ", first.address)) && members.matches("Healthy").count() == 2, "{members}");
     runs_a_pod(&testbed, first, worker, "moved");
 }
+
+/// Runs a command that must succeed, and returns its stderr.
+fn messages(host: &Host, line: &str) -> String {
+    let output = host.command("kubus").args(line.split(' ')).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{line}: {text}");
+    text
+}
+
+#[test]
+fn a_clock_jump_keeps_history_and_a_restore_keeps_revoked_keys() {
+    let testbed = testbed(1, &[]);
+    let [first, worker] = &testbed.hosts[..] else { panic!("two hosts") };
+    kubus(first, "create serviceaccount leaked --request-timeout=30s");
+    kubus(first, "create configmap old --request-timeout=30s");
+    kubus(first, "delete configmap old");
+    first.set_clock(300 * 86_400).unwrap();
+    let is_named = |error: anyhow::Error| error.to_string().contains("the clock of member 1 is 300d ahead");
+    testbed.wait("the wrong clock", || Ok(first.kubus(&["status"]).is_err_and(is_named))).unwrap();
+    kubus(first, "create configmap meanwhile");
+    kubus(first, "backup create earlier");
+    first.set_clock(0).unwrap();
+    testbed.wait("the correction", || Ok(first.kubus(&["status"])?.contains("was 300d ahead until"))).unwrap();
+
+    let old = node_key(worker);
+    kubus(first, "delete serviceaccount leaked");
+    kubus(first, &format!("delete node {}", worker.name));
+    await_refusal(&testbed, &old, &[first]);
+    kubus(first, "down");
+    let report = messages(first, "recover --backup earlier");
+    let node = &worker.name;
+    for line in
+        [&format!("a key of node {node}"), &format!("delete nodes/{node}"), "delete serviceaccounts/leaked -n default"]
+    {
+        assert!(report.contains(line), "{report}");
+    }
+    await_refusal(&testbed, &old, &[first]);
+    let registry: serde_json::Value = serde_json::from_str(&kubus(first, "get --raw=/kubus/credentials")).unwrap();
+    assert_eq!(registry[bus_token::public_key(&old.token).unwrap()]["revoked"], true);
+
+    // The backup was taken with the wrong clock.
+    kubus(first, "undo configmap/old");
+    let history: serde_json::Value =
+        serde_json::from_str(&kubus(first, "history configmap/meanwhile -o json")).unwrap();
+    let date: Timestamp = history["items"][0]["time"].as_str().unwrap().parse().unwrap();
+    assert!((0..600).contains(&Timestamp::now().duration_since(date).as_secs()), "{date}");
+}

@@ -50,6 +50,8 @@ pub use crate::compat::pipeline::*;
 pub use connect::OpenStreams;
 pub use join::{JoinHandler, JoinHandlerError};
 
+pub(crate) use credentials::stored as stored_registry;
+
 use crate::aggregation::Aggregation;
 use crate::audit::{Auditor, Trail};
 use crate::authenticate::Caller;

@@ -16,7 +16,7 @@ pub mod store;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::history::timeline::Timeline;
-    pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_of_store, verify_backup};
+    pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
     pub use crate::raft::readiness::poll_readiness;
     pub use crate::raft::transfer::SNAPSHOT_STEP;
 }

@@ -69,7 +69,7 @@ async fn download(bus: &Bus, file: &Path, progress: &Step) -> anyhow::Result<usi
 /// Backs up the most advanced intact store of this host, and describes the result.
 pub fn from_store(spec: &ClusterSpec, home: &Home, file: &Path) -> anyhow::Result<String> {
     anyhow::ensure!(spec.is_control_plane(), "this host has no store; run this on a control plane");
-    let mut command = offline(home, file)?;
+    let mut command = offline(home, "backup", file)?;
     for id in spec.local().map(|one| one.id) {
         command.arg("--store").arg(home.data(&format!("apiserver-{id}"))).arg(home.watermark(id));
     }
@@ -78,7 +78,7 @@ pub fn from_store(spec: &ClusterSpec, home: &Home, file: &Path) -> anyhow::Resul
 
 /// Checks that a backup is intact and that this home's keys decrypt it, and describes it.
 pub fn verify(home: &Home, file: &Path) -> anyhow::Result<String> {
-    let (verified, keys) = (process::output(&mut offline(home, file)?), encryption::file(home));
+    let (verified, keys) = (process::output(&mut offline(home, "backup", file)?), encryption::file(home));
     if keys.exists() {
         verified
     } else {
@@ -86,9 +86,10 @@ pub fn verify(home: &Home, file: &Path) -> anyhow::Result<String> {
     }
 }
 
-fn offline(home: &Home, file: &Path) -> anyhow::Result<Command> {
+/// A subcommand of the API server that reads the backup `file` with this home's keys.
+pub fn offline(home: &Home, subcommand: &str, file: &Path) -> anyhow::Result<Command> {
     let mut command = process::command(&process::binary_path("kubus-apiserver"));
-    command.arg("backup").arg(std::path::absolute(file)?);
+    command.arg(subcommand).arg(std::path::absolute(file)?);
     if encryption::file(home).exists() {
         command.arg("--encryption-provider-config").arg(encryption::file(home));
     }

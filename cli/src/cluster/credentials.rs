@@ -4,7 +4,7 @@ use super::spec::ClusterSpec;
 use super::{Home, home, pki, ready};
 use anyhow::Context;
 use kubus_client::{Bus, Credentials, bus_token};
-use kubus_proto::credentials::{CREDENTIALS_PATH, Owner, RENEW_PATH, Registration, Registry, Renewed};
+use kubus_proto::credentials::{CREDENTIALS_PATH, Grant, Owner, RENEW_PATH, Registration, Registry, Renewed};
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
 use std::collections::BTreeSet;
@@ -35,6 +35,35 @@ pub async fn register_host(spec: &ClusterSpec, home: &Home, bus: &Bus, known: &R
     if expected == *known { Ok(()) } else { register(bus, &registration).await }
 }
 
+/// Revokes in a restored registry what this host knows to be revoked, so that other control planes learn it too.
+pub async fn revoke_again(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    if spec.is_on_one_machine() {
+        return Ok(());
+    }
+    let bus = super::up::connect(home).await?;
+    for registration in revocations(&registry(&bus).await?, &spec.revoked.iter().cloned().collect()) {
+        register(&bus, &registration).await?;
+    }
+    Ok(())
+}
+
+/// The registrations that make `registry` revoke all of `revoked`.
+fn revocations(registry: &Registry, revoked: &BTreeSet<String>) -> Vec<Registration> {
+    let (valid, mut all) = (|| registry.0.iter().filter(|(_, grant)| !grant.revoked), Vec::<Registration>::new());
+    for (_, Grant { owner, .. }) in valid().filter(|(key, _)| revoked.contains(*key)) {
+        if all.iter().all(|registration| registration.owner != *owner) {
+            let kept = valid().filter(|(key, grant)| grant.owner == *owner && !revoked.contains(*key));
+            all.push(Registration { owner: owner.clone(), keys: kept.map(|(key, _)| key.clone()).collect() });
+        }
+    }
+    // Keys that were issued after the backup go to a member that never exists, which then gives them up.
+    let unknown: BTreeSet<String> = revoked.iter().filter(|key| !registry.0.contains_key(*key)).cloned().collect();
+    if !unknown.is_empty() {
+        all.extend([unknown, BTreeSet::new()].map(|keys| Registration { owner: Owner::Member(0), keys }));
+    }
+    all
+}
+
 /// Gets a new token for this worker's agent, and returns its expiry.
 pub async fn renew_node(spec: &ClusterSpec, home: &Home) -> anyhow::Result<jiff::Timestamp> {
     let file = home.credentials(&ready::own_node(spec)?);
@@ -55,4 +84,21 @@ pub async fn renew_node(spec: &ClusterSpec, home: &Home) -> anyhow::Result<jiff:
     home::write_private(&home.pki(RENEWAL_TOKEN), renewal_token.as_bytes())?;
     Credentials { token, ..current }.save(&file)?;
     Ok(expiry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_registry_revokes_exactly_the_keys_that_the_host_knows() {
+        let keys = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
+        let mut registry = Registry::default();
+        registry.register(&Registration { owner: Owner::Member(1), keys: keys(&["admin", "apiserver"]) });
+        registry.register(&Registration { owner: Owner::Node("n".to_owned()), keys: keys(&["node"]) });
+        let revoked = keys(&["admin", "later", "node"]);
+        revocations(&registry, &revoked).iter().for_each(|registration| registry.register(registration));
+        assert_eq!(registry.revoked().cloned().collect::<BTreeSet<_>>(), revoked);
+        assert!(revocations(&registry, &revoked).is_empty());
+    }
 }

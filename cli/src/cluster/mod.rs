@@ -34,6 +34,7 @@ mod purge;
 mod ready;
 mod recover;
 mod restart;
+mod revocations;
 mod rotate;
 mod settings;
 mod spec;

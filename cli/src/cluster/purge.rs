@@ -32,7 +32,10 @@ fn is_ours(directory: &str, name: &str) -> bool {
         }),
         ("pki", "crt" | "key") if ["admin", "server"].contains(&stem) || is_component(stem) => true,
         ("pki", "pem") => name == super::oidc::CA_FILE,
-        ("pki", _) => SHARED_FILES.contains(&name) || [REVOKED_FILE, credentials::RENEWAL_TOKEN].contains(&name),
+        ("pki", _) => {
+            SHARED_FILES.contains(&name)
+                || [REVOKED_FILE, super::revocations::REVOKED_KEYS_FILE, credentials::RENEWAL_TOKEN].contains(&name)
+        }
         ("run", "pid" | "started" | "starting") => is_process(stem),
         ("run", "") => ["boot", "lock"].contains(&name),
         _ => false,

@@ -64,6 +64,7 @@ pub async fn complete(args: &UpArgs, home: &Home, is_locked: bool, started: Inst
     }
     control_plane(args, &spec, home).await?;
     if spec.restore.is_some() {
+        credentials::revoke_again(&spec, home).await.context("cannot repeat the revocations of keys")?;
         spec = amend(home, is_locked, |spec| spec.restore = None).await?;
         adopt_service_cidr(&spec, home, is_locked).await?;
     }

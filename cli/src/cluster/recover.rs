@@ -43,6 +43,7 @@ impl RecoverArgs {
                 .context("recover on another control plane, or with --backup FILE")?,
         };
         progress.done(format!("Recovering {summary}"));
+        super::revocations::keep(&mut spec, &home, self.backup.as_ref().unwrap_or(&own), self.backup.is_none())?;
         begin_epoch(&mut spec, &home, &self.backup.unwrap_or(own))?;
         drop(paused);
         up::launch(UpArgs::default(), home, held).await

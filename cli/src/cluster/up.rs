@@ -6,7 +6,7 @@ use super::settings::{EVICTION_HARD, LOAD_BALANCER_POOL, NODE_ARGUMENTS, SCHEDUL
 use super::spec::ClusterSpec;
 use super::{
     Home, Runtime, UpArgs, apiserver, down, home, ingress, kubeconfig, nats, pki, preflight, purge, ready, recover,
-    supervise,
+    revocations, supervise,
 };
 use anyhow::{Context, bail};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
@@ -111,6 +111,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
             // A copied admin certificate is revoked together with the member that it came from.
             pki::remove_admin_credentials(home)?;
         }
+        revocations::keep(&mut spec, home, file, false)?;
         recover::begin_epoch(&mut spec, home, file)?;
     }
     let all = processes(&spec, home)?;
@@ -192,6 +193,9 @@ pub fn write_configuration(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
         spec.revoked.iter().cloned().partition(|key| key.starts_with(KEY_ID_PREFIX));
     if !certificates.is_empty() {
         write_if_changed(&home.pki(REVOKED_FILE), &certificates.join("\n"))?;
+    }
+    if !keys.is_empty() {
+        write_if_changed(&home.pki(revocations::REVOKED_KEYS_FILE), &keys.join("\n"))?;
     }
     let trust = pki::operator(home)?.trust(&spec.id, &keys)?;
     for one in spec.local() {

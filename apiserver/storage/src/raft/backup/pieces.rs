@@ -5,7 +5,7 @@ use super::{BackupError, Mark};
 use crate::encryption::Keyring;
 use crate::history::Timeline;
 use crate::raft::transfer::whole;
-use crate::state::State;
+use crate::state::{Key, Limits, Snapshot, State};
 use crate::store::disk::Disk;
 use crate::store::layout::LoadError;
 use crate::store::records::{self, Record};
@@ -62,6 +62,20 @@ pub fn verify_backup(file: &Path, keyring: &Keyring) -> Result<Verified, BackupE
         Ok(())
     })?;
     Ok(Verified { format, now_ms: timeline.date(verified.now_ms), ..verified })
+}
+
+/// The state in a backup with only the `wanted` objects, and without change log or history.
+pub fn backup_excerpt(file: &Path, keyring: &Keyring, wanted: impl Fn(&Key) -> bool) -> anyhow::Result<State> {
+    let mut snapshot = Snapshot::default();
+    read(file, keyring, |record| {
+        match record {
+            Record::Head(head, _) => snapshot = head,
+            Record::Object(key, object) if wanted(&key) => snapshot.objects.push((key, object)),
+            Record::Object(..) | Record::History(_) | Record::Undo(_) => {}
+        }
+        Ok(())
+    })?;
+    Ok(State::restore(snapshot, Limits::default())?)
 }
 
 /// Passes the records of a backup to `visit`, and returns its format. They are complete only if this succeeds.
