@@ -11,6 +11,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,6 +141,7 @@ impl Connection {
 pub struct Https {
     /// Where the gateway is.
     pub port: u16,
+    address: Ipv4Addr,
     pki: PathBuf,
     identity: Option<Identity>,
     http: Http,
@@ -150,12 +152,18 @@ impl Https {
         let pki = cluster.home().join("pki");
         let read = |file: &str| std::fs::read_to_string(pki.join(file)).expect("the admin user's certificate");
         let identity = Identity { certificate: read("admin.crt"), key: read("admin.key") };
-        Self { port: cluster.gateway_port(number), pki, identity: Some(identity), http: Http::One }
+        Self {
+            port: cluster.gateway_port(number),
+            address: Ipv4Addr::LOCALHOST,
+            pki,
+            identity: Some(identity),
+            http: Http::One,
+        }
     }
 
     /// A client without a certificate, for any server on `port` that `ca.crt` in `pki` vouches for.
     pub fn anonymous(port: u16, pki: &Path) -> Self {
-        Self { port, pki: pki.to_owned(), identity: None, http: Http::One }
+        Self { port, address: Ipv4Addr::LOCALHOST, pki: pki.to_owned(), identity: None, http: Http::One }
     }
 
     /// The same client with another certificate, or none.
@@ -166,6 +174,11 @@ impl Https {
     /// The same client for another port.
     pub fn at(&self, port: u16) -> Self {
         Self { port, ..self.clone() }
+    }
+
+    /// The same client for a host of a testbed.
+    pub(crate) fn on_host(&self, address: Ipv4Addr) -> Self {
+        Self { address, ..self.clone() }
     }
 
     /// The same client over another version of HTTP.
@@ -202,14 +215,18 @@ impl Https {
             Http::One => b"http/1.1".to_vec(),
             Http::Two => b"h2".to_vec(),
         }];
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
+        let stream = TcpStream::connect((self.address, self.port)).await?;
         let name = ServerName::try_from("localhost").expect("a name");
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }
 
     /// A connection for requests.
     pub async fn connect(&self) -> Connection {
-        let stream = self.tls().await.expect("a handshake");
+        self.try_connect().await.expect("a handshake")
+    }
+
+    pub(crate) async fn try_connect(&self) -> std::io::Result<Connection> {
+        let stream = self.tls().await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).expect("a certificate");
         let server_certificate = shown.to_vec();
         let stream = TokioIo::new(stream);
@@ -226,7 +243,7 @@ impl Https {
                 Send::Two(send)
             }
         };
-        Connection { send, authority: format!("localhost:{}", self.port), server_certificate }
+        Ok(Connection { send, authority: format!("localhost:{}", self.port), server_certificate })
     }
 
     /// One request over a connection of its own; `headers` as `name: value`.

@@ -6,8 +6,9 @@ use kubus_tests::chaos::faults::{Fault, Step, schedule};
 use kubus_tests::chaos::{
     self, Outcome,
     changes::Changes,
+    internal::{self, Hazard, Planned},
     outages::{self, Outages},
-    pods, report,
+    pods,
 };
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Size, Testbed};
@@ -22,7 +23,8 @@ const KINDS: usize = 20;
 const EXAMPLES: &str = "\
 Examples:
   cargo xtask chaos --minutes 10 --report target/chaos
-  cargo xtask chaos --sim --seed 42 --only 'host partitioned'";
+  cargo xtask chaos --sim --seed 42 --only 'host partitioned'
+  cargo xtask chaos --sim --minutes 1 --only 'zero bytes free,read-only disk'";
 
 /// Inject faults into a multi-host cluster under load and check its guarantees
 #[derive(Parser)]
@@ -34,7 +36,7 @@ struct Arguments {
     /// Seed of the fault schedule, to replay an earlier run [default: random]
     #[arg(long)]
     seed: Option<u64>,
-    /// Inject only this type of fault, as the report names it ("NATS server killed"); "nothing" runs without faults
+    /// Inject only these types of fault, comma-separated, as the report names them ("slow watcher"); "nothing" runs without faults
     #[arg(long)]
     only: Option<String>,
     /// Number of control plane hosts
@@ -63,24 +65,26 @@ async fn main() -> anyhow::Result<()> {
     eprintln!("{} hosts are up after {:.1} s", testbed.hosts.len(), began.elapsed().as_secs_f32());
     pods::begin(&testbed)?;
     let drawn = if only.is_some() { KINDS } else { 1 } * usize::try_from(minutes)? * FAULTS_PER_MINUTE;
-    let mut steps = schedule(seed, control_planes.into(), drawn);
+    let mut steps = internal::mix(seed, &schedule(seed, control_planes.into(), drawn));
     let limit = Duration::from_secs(60 * minutes);
-    let is_selected = |fault: &Fault| only.as_deref().is_some_and(|only| only == fault.name() || only == fault.kind());
-    let is_calm = is_selected(&Fault::Nothing);
+    let is_calm = only.as_deref().is_some_and(|only| [Fault::Nothing.name(), Fault::Nothing.kind()].contains(&only));
     if is_calm {
-        steps = vec![Step { fault: Fault::Nothing, lasts: limit, rest: Duration::ZERO }];
+        steps = vec![(Step { fault: Fault::Nothing, lasts: limit, rest: Duration::ZERO }, None)];
     } else if let Some(only) = &only {
+        let is_named = |(step, hazard): &Planned, name: &str| match hazard {
+            Some(hazard) => hazard.name() == name && hazard.is_possible(&testbed, control_planes.into()),
+            None => [step.fault.name(), step.fault.kind()].contains(&name) && step.fault.is_possible(&testbed),
+        };
         // A run without faults would pass trivially.
-        steps.retain(|step| is_selected(&step.fault) && step.fault.is_possible(&testbed));
-        anyhow::ensure!(
-            !steps.is_empty(),
-            "unknown or unsupported fault type {only:?}; use a name from a report, such as \"host partitioned\""
-        );
+        if let Some(name) = only.split(',').find(|name| !steps.iter().any(|step| is_named(step, name))) {
+            bail!("unknown or unsupported fault type {name:?}; use a name from a report, such as \"host partitioned\"");
+        }
+        steps.retain(|step| only.split(',').any(|name| is_named(step, name)));
     }
     let admin = chaos::credentials(&testbed, control_planes.into())?;
     let changes = Changes::start(admin.first().context("at least one control plane is required")?).await?;
     let absences = (!is_calm).then(|| Outages::start(&testbed, control_planes.into(), seed));
-    let mut outcome = chaos::run(&testbed, control_planes.into(), seed, &steps, limit).await?;
+    let (mut outcome, hazards) = internal::run(&testbed, control_planes.into(), seed, &steps, limit).await?;
     match absences.map(Outages::stop).transpose() {
         Ok(absences) => {
             outcome.absences = absences.unwrap_or_default();
@@ -93,9 +97,9 @@ async fn main() -> anyhow::Result<()> {
     }
     outcome.changes = changes.stop().await;
     // Save now, because the pod check can take minutes.
-    save(&outcome, &report)?;
+    save(&outcome, &hazards, &report)?;
     outcome.pods = Some(pods::check(&testbed, !sim));
-    save(&outcome, &report)?;
+    save(&outcome, &hazards, &report)?;
     eprintln!("{} faults; the report is in {}", outcome.faults.len(), report.join("chaos.html").display());
     let is_kept = outcome.violations.is_empty() && outcome.pods.as_ref().is_none_or(Vec::is_empty);
     if is_kept { Ok(()) } else { bail!("guarantees were violated; see the report") }
@@ -114,8 +118,9 @@ fn keep_logs(testbed: &Testbed, directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn save(outcome: &Outcome, directory: &Path) -> anyhow::Result<()> {
+fn save(outcome: &Outcome, hazards: &[Option<Hazard>], directory: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)?;
-    std::fs::write(directory.join("chaos.md"), report::markdown(outcome))?;
-    Ok(std::fs::write(directory.join("chaos.html"), report::html(outcome))?)
+    let (markdown, html) = internal::reports(outcome, hazards);
+    std::fs::write(directory.join("chaos.md"), markdown)?;
+    Ok(std::fs::write(directory.join("chaos.html"), html)?)
 }

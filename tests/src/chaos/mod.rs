@@ -4,16 +4,19 @@ pub mod changes;
 mod compat;
 mod duplicates;
 pub mod faults;
+mod hazards;
 mod operator;
 pub mod outages;
 pub mod pods;
 pub mod report;
+mod tenant;
 pub mod workload;
 
 use crate::history;
 use crate::testbed::Testbed;
 use duplicates::DuplicateMonitor;
 use faults::Step;
+use hazards::{Hazard, Planned};
 use kubus_client::Credentials;
 use outages::Outage;
 use report::Sample;
@@ -23,6 +26,31 @@ use workload::{Record, Workload};
 #[doc(hidden)]
 pub use compat::root::*;
 
+/// What `kubus-chaos` needs beyond the public API. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::hazards::{Hazard, Planned, mix};
+    use super::{Duration, Outcome, Testbed, report};
+
+    /// Like [`super::run`], with hazards. Also returns the hazard of each of the outcome's faults.
+    pub async fn run(
+        testbed: &Testbed,
+        control_planes: usize,
+        seed: u64,
+        plan: &[Planned],
+        limit: Duration,
+    ) -> anyhow::Result<(Outcome, Vec<Option<Hazard>>)> {
+        super::run_plan(testbed, control_planes, seed, plan, limit).await
+    }
+
+    /// The report in Markdown and in HTML.
+    pub fn reports(outcome: &Outcome, hazards: &[Option<Hazard>]) -> (String, String) {
+        (report::markdown_with(outcome, hazards), report::html_with(outcome, hazards))
+    }
+}
+
+/// Starts the violation of a hazard's own check.
+const HAZARD_FAILED: &str = "the check of the fault";
 /// How long writes may take to resume after a fault is cleared.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -85,25 +113,54 @@ pub async fn run(
     steps: &[Step],
     limit: Duration,
 ) -> anyhow::Result<Outcome> {
+    let plan: Vec<Planned> = steps.iter().map(|step| (step.clone(), None)).collect();
+    Ok(run_plan(testbed, control_planes, seed, &plan, limit).await?.0)
+}
+
+async fn run_plan(
+    testbed: &Testbed,
+    control_planes: usize,
+    seed: u64,
+    plan: &[Planned],
+    limit: Duration,
+) -> anyhow::Result<(Outcome, Vec<Option<Hazard>>)> {
     let workload = Workload::start(&credentials(testbed, control_planes)?).await?;
     let monitor = testbed.hosts.iter().any(|host| host.has_engine).then(|| DuplicateMonitor::start(&testbed.hosts));
     let (mut done, mut memory, mut violations) = (Vec::new(), Vec::new(), Vec::new());
-    for step in steps.iter().filter(|step| step.fault.is_possible(testbed)) {
+    let mut hazards = Vec::new();
+    for (step, hazard) in plan {
+        if !step.fault.is_possible(testbed) || hazard.is_some_and(|one| !one.is_possible(testbed, control_planes)) {
+            continue;
+        }
         let at = workload.elapsed();
         if at > limit {
             break;
         }
-        eprintln!("{:>6.1} s  {}", at.as_secs_f32(), step.fault);
-        let hits_leader = step.fault.host().is_some_and(|host| leader(testbed) == Some(host));
-        // Report a testbed failure as a violation, so that the results so far are kept.
-        let failed = |error: anyhow::Error| format!("the testbed failed at {:.1} s: {error:#}", at.as_secs_f32());
-        violations.extend(step.fault.change(testbed, true).map_err(failed).err());
-        rest(step.lasts, testbed, &workload, &mut memory).await;
-        let cleared = step.fault.clear(testbed);
-        done.push((step.clone(), at, hits_leader));
-        if let Err(error) = cleared {
-            violations.push(failed(error));
-            break;
+        hazards.push(*hazard);
+        if let Some(hazard) = hazard {
+            let on = (leader(testbed).unwrap_or(0) + usize::from(!hazard.hits_leader)) % control_planes;
+            eprintln!("{:>6.1} s  {} on host {}", at.as_secs_f32(), hazard.name(), on + 1);
+            if let Err(error) = hazard.run(testbed, control_planes, on, &workload).await {
+                violations.push(format!(
+                    "{HAZARD_FAILED} {:?} failed at {:.1} s: {error:#}",
+                    hazard.name(),
+                    at.as_secs_f32()
+                ));
+            }
+            done.push((Step { lasts: workload.elapsed() - at, ..step.clone() }, at, hazard.hits_leader));
+        } else {
+            eprintln!("{:>6.1} s  {}", at.as_secs_f32(), step.fault);
+            let hits_leader = step.fault.host().is_some_and(|host| leader(testbed) == Some(host));
+            // Report a testbed failure as a violation, so that the results so far are kept.
+            let failed = |error: anyhow::Error| format!("the testbed failed at {:.1} s: {error:#}", at.as_secs_f32());
+            violations.extend(step.fault.change(testbed, true).map_err(failed).err());
+            rest(step.lasts, testbed, &workload, &mut memory).await;
+            let cleared = step.fault.clear(testbed);
+            done.push((step.clone(), at, hits_leader));
+            if let Err(error) = cleared {
+                violations.push(failed(error));
+                break;
+            }
         }
         rest(step.rest, testbed, &workload, &mut memory).await;
         if let Err(error) = workload.wait_for_writes(RECOVERY_TIMEOUT).await {
@@ -126,7 +183,14 @@ pub async fn run(
     let faults = done.iter().zip(ends).map(seen).collect();
     violations.extend(record.violations());
     violations.extend(history::check(&record.calls).err());
-    Ok(Outcome { seed, faults, record, memory, violations, looks, absences: Vec::new(), changes: 0, pods: None })
+    let (absences, changes, pods) = (Vec::new(), 0, None);
+    Ok((Outcome { seed, faults, record, memory, violations, looks, absences, changes, pods }, hazards))
+}
+
+/// Runs `kubus` with a timeout that suits a loaded machine. The first write of a kind is slow in a debug build.
+fn kubus(testbed: &Testbed, arguments: &[&str]) -> anyhow::Result<String> {
+    let timeout = format!("--request-timeout={}s", RECOVERY_TIMEOUT.as_secs());
+    testbed.kubus(&[arguments, &[timeout.as_str()]].concat())
 }
 
 /// The zero-based index of the Raft leader's host.

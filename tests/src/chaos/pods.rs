@@ -21,9 +21,9 @@ const TOLERATIONS: &str = r#"{"spec": {"template": {"spec": {"tolerations": [
 
 /// Creates the Deployment and waits until its pods are ready.
 pub fn begin(testbed: &Testbed) -> anyhow::Result<()> {
-    testbed.kubus(&["create", "deployment", NAME, "--image=nginx:1.14.2", "--replicas=0"])?;
-    testbed.kubus(&["patch", "deployment", NAME, "-p", TOLERATIONS])?;
-    testbed.kubus(&["scale", "deployment", NAME, &format!("--replicas={REPLICAS}")])?;
+    super::kubus(testbed, &["create", "deployment", NAME, "--image=nginx:1.14.2", "--replicas=0"])?;
+    super::kubus(testbed, &["patch", "deployment", NAME, "-p", TOLERATIONS])?;
+    super::kubus(testbed, &["scale", "deployment", NAME, &format!("--replicas={REPLICAS}")])?;
     settle(testbed)
 }
 

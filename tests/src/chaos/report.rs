@@ -1,7 +1,8 @@
 //! Renders the result of a chaos run as Markdown and HTML.
 
-use super::Outcome;
+use super::hazards::Hazard;
 use super::outages::Outage;
+use super::{FaultResult, HAZARD_FAILED, Outcome};
 use crate::history::What;
 use crate::testbed::Testbed;
 use std::collections::BTreeMap;
@@ -54,8 +55,23 @@ fn spread(mut spans: Vec<f64>) -> (f64, f64) {
     (spans.get(spans.len() / 2).copied().unwrap_or_default(), spans.last().copied().unwrap_or_default())
 }
 
+/// Each fault with its type and description. `hazards` has those that a [`FaultResult`] cannot name, by position.
+fn named<'a>(
+    outcome: &'a Outcome,
+    hazards: &'a [Option<Hazard>],
+) -> impl Iterator<Item = (&'a FaultResult, &'static str, String)> {
+    outcome.faults.iter().enumerate().map(|(position, seen)| match hazards.get(position) {
+        Some(Some(hazard)) => (seen, hazard.name(), hazard.name().to_owned()),
+        _ => (seen, seen.step.fault.name(), seen.step.fault.to_string()),
+    })
+}
+
 /// Renders the report as Markdown.
 pub fn markdown(outcome: &Outcome) -> String {
+    markdown_with(outcome, &[])
+}
+
+pub(super) fn markdown_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> String {
     let (known, unknown) = outcome.record.writes();
     let reads = outcome.record.calls.iter().filter(|call| matches!(call.what, What::Read(_))).count();
     let mut text = format!(
@@ -70,7 +86,8 @@ pub fn markdown(outcome: &Outcome) -> String {
     }
     text.push_str("| Guarantee | Held |\n|---|---|\n");
     let mark = |kept: bool| if kept { "yes" } else { "**no**" };
-    let none = |word: &str| !outcome.violations.iter().any(|violation| violation.contains(word));
+    let (own, others): (Vec<_>, Vec<_>) = outcome.violations.iter().partition(|one| one.starts_with(HAZARD_FAILED));
+    let none = |word: &str| !others.iter().any(|violation| violation.contains(word));
     let _ = writeln!(
         text,
         "| Reads and writes are linearizable, and no acknowledged write is lost | {} |",
@@ -82,6 +99,10 @@ pub fn markdown(outcome: &Outcome) -> String {
         mark(none("watcher"))
     );
     let _ = writeln!(text, "| Writes resume after every fault | {} |", mark(none("no write was acknowledged")));
+    if hazards.iter().any(Option::is_some) {
+        let guarantee = "Unusable disks and wrong clocks are reported, history is kept, and memory is bounded";
+        let _ = writeln!(text, "| {guarantee} | {} |", mark(own.is_empty()));
+    }
     if let Some(looks) = outcome.looks {
         let guarantee = "No pod, pod name or container runs twice";
         let _ = writeln!(text, "| {guarantee} ({looks} checks) | {} |", mark(none("runs twice")));
@@ -96,8 +117,8 @@ pub fn markdown(outcome: &Outcome) -> String {
     text.push_str("\n## Write unavailability\n\nCluster: the longest interval without an acknowledged write from any client. Client: the longest interval in which a single client got no response.\n");
     text.push_str("\n| Fault | Count | Cluster, median | Cluster, max | Client, median | Client, max |\n|---|---|---|---|---|---|\n");
     let mut kinds: BTreeMap<String, Vec<(f64, f64)>> = BTreeMap::new();
-    for seen in &outcome.faults {
-        let kind = format!("{}{}", seen.step.fault.name(), if seen.hits_leader { " (leader)" } else { "" });
+    for (seen, name, _) in named(outcome, hazards) {
+        let kind = format!("{name}{}", if seen.hits_leader { " (leader)" } else { "" });
         kinds.entry(kind).or_default().push((seen.standstill.as_secs_f64(), seen.silence.as_secs_f64()));
     }
     for (kind, spans) in kinds {
@@ -110,14 +131,9 @@ pub fn markdown(outcome: &Outcome) -> String {
     }
     outages(outcome, &mut text);
     text.push_str("\n## Faults\n\n| Start | Fault | Duration | Write unavailability |\n|---|---|---|---|\n");
-    for seen in &outcome.faults {
+    for (seen, _, fault) in named(outcome, hazards) {
         let (at, lasts) = (seen.at.as_secs_f64(), seen.step.lasts.as_secs_f64());
-        let _ = writeln!(
-            text,
-            "| {at:.1} s | {} | {lasts:.1} s | {:.2} s |",
-            seen.step.fault,
-            seen.standstill.as_secs_f64()
-        );
+        let _ = writeln!(text, "| {at:.1} s | {fault} | {lasts:.1} s | {:.2} s |", seen.standstill.as_secs_f64());
     }
     text.push_str("\n## Memory\n\nResident memory. Growth is extrapolated from a process's longest uptime, if that was at least ten minutes. The first half is excluded, because caches fill then. Memory changes in steps at Raft log compaction, so for a short run the charts are more reliable.\n");
     text.push_str("\n| Process | Start | End | Peak | Growth per day |\n|---|---|---|---|---|\n");
@@ -178,6 +194,10 @@ fn daily_growth(samples: &[&Sample]) -> Option<f64> {
 
 /// Renders the report as a self-contained HTML page with charts.
 pub fn html(outcome: &Outcome) -> String {
+    html_with(outcome, &[])
+}
+
+pub(super) fn html_with(outcome: &Outcome, hazards: &[Option<Hazard>]) -> String {
     let length = outcome.record.length.as_secs_f64().max(1.0);
     let seconds = length.ceil() as usize;
     let mut writes = vec![0_u64; seconds + 1];
@@ -192,13 +212,13 @@ pub fn html(outcome: &Outcome) -> String {
          <style>body{font:15px system-ui;margin:2em;max-width:960px}svg{background:#f7f7f7}\
          rect{fill:#e2554422}polyline{fill:none;stroke:#2b6cb0;stroke-width:1.5}pre{white-space:pre-wrap}</style>",
     );
-    page.push_str(&faults(outcome, length));
+    page.push_str(&faults(outcome, hazards, length));
     let _ = write!(page, "<h2>Acknowledged writes per second (faults are shaded)</h2>{}", chart(&points, length));
     for (process, samples) in by_process(outcome) {
         let points: Vec<(f64, f64)> = samples.iter().map(|s| (s.at.as_secs_f64(), s.bytes as f64 / 1e6)).collect();
         let _ = write!(page, "<h3>Resident memory of {process} (MB)</h3>{}", chart(&points, length));
     }
-    let _ = write!(page, "<pre>{}</pre>", markdown(outcome).replace('&', "&amp;").replace('<', "&lt;"));
+    let _ = write!(page, "<pre>{}</pre>", markdown_with(outcome, hazards).replace('&', "&amp;").replace('<', "&lt;"));
     page
 }
 
@@ -215,13 +235,12 @@ fn chart(points: &[(f64, f64)], length: f64) -> String {
     )
 }
 
-fn faults(outcome: &Outcome, length: f64) -> String {
+fn faults(outcome: &Outcome, hazards: &[Option<Hazard>], length: f64) -> String {
     let (width, height) = CHART;
     let mut svg = String::from("<svg width=0 height=0><defs><g id=faults>");
-    for seen in &outcome.faults {
+    for (seen, _, fault) in named(outcome, hazards) {
         let [at, lasts] = [seen.at, seen.step.lasts].map(|span| span.as_secs_f64() / length * width);
-        let _ =
-            write!(svg, "<rect x={at:.1} width={lasts:.1} height={height}><title>{}</title></rect>", seen.step.fault);
+        let _ = write!(svg, "<rect x={at:.1} width={lasts:.1} height={height}><title>{fault}</title></rect>");
     }
     svg + "</g></defs></svg>"
 }

@@ -4,7 +4,7 @@ use crate::command::{output, run};
 use anyhow::Context;
 use nix::sys::statvfs::statvfs;
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::process::Command;
 
@@ -15,13 +15,16 @@ const SIZE_BYTES: u64 = 4 << 30;
 const LEFT_BYTES: u64 = 24 << 20;
 const FILLER: &str = "filler";
 
-/// Creates a file system in `image` and mounts it at `place`. Removing the testbed unmounts it.
-pub(crate) fn make(image: &Path, place: &Path) -> anyhow::Result<()> {
+/// Creates a file system in `image` and mounts it at `place`, and a directory of it at `logs`. Removing the testbed
+/// unmounts both.
+pub(crate) fn make(image: &Path, place: &Path, logs: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(place)?;
     File::create(image)?.set_len(SIZE_BYTES)?;
     // No journal: it would double every sync, and the real machine never loses power.
     output(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0", "-O", "^has_journal"]).arg(image))?;
-    output(Command::new("mount").args(["-o", "loop"]).arg(image).arg(place)).map(drop)
+    output(Command::new("mount").args(["-o", "loop"]).arg(image).arg(place))?;
+    [logs, &place.join("logs")].into_iter().try_for_each(fs::create_dir_all)?;
+    output(Command::new("mount").arg("--bind").arg(place.join("logs")).arg(logs)).map(drop)
 }
 
 /// Fills the file system at `place`, or frees the space again.
@@ -38,4 +41,22 @@ pub(crate) fn fill(place: &Path, is_full: bool) -> anyhow::Result<()> {
     // Allocate the space without writing data.
     let taken = free.saturating_sub(LEFT_BYTES).max(1);
     run(&format!("fallocate --length {taken} {}", filler.display())).map(drop)
+}
+
+/// Takes the space that [`fill`] left.
+pub(crate) fn exhaust(place: &Path) -> anyhow::Result<()> {
+    const BLOCK: [u8; 4_096] = [0; 4_096];
+    let mut filler = File::options().append(true).open(place.join(FILLER))?;
+    match (0..SIZE_BYTES / BLOCK.len() as u64).try_for_each(|_| filler.write_all(&BLOCK)) {
+        Err(error) if error.kind() == ErrorKind::StorageFull => Ok(()),
+        other => anyhow::bail!("the disk did not fill up: {other:?}"),
+    }
+}
+
+/// Makes all files at `place` immutable, or writable again. Unlike a read-only mount, that works while they are open, and
+/// ends without a reboot.
+pub(crate) fn protect(place: &Path, is_protected: bool) -> anyhow::Result<()> {
+    let change = || output(Command::new("chattr").args(["-R", if is_protected { "+i" } else { "-i" }]).arg(place));
+    // The first pass fails if a file is renamed meanwhile.
+    change().or_else(|_| change()).map(drop)
 }

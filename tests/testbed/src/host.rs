@@ -159,9 +159,9 @@ impl Host {
         self.folder.join("disk.img")
     }
 
-    /// Creates a dedicated disk for the API server. Must be called before it starts.
+    /// Creates a dedicated disk for the API server and, as on a real host, the logs. Must be called before it starts.
     pub(crate) fn create_disk(&self) -> anyhow::Result<()> {
-        let made = disk::make(&self.disk(), &self.data());
+        let made = disk::make(&self.disk(), &self.data(), &self.home().join("logs"));
         if made.is_err() {
             // `has_disk` checks for this file.
             _ = std::fs::remove_file(self.disk());
@@ -176,8 +176,13 @@ impl Host {
 
     /// Fills the API server's disk, or frees the space again.
     pub fn fill_disk(&self, is_full: bool) -> anyhow::Result<()> {
+        disk::fill(&self.dedicated_disk()?, is_full)
+    }
+
+    /// Where its dedicated disk is mounted.
+    pub(crate) fn dedicated_disk(&self) -> anyhow::Result<PathBuf> {
         anyhow::ensure!(self.has_disk(), "{} shares its disk with this machine", self.name);
-        disk::fill(&self.data(), is_full)
+        Ok(self.data())
     }
 
     /// Limits the host's write IOPS. `None` removes the limit.

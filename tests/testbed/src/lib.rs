@@ -23,3 +23,20 @@ pub use latency::Delay;
 pub use nats::NatsServer;
 pub use network::Link;
 pub use testbed::{Size, Testbed};
+
+/// What the chaos tests need beyond the public API. It may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    use crate::{Host, disk};
+
+    /// Takes the last byte of the host's dedicated disk, or frees the space again.
+    pub fn exhaust_disk(host: &Host, is_exhausted: bool) -> anyhow::Result<()> {
+        host.fill_disk(is_exhausted)?;
+        if is_exhausted { disk::exhaust(&host.dedicated_disk()?) } else { Ok(()) }
+    }
+
+    /// Makes every write to the host's dedicated disk fail, or succeed again.
+    pub fn protect_disk(host: &Host, is_protected: bool) -> anyhow::Result<()> {
+        disk::protect(&host.dedicated_disk()?, is_protected)
+    }
+}

@@ -1,0 +1,170 @@
+//! Faults that come with a check of their own: unusable disks, large clock jumps and misbehaving clients.
+
+use super::faults::{Fault, Step};
+use super::workload::Workload;
+use super::{RECOVERY_TIMEOUT, tenant};
+use crate::testbed::{Host, Testbed, internal};
+use anyhow::{Context, ensure};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{Rng, SeedableRng};
+use serde_json::Value;
+use std::time::Duration;
+
+/// Other faults between two hazards, which take much longer.
+const FAULTS_PER_HAZARD: usize = 5;
+/// The pause after a hazard.
+const REST: Duration = Duration::from_secs(2);
+/// Sizes of clock jumps, in seconds. Certificates last a year.
+const JUMPS_S: [i32; 3] = [3 * 3_600, 30 * 86_400, 300 * 86_400];
+/// How far the date of a change may be from the time at which it was made, in seconds.
+const DATE_TOLERANCE_S: i64 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    NoSpace,
+    ReadOnly,
+    ClockAhead,
+    ClockBehind,
+    GreedyTenant,
+    SlowWatcher,
+}
+
+/// A fault that runs until its check is complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hazard {
+    kind: Kind,
+    /// Whether it hits the leader's host, or the next control plane.
+    pub(super) hits_leader: bool,
+    jump_s: i32,
+}
+
+/// A step of a run. With a hazard, the step's own fault is [`Fault::Nothing`].
+pub type Planned = (Step, Option<Hazard>);
+
+/// Puts a hazard after every few `steps`. Each kind comes once before any comes again.
+pub fn mix(seed: u64, steps: &[Step]) -> Vec<Planned> {
+    use Kind::*;
+    let (mut random, mut kinds, mut plan) = (StdRng::seed_from_u64(seed), Vec::new(), Vec::new());
+    for steps in steps.chunks(FAULTS_PER_HAZARD) {
+        if kinds.is_empty() {
+            kinds = vec![NoSpace, ReadOnly, ClockAhead, ClockBehind, GreedyTenant, SlowWatcher];
+            kinds.shuffle(&mut random);
+        }
+        let (hits_leader, jump_s) = (random.random_bool(2.0 / 3.0), *JUMPS_S.choose(&mut random).unwrap_or(&0));
+        plan.extend(steps.iter().map(|step| (step.clone(), None)));
+        let step = Step { fault: Fault::Nothing, lasts: Duration::ZERO, rest: REST };
+        plan.push((step, kinds.pop().map(|kind| Hazard { kind, hits_leader, jump_s })));
+    }
+    plan
+}
+
+impl Hazard {
+    /// Its type, as the report and `--only` name it.
+    pub fn name(&self) -> &'static str {
+        match self.kind {
+            Kind::NoSpace => "zero bytes free",
+            Kind::ReadOnly => "read-only disk",
+            Kind::ClockAhead => "clock jumps ahead",
+            Kind::ClockBehind => "clock jumps back",
+            Kind::GreedyTenant => "greedy tenant",
+            Kind::SlowWatcher => "slow watcher",
+        }
+    }
+
+    /// Whether this testbed supports it. A shared disk is never made unusable.
+    pub fn is_possible(&self, testbed: &Testbed, control_planes: usize) -> bool {
+        !matches!(self.kind, Kind::NoSpace | Kind::ReadOnly)
+            || testbed.hosts[..control_planes].iter().all(Host::has_disk)
+    }
+
+    /// Injects it on host `on`, checks the cluster, clears it, and checks that the host is healthy again.
+    pub(super) async fn run(
+        &self,
+        testbed: &Testbed,
+        control_planes: usize,
+        on: usize,
+        workload: &Workload,
+    ) -> anyhow::Result<()> {
+        let (host, id) = (&testbed.hosts[on], on + 1);
+        match self.kind {
+            Kind::NoSpace | Kind::ReadOnly => {
+                let set = if self.kind == Kind::NoSpace { internal::exhaust_disk } else { internal::protect_disk };
+                let during = async {
+                    set(host, true)?;
+                    // Fewer members have no quorum without this one.
+                    if control_planes >= 3 {
+                        steps_aside(testbed, &testbed.hosts[id % control_planes], id)?;
+                        workload.wait_for_writes(RECOVERY_TIMEOUT).await?;
+                    }
+                    Ok(())
+                };
+                let checked: anyhow::Result<()> = during.await;
+                set(host, false)?;
+                checked?;
+            }
+            Kind::ClockAhead => jump(testbed, on, self.jump_s, workload).await?,
+            Kind::ClockBehind => jump(testbed, on, -self.jump_s, workload).await?,
+            Kind::GreedyTenant => tenant::list_greedily(testbed, on).await?,
+            Kind::SlowWatcher => tenant::watch_slowly(testbed, on).await?,
+        }
+        wait_until_healthy(testbed, host)
+    }
+}
+
+fn wait_until_healthy(testbed: &Testbed, host: &Host) -> anyhow::Result<()> {
+    testbed.wait("a healthy status", || host.kubus(&["status"]).map(|_| true))
+}
+
+/// Waits until `witness` shows another leader, and member `id` as unhealthy.
+fn steps_aside(testbed: &Testbed, witness: &Host, id: usize) -> anyhow::Result<()> {
+    testbed.wait("the member without a disk to be reported, and not to lead", || {
+        let members = witness.kubus(&["member", "list"])?;
+        let own = members.lines().find(|line| line.starts_with(&format!("{id} "))).context("it is not listed")?;
+        Ok(!own.contains("Healthy") && !own.contains("true") && members.contains("true"))
+    })
+}
+
+/// Checks that the status names the clock, that an earlier deletion can be undone afterwards, and that no date is wrong.
+async fn jump(testbed: &Testbed, on: usize, ahead_s: i32, workload: &Workload) -> anyhow::Result<()> {
+    let (host, began) = (&testbed.hosts[on], jiff::Timestamp::now().as_second());
+    let name = format!("clock-{}", workload.elapsed().as_millis());
+    super::kubus(testbed, &["create", "configmap", &name])?;
+    super::kubus(testbed, &["delete", "configmap", &name])?;
+    host.set_clock(ahead_s)?;
+    let named = format!("the clock of member {} is", on + 1);
+    let is_named = || Ok(host.kubus(&["status"]).is_err_and(|error| error.to_string().contains(&named)));
+    let during = async {
+        testbed.wait("the status to name the clock", is_named)?;
+        workload.wait_for_writes(RECOVERY_TIMEOUT).await
+    };
+    let checked = during.await;
+    host.set_clock(0)?;
+    checked?;
+    wait_until_healthy(testbed, host)?;
+    super::kubus(testbed, &["undo", "configmap", &name]).context("history was erased")?;
+    let history: Value = serde_json::from_str(&super::kubus(testbed, &["history", "configmap", &name, "-o", "json"])?)?;
+    let right = began - DATE_TOLERANCE_S..=jiff::Timestamp::now().as_second() + DATE_TOLERANCE_S;
+    let dates =
+        history["items"].as_array().into_iter().flatten().filter_map(|item| item["time"].as_str()?.parse().ok());
+    let count = dates.filter(|date: &jiff::Timestamp| right.contains(&date.as_second())).count();
+    ensure!(count == 3, "history lacks changes, or their dates are wrong: {history}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn a_plan_keeps_its_faults_and_has_every_hazard_early() {
+        let steps = crate::chaos::faults::schedule(7, 3, 6 * FAULTS_PER_HAZARD);
+        let plan = mix(7, &steps);
+        assert!(plan.iter().filter(|(_, hazard)| hazard.is_none()).map(|(step, _)| step).eq(&steps));
+        assert_eq!(
+            plan.iter().filter_map(|(_, hazard)| Some(hazard.as_ref()?.name())).collect::<BTreeSet<_>>().len(),
+            6
+        );
+    }
+}
