@@ -24,7 +24,7 @@ const PARTS: u32 = 16_384;
 /// Maximum number of deletions proposed at once.
 const BATCH: usize = 512;
 /// Their maximum size in bytes. The change log must still have all of them when they are committed.
-const BATCH_BYTES: usize = 8 << 20;
+const BATCH_BYTES: usize = 2 << 20;
 
 impl Api {
     /// Deletes the selected objects and responds with them. A retry deletes the rest of what the first attempt

@@ -8,6 +8,7 @@ mod compat;
 pub mod encryption;
 pub mod history;
 pub mod publish;
+mod quota;
 pub mod raft;
 pub mod state;
 pub mod store;
@@ -16,7 +17,9 @@ pub mod store;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::history::timeline::Timeline;
+    pub use crate::quota::{Budget, Usage};
     pub use crate::raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
     pub use crate::raft::readiness::poll_readiness;
     pub use crate::raft::transfer::SNAPSHOT_STEP;
+    pub use crate::raft::usage::memory_limit;
 }

@@ -12,11 +12,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 /// Maximum number of applied batches waiting to be published. Further batches are dropped.
 const QUEUE_COUNT: usize = 1_024;
+/// Their maximum size, in bytes.
+const QUEUE_BYTES: usize = 64 << 20;
 /// Interval between bookmarks that cover all resources.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node receives them, so the interval is that much longer for each this many nodes, up to [`INTERVALS_LIMIT`].
@@ -35,17 +37,21 @@ const MESSAGE_BYTES: usize = 1_024;
 /// Resources that node agents mount into pods without watching them; see [`kubus_client::invalidation`].
 const TOUCHED: [&str; 2] = ["/configmaps", "/secrets"];
 
+/// Applied changes, with their share of [`QUEUE_BYTES`].
+type Queued = (Vec<Arc<Entry>>, OwnedSemaphorePermit);
+
 /// The sending end of the publisher's queue. It accepts changes only while this replica is the leader.
 #[derive(Clone)]
 pub struct Outbox {
-    queue: mpsc::Sender<Vec<Arc<Entry>>>,
+    queue: mpsc::Sender<Queued>,
+    bytes: Arc<Semaphore>,
     leading: Arc<AtomicBool>,
     dropped: Arc<AtomicBool>,
 }
 
 /// The receiving end of an [`Outbox`].
 pub struct Inbox {
-    queue: mpsc::Receiver<Vec<Arc<Entry>>>,
+    queue: mpsc::Receiver<Queued>,
     dropped: Arc<AtomicBool>,
 }
 
@@ -53,7 +59,8 @@ pub struct Inbox {
 pub fn outbox(leading: Arc<AtomicBool>) -> (Outbox, Inbox) {
     let (sender, queue) = mpsc::channel(QUEUE_COUNT);
     let dropped = Arc::new(AtomicBool::new(false));
-    (Outbox { queue: sender, leading, dropped: dropped.clone() }, Inbox { queue, dropped })
+    let bytes = Arc::new(Semaphore::new(QUEUE_BYTES));
+    (Outbox { queue: sender, bytes, leading, dropped: dropped.clone() }, Inbox { queue, dropped })
 }
 
 impl Outbox {
@@ -62,7 +69,9 @@ impl Outbox {
         if entries.is_empty() || !self.leading.load(Ordering::Relaxed) {
             return;
         }
-        if self.queue.try_send(entries.to_vec()).is_err() {
+        let bytes = entries.iter().map(|entry| entry.size()).sum::<usize>().min(QUEUE_BYTES);
+        let permit = self.bytes.clone().try_acquire_many_owned(bytes as u32);
+        if !permit.is_ok_and(|permit| self.queue.try_send((entries.to_vec(), permit)).is_ok()) {
             self.dropped.store(true, Ordering::Relaxed);
         }
     }
@@ -194,7 +203,7 @@ impl Publisher {
                 }
                 _ = scope_bookmarks.tick() => self.scope_bookmarks(&mut inbox, &mut scopes).await,
                 entries = inbox.queue.recv() => match entries {
-                    Some(entries) => self.publish(&entries, &mut scopes).await,
+                    Some((entries, _permit)) => self.publish(&entries, &mut scopes).await,
                     None => return,
                 },
             }
@@ -250,7 +259,7 @@ impl Publisher {
     /// of the call.
     async fn drain(&self, inbox: &mut Inbox, scopes: &mut Scopes) -> Arc<State> {
         let state = self.shown.state.load_full();
-        while let Ok(entries) = inbox.queue.try_recv() {
+        while let Ok((entries, _permit)) = inbox.queue.try_recv() {
             self.publish(&entries, scopes).await;
         }
         if inbox.dropped.swap(false, Ordering::Relaxed) {
@@ -355,6 +364,15 @@ mod tests {
         let sent: Vec<ScopeBookmark> = sent.map(|(_, message)| codec::decode(message).expect("a bookmark")).collect();
         let sent: Vec<(u64, u64)> = sent.iter().map(|bookmark| (bookmark.revision, bookmark.last)).collect();
         assert_eq!(sent, [(1, 1)]);
+    }
+
+    #[test]
+    fn changes_beyond_the_size_of_the_queue_are_dropped() {
+        let entries = vec![put(&mut State::default(), "a").remove(0); QUEUE_BYTES / 1_000];
+        let (outbox, inbox) = outbox(Arc::new(AtomicBool::new(true)));
+        (0..10).for_each(|_| outbox.push(&entries));
+        assert_eq!(inbox.queue.len(), QUEUE_BYTES / (entries.len() * entries[0].size()));
+        assert!(inbox.dropped.load(Ordering::Relaxed));
     }
 
     #[test]

@@ -132,6 +132,11 @@ impl History {
         self.retention.is_some()
     }
 
+    /// The smallest size limit that would drop nothing, in bytes.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        Class::ALL.into_iter().map(|class| self.queue(class).bytes * class.divisor()).max().unwrap_or_default()
+    }
+
     /// Whether `revision` may have been given out after the backup that this cluster was restored from.
     pub fn is_lost(&self, revision: u64) -> bool {
         self.lost.iter().any(|(kept, next)| *kept < revision && revision < *next)

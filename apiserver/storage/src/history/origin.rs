@@ -43,10 +43,7 @@ impl Retention {
 
     /// The shares are fixed, so that no class of authors can push out the changes of another.
     pub(super) fn bytes_of(self, class: Class) -> u64 {
-        match class {
-            Class::User => self.bytes / 2,
-            Class::ServiceAccount | Class::Component => self.bytes / 4,
-        }
+        self.bytes / class.divisor()
     }
 }
 
@@ -65,6 +62,14 @@ pub enum Class {
 impl Class {
     /// Every class.
     pub const ALL: [Class; 3] = [Class::User, Class::ServiceAccount, Class::Component];
+
+    /// Its share of history is the whole divided by this.
+    pub(super) fn divisor(self) -> u64 {
+        match self {
+            Class::User => 2,
+            Class::ServiceAccount | Class::Component => 4,
+        }
+    }
 }
 
 /// Who asked for a transaction. The default is an unknown author.
@@ -113,6 +118,10 @@ pub(crate) struct Origin {
     pub must_wait: bool,
     /// Each author, after the number of consecutive transactions that are its own.
     pub authors: Vec<(usize, Author)>,
+    /// The size to which the change log is shortened, once every member does that. It follows the origin in the log entry,
+    /// where release 0.2.0 does not look.
+    #[serde(skip)]
+    pub change_log_bytes: Option<u64>,
 }
 
 impl Origin {

@@ -10,6 +10,7 @@ use super::leadership::Leadership;
 use super::leadership_transfer;
 use super::log::Log;
 use super::network::Peers;
+use super::pressure;
 use super::propose::Proposer;
 use super::readiness::Readiness;
 use super::server::Server;
@@ -19,6 +20,7 @@ use super::types::TypeConfig;
 use super::{Replica, spawn, types};
 use crate::encryption::Keyring;
 use crate::publish::{Inbox, Publisher};
+use crate::quota::Budget;
 use crate::store::disk::Disk;
 use openraft::errors::{InitializeError, RaftError};
 use std::collections::BTreeMap;
@@ -50,6 +52,7 @@ impl Components {
     pub async fn assemble(self) -> Result<(Replica, Arc<Server>), String> {
         let Self { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock } = self;
         let shared = state_machine.shared();
+        let budget = Budget::new(disk.clone());
         let peers = Peers::new(transport.clone(), disk.clone(), keyring.clone());
         let raft = types::Raft::build(id, Arc::new(config), peers.clone(), log.clone(), state_machine);
         let raft = raft.await.map_err(|error| error.to_string())?;
@@ -77,21 +80,35 @@ impl Components {
             leadership: leadership.clone(),
             readiness: readiness.clone(),
         };
-        let server =
-            Arc::new(Server::new(reporter, peers.notices.clone(), keyring.clone(), leader_contact, vote_delay));
+        let server = Arc::new(Server::new(
+            reporter,
+            peers.notices.clone(),
+            keyring.clone(),
+            leader_contact,
+            vote_delay,
+            budget.clone(),
+        ));
         let tasks = vec![
             spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())),
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),
             spawn(readiness.clone().check_reads(raft.clone(), barrier.clone(), position.clone())),
             spawn(readiness.clone().check_writes(log.clone())),
-            spawn(compact::run(raft.clone(), log, position.clone())),
+            spawn(compact::run(raft.clone(), log, shared.clone(), budget.clone())),
+            spawn(pressure::run(id, raft.clone(), peers.clone(), shared.clone(), budget.clone(), leadership.clone())),
             spawn(leadership_transfer::run(id, raft.clone(), readiness.clone(), peers.clone(), leadership.clone())),
         ];
         let clock = StoreClock::new(id, shared.clone(), clock);
         let replica = Replica {
             id,
-            proposer: Proposer::start(raft.clone(), peers.notices.clone(), disk.clone(), keyring.clone(), clock),
+            proposer: Proposer::start(
+                raft.clone(),
+                peers.notices.clone(),
+                shared.clone(),
+                budget,
+                keyring.clone(),
+                clock,
+            ),
             keyring,
             barrier,
             readiness,

@@ -1,32 +1,35 @@
 //! Log compaction by size. openraft only counts entries, and a few thousand large ones would fill the disk.
 
 use super::log::Log;
-use super::state_machine::Position;
-use super::types::Raft;
+use super::state_machine::SharedState;
+use super::types::{Raft, TypeConfig};
+use crate::quota::Budget;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
-/// Log size that triggers a compaction, in bytes.
-const LOG_BYTES: u64 = 64 << 20;
-/// Entries kept for followers that lag slightly.
-const KEPT_ENTRIES: u64 = 64;
 /// Interval between size checks.
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_millis(250);
+/// How long a purge waits for its snapshot. Without it, the log is purged up to the previous one.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Compacts the log until the replica stops.
-pub async fn run(raft: Raft, log: Log, position: watch::Receiver<Position>) {
-    let mut interval = tokio::time::interval(INTERVAL);
+/// Halves the log whenever it has twice the size that `budget` keeps, until the replica stops.
+pub async fn run(raft: Raft, log: Log, shared: Arc<SharedState>, budget: Arc<Budget>) {
     loop {
-        interval.tick().await;
-        if log.bytes() < LOG_BYTES {
+        tokio::time::sleep(INTERVAL).await;
+        let kept_bytes = budget.raft_log_bytes(&shared.state.load());
+        if log.bytes() <= 2 * kept_bytes {
             continue;
         }
-        let upto = position.borrow().index.saturating_sub(KEPT_ENTRIES);
-        tracing::info!(bytes = log.bytes(), upto, "compacting the Raft log");
-        // A snapshot is the immutable state itself and costs nothing. If it is not ready in time, the log is purged up
-        // to the previous snapshot, so it reaches at most twice the limit.
-        let trigger = raft.trigger();
-        if trigger.snapshot().await.is_err() || trigger.purge_log(upto).await.is_err() {
+        let upto = log.last_beyond(kept_bytes).min(shared.position.borrow().index);
+        tracing::debug!(bytes = log.bytes(), upto, "compacting the Raft log");
+        // A snapshot is the immutable state itself and costs nothing.
+        if raft.trigger().snapshot().await.is_err() {
+            return;
+        }
+        let is_built =
+            |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|id| id.index >= upto);
+        _ = raft.wait(Some(SNAPSHOT_TIMEOUT)).metrics(is_built, "a snapshot").await;
+        if raft.trigger().purge_log(upto).await.is_err() {
             return;
         }
     }

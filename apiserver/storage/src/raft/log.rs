@@ -21,7 +21,8 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-/// Size of the entry cache, in bytes. Entries that are not yet durable are kept even beyond it.
+/// Size of the entry cache, in bytes. Entries that are not yet durable are kept even beyond it, up to the size of
+/// the writer's queue.
 const CACHE_BYTES: usize = 4 << 20;
 /// Maximum size of the entries in one AppendEntries request, in bytes.
 const READ_BYTES: usize = 1 << 20;
@@ -67,8 +68,8 @@ struct Cache {
     bytes: usize,
     /// Entries up to this index are durable.
     durable: u64,
-    /// Bytes appended since the last purge.
-    appended: u64,
+    /// The index and the size on disk of every entry, cached or not.
+    sizes: VecDeque<(u64, u64)>,
 }
 
 fn size(entry: &Entry) -> usize {
@@ -117,7 +118,11 @@ impl Log {
         let last: Option<Entry> = last.map(|(_, row)| entry_of(&row)).transpose()?;
         let last = last.map(|entry| entry.log_id()).max(purged);
         let durable = last.map_or(0, |log_id| log_id.index);
-        let cache = Cache { vote, purged, last, durable, ..Cache::default() };
+        let rows = disk.range(&layout::log_key(purged.map_or(0, |purged| purged.index + 1)), &layout::log_end());
+        let sizes =
+            rows.map(|row| row.map(|(key, row)| (layout::log_index(&key).unwrap_or_default(), row.len() as u64)));
+        let sizes = sizes.collect::<Result<_, _>>()?;
+        let cache = Cache { vote, purged, last, durable, sizes, ..Cache::default() };
         // Writes from before this start say nothing about the disk's current latency.
         let (vote_write, _) = watch::channel(VoteWrite::Finished { at: Instant::now(), took: Duration::ZERO });
         Ok(Self {
@@ -148,9 +153,19 @@ impl Log {
         self.shared.vote_write.subscribe()
     }
 
-    /// Approximate size of the log, in bytes.
+    /// Size of the log's rows, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.cache().appended
+        self.cache().sizes.iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// The index of the last entry that is not within the newest `kept_bytes`, or 0.
+    pub(super) fn last_beyond(&self, kept_bytes: u64) -> u64 {
+        let (cache, mut sum) = (self.cache(), 0);
+        let beyond = cache.sizes.iter().rev().find(|(_, bytes)| {
+            sum += bytes;
+            sum > kept_bytes
+        });
+        beyond.map_or(0, |(index, _)| *index)
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -280,11 +295,12 @@ impl RaftLogStorage<TypeConfig> for Log {
         for entry in entries {
             let entry = self.sealed(entry)?;
             index = entry.index();
-            rows.push((layout::log_key(index), Some(compression::pack(encode(&entry)?))));
+            let row = compression::pack(encode(&entry)?);
             let mut cache = self.cache();
+            cache.sizes.push_back((index, row.len() as u64));
+            rows.push((layout::log_key(index), Some(row)));
             cache.last = Some(entry.log_id());
             cache.bytes += size(&entry);
-            cache.appended += size(&entry) as u64;
             cache.entries.push_back(entry);
         }
         let (shared, last) = (self.shared.clone(), self.last());
@@ -309,6 +325,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             while let Some(entry) = cache.entries.pop_back_if(|entry| entry.index() >= keep_end) {
                 cache.bytes -= size(&entry);
             }
+            cache.sizes.retain(|(index, _)| *index < keep_end);
             // Truncating beyond the end of the log removes nothing and must not move the end.
             if keep_end < end {
                 cache.last = last_log_id.max(cache.purged);
@@ -336,7 +353,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             while let Some(entry) = cache.entries.pop_front_if(|entry| entry.index() <= log_id.index) {
                 cache.bytes -= size(&entry);
             }
-            cache.appended = 0;
+            cache.sizes.retain(|(index, _)| *index > log_id.index);
             cache.purged = cache.purged.max(Some(log_id));
             cache.last = cache.last.max(Some(log_id));
             cache.durable = cache.durable.max(log_id.index);

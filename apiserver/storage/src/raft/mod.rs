@@ -18,6 +18,7 @@ mod membership;
 mod network;
 mod notices;
 mod open;
+mod pressure;
 mod propose;
 pub(crate) mod readiness;
 mod rewrite;
@@ -29,7 +30,7 @@ mod state_machine;
 pub(crate) mod transfer;
 mod transport;
 mod types;
-mod usage;
+pub(crate) mod usage;
 mod verify;
 mod watermark;
 pub mod wire;
@@ -105,6 +106,12 @@ impl Replica {
     /// Sets the limits of history. They apply to the whole cluster while this replica is the leader.
     pub fn retain_history(&self, retention: Retention) {
         self.proposer.retain(retention);
+    }
+
+    /// The store quota of this replica.
+    #[doc(hidden)]
+    pub fn budget(&self) -> Arc<crate::quota::Budget> {
+        self.proposer.budget.clone()
     }
 
     /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.

@@ -2,17 +2,18 @@
 
 use super::clock::StoreClock;
 use super::notices::{self, Notices};
+use super::state_machine::SharedState;
 use super::types::{Proposal, Raft};
 use crate::encryption::Keyring;
 use crate::history::{Author, Origin, Retention};
+use crate::quota::{Budget, Reservation};
 use crate::state::{Command, Outcome, Transaction};
 use crate::store::StoreError;
-use crate::store::disk::Disk;
 use arc_swap::ArcSwap;
 use openraft::errors::{ClientWriteError, RaftError};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 /// Maximum number of log entries in flight. Further transactions are batched into the next entry. An entry costs
 /// as much CPU time as several transactions, and two are enough to overlap a sync with the next batch.
@@ -20,23 +21,38 @@ const IN_FLIGHT: usize = 2;
 /// Maximum transactions per entry.
 const BATCH_COUNT: usize = 512;
 /// Total object size at which a batch is closed, in bytes.
-const BATCH_BYTES: usize = 256 << 10;
+const BATCH_BYTES: u64 = 256 << 10;
+/// A larger proposal is committed in parts, in bytes. The writer stores an entry's changes at once, and a full disk has
+/// room for only a few of this size.
+const PART_BYTES: u64 = 1 << 20;
 /// Maximum number of queued proposals.
 const QUEUE_COUNT: usize = 16_384;
+/// Maximum size of the objects that are queued or in flight, in bytes.
+const QUEUE_BYTES: u64 = 32 << 20;
 /// Timeout of a proposal, after which its outcome is unknown.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(5_000);
 
 struct Waiting {
     author: Author,
     transactions: Vec<Transaction>,
-    response: oneshot::Sender<Result<Vec<Outcome>, StoreError>>,
+    bytes: u64,
+    response: Response,
+}
+
+/// Where a proposal's outcomes go, and what it holds until then.
+struct Response {
+    sender: oneshot::Sender<Result<Vec<Outcome>, StoreError>>,
+    reservation: Arc<Reservation>,
+    _queued: OwnedSemaphorePermit,
 }
 
 /// The proposal queue. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Waiting>,
-    disk: Arc<dyn Disk>,
+    queue_bytes: Arc<Semaphore>,
+    shared: Arc<SharedState>,
+    pub(super) budget: Arc<Budget>,
     /// The origin of the next entry, without authors.
     origin: Arc<ArcSwap<Origin>>,
 }
@@ -46,14 +62,19 @@ impl Proposer {
     pub(super) fn start(
         raft: Raft,
         notices: Notices,
-        disk: Arc<dyn Disk>,
+        shared: Arc<SharedState>,
+        budget: Arc<Budget>,
         keyring: Arc<Keyring>,
         clock: StoreClock,
     ) -> Self {
         let (queue, waiting) = mpsc::channel(QUEUE_COUNT);
         let origin = Arc::<ArcSwap<Origin>>::default();
-        super::spawn(run(raft, notices, waiting, keyring, origin.clone(), clock));
-        Self { queue, disk, origin }
+        let next_origin = {
+            let (origin, shared, budget) = (origin.clone(), shared.clone(), budget.clone());
+            move || budget.limit(Origin::clone(&origin.load()), &shared.state.load())
+        };
+        super::spawn(run(raft, notices, waiting, keyring, next_origin, clock));
+        Self { queue, queue_bytes: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), shared, budget, origin }
     }
 
     /// Sets the limits of history that later entries carry.
@@ -68,25 +89,47 @@ impl Proposer {
 
     /// Commits transactions; see [`crate::store::Consensus::propose`].
     pub async fn propose(&self, author: Author, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, StoreError> {
-        if let Some(reason) = self.disk.full() {
-            return Err(StoreError::Full(reason));
-        }
-        let closed = || StoreError::Unavailable("this apiserver is shutting down".to_owned());
-        let (response, receiver) = oneshot::channel();
+        let reservation = Arc::new(self.budget.admit(&author, &transactions, &self.shared.state.load())?);
         let propose = async {
-            self.queue.send(Waiting { author, transactions, response }).await.map_err(|_| closed())?;
-            receiver.await.map_err(|_| closed())?
+            let (mut transactions, mut outcomes) = (transactions.into_iter(), Vec::new());
+            for (count, bytes) in parts(&reservation.written_bytes) {
+                let part = transactions.by_ref().take(count).collect();
+                outcomes.extend(self.propose_part(author.clone(), part, bytes, reservation.clone()).await?);
+            }
+            Ok(outcomes)
         };
         tokio::time::timeout(PROPOSE_TIMEOUT, propose).await.unwrap_or(Err(StoreError::Timeout))
     }
+
+    async fn propose_part(
+        &self,
+        author: Author,
+        transactions: Vec<Transaction>,
+        bytes: u64,
+        reservation: Arc<Reservation>,
+    ) -> Result<Vec<Outcome>, StoreError> {
+        let closed = || StoreError::Unavailable("this apiserver is shutting down".to_owned());
+        reservation.pace(bytes).await;
+        let queued = self.queue_bytes.clone().acquire_many_owned(bytes.min(QUEUE_BYTES) as u32);
+        let (sender, receiver) = oneshot::channel();
+        let response = Response { sender, reservation, _queued: queued.await.map_err(|_| closed())? };
+        self.queue.send(Waiting { author, transactions, bytes, response }).await.map_err(|_| closed())?;
+        receiver.await.map_err(|_| closed())?
+    }
 }
 
-fn bytes(transactions: &[Transaction]) -> usize {
-    let draft = |action: &crate::state::Action| match action {
-        crate::state::Action::Put(draft) => draft.bytes.len(),
-        crate::state::Action::Delete | crate::state::Action::Check => 0,
-    };
-    transactions.iter().flat_map(|t| &t.ops).map(|op| draft(&op.action)).sum()
+/// Splits transactions of these sizes into parts, and returns the count and the size of each. There is at least one.
+fn parts(sizes: &[u64]) -> Vec<(usize, u64)> {
+    let mut parts = vec![(0, 0)];
+    for size in sizes {
+        match parts.last_mut() {
+            Some((count, bytes)) if *count == 0 || *bytes + size <= PART_BYTES => {
+                (*count, *bytes) = (*count + 1, *bytes + size);
+            }
+            _ => parts.push((1, *size)),
+        }
+    }
+    parts
 }
 
 async fn run(
@@ -94,22 +137,22 @@ async fn run(
     notices: Notices,
     mut queue: mpsc::Receiver<Waiting>,
     keyring: Arc<Keyring>,
-    origin: Arc<ArcSwap<Origin>>,
+    next_origin: impl Fn() -> Origin,
     mut clock: StoreClock,
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT));
     while let Some(first) = queue.recv().await {
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        let mut sum = bytes(&first.transactions);
+        let mut sum = first.bytes;
         let mut transactions = first.transactions;
-        let mut origin = Origin::clone(&origin.load());
+        let mut origin = next_origin();
         origin.push(transactions.len(), first.author);
         let mut responses = vec![(transactions.len(), first.response)];
         while transactions.len() < BATCH_COUNT
             && sum < BATCH_BYTES
             && let Ok(next) = queue.try_recv()
         {
-            sum += bytes(&next.transactions);
+            sum += next.bytes;
             origin.push(next.transactions.len(), next.author);
             responses.push((next.transactions.len(), next.response));
             transactions.extend(next.transactions);
@@ -123,8 +166,9 @@ async fn run(
                     Ok(outcomes) => Ok(outcomes.by_ref().take(count).collect()),
                     Err(error) => Err(error.clone()),
                 };
+                drop(response.reservation);
                 // The caller may have timed out. Its retry is deduplicated by request id.
-                _ = response.send(part);
+                _ = response.sender.send(part);
             }
             drop(permit);
         });
@@ -151,5 +195,17 @@ async fn commit(
             Err(StoreError::NotLeader { leader: forward.leader_id })
         }
         Err(error) => Err(StoreError::Unavailable(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_proposal_is_split_between_its_transactions() {
+        let half = PART_BYTES / 2;
+        assert_eq!(parts(&[5 * half, half, half, 1]), [(1, 5 * half), (2, 2 * half), (1, 1)]);
+        assert_eq!(parts(&[]), [(0, 0)]);
     }
 }

@@ -8,7 +8,7 @@ use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::Raft;
 use super::wire::{Message, Reassembler, rpc};
 use crate::encryption::Keyring;
-use crate::store::disk::Disk;
+use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::subject;
@@ -27,7 +27,6 @@ pub(super) const UNKNOWN_REQUEST: &str = "unknown request";
 /// Handles the RPCs of one member.
 pub struct Server {
     raft: Raft,
-    disk: Arc<dyn Disk>,
     snapshots: Arc<Receiver>,
     /// Partly received multi-frame messages.
     reassembler: Mutex<Reassembler>,
@@ -37,6 +36,7 @@ pub struct Server {
     no_votes_until: Instant,
     reporter: Reporter,
     notices: Notices,
+    budget: Arc<Budget>,
 }
 
 impl Server {
@@ -50,14 +50,15 @@ impl Server {
         keyring: Arc<Keyring>,
         leader_contact: watch::Sender<Instant>,
         vote_delay: Duration,
+        budget: Arc<Budget>,
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
-            snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk.clone(), keyring),
+            snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk, keyring),
             raft,
-            disk,
             reporter,
             notices,
+            budget,
             reassembler: Mutex::default(),
             leader_contact,
             no_votes_until: Instant::now() + vote_delay,
@@ -125,6 +126,7 @@ impl Server {
             }
             rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
             readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
+            rpc::PRESSURE => encode(Ok(self.budget.measure())),
             rpc::HISTORY => encode(Ok(())),
             rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),
             // Every release shows a member that refuses as unhealthy.
@@ -141,7 +143,7 @@ impl Server {
         let request: AppendEntriesRequest<super::TypeConfig> = message.decode().map_err(text)?;
         // A failed write would stop this replica. Rejecting the entries only makes it lag until there is space.
         if !request.entries.is_empty()
-            && let Some(reason) = self.disk.full()
+            && let Some(reason) = self.budget.rejects_entries()
         {
             return Err(reason);
         }

@@ -21,6 +21,8 @@ use tokio::sync::{oneshot, watch};
 
 /// Maximum number of log entries applied before the result becomes visible.
 const APPLY_COUNT: usize = 256;
+/// Maximum size of their changes, in bytes. The writer stores them in one batch.
+const APPLY_BYTES: usize = 4 << 20;
 
 /// How far the log is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -164,7 +166,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let (mut responses, mut changes, mut count) = (Responses::new(), Vec::new(), 0);
+        let (mut responses, mut changes, mut count, mut bytes) = (Responses::new(), Vec::new(), 0, 0);
         while let Some((entry, responder)) = entries.try_next().await? {
             self.applied = Some(entry.log_id());
             let outcomes = match entry.payload {
@@ -176,15 +178,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 EntryPayload::Normal(proposal) => {
                     let (command, origin) = proposal.open_with_origin(&self.keyring).map_err(io::Error::other)?;
                     let applied = self.state.apply_from(command, origin.as_ref());
+                    bytes += applied.entries.iter().map(|entry| entry.size()).sum::<usize>();
                     changes.extend(applied.entries);
                     applied.outcomes
                 }
             };
             responses.extend(responder.map(|responder| (responder, outcomes)));
             count += 1;
-            if count == APPLY_COUNT {
+            if count == APPLY_COUNT || bytes >= APPLY_BYTES {
                 self.flush(&mut responses, &mut changes).await?;
-                count = 0;
+                (count, bytes) = (0, 0);
             }
         }
         if count > 0 {

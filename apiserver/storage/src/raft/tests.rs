@@ -213,6 +213,32 @@ async fn a_member_far_behind_is_given_a_snapshot() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_logs_are_limited_in_bytes_while_a_member_is_down() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    // The smallest limits: 1 MiB for each log.
+    leader.budget().configure(Some(u64::MAX), Some(0));
+    let deadline = Instant::now() + TIMEOUT;
+    while leader.budget().limit(Origin::default(), &leader.state()).change_log_bytes.is_none() {
+        assert!(Instant::now() < deadline, "the members do not report");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let behind = leader.status().id % 3 + 1;
+    cluster.stop_one(behind).await;
+    let is_purged = || leader.raft.metrics().borrow_watched().purged.is_some();
+    while leader.state().log_first() <= 1 || !is_purged() {
+        let i = leader.state().revision();
+        assert!(i < 100, "the logs have grown to 20 MB");
+        let text: String = (0..12_500).map(|_| format!("{:016x}", rand::random::<u64>())).collect();
+        cluster.write(put_text(&config_map::ROW, i, &format!("n{i}"), &text)).await;
+    }
+    drop(leader);
+    cluster.start_one(behind, 3).await;
+    cluster.all_equal().await;
+    cluster.stop().await;
+}
+
 /// Counts the members whose store contains `text` in plaintext.
 fn holders(directory: &Path, text: &str) -> usize {
     let finder = |path: &Path| std::fs::read(path).is_ok_and(|b| b.windows(text.len()).any(|w| w == text.as_bytes()));

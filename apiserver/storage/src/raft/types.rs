@@ -46,6 +46,9 @@ impl Proposal {
         let mut encoded = rmp_serde::to_vec(command)?;
         if let Some(origin) = origin {
             rmp_serde::encode::write(&mut encoded, origin)?;
+            if let Some(bytes) = origin.change_log_bytes {
+                rmp_serde::encode::write(&mut encoded, &bytes)?;
+            }
         }
         let mut ops = command.transactions.iter().flat_map(|transaction| &transaction.ops);
         let covered = ops.any(|op| keyring.covers(&op.key.resource));
@@ -60,7 +63,9 @@ impl Proposal {
     pub(super) fn open_with_origin(&self, keyring: &Keyring) -> Result<(Command, Option<Origin>), ProposalError> {
         let plain = keyring.open(AAD, &self.0)?;
         let mut reader = rmp_serde::Deserializer::from_read_ref(&*plain);
-        Ok((Command::deserialize(&mut reader)?, super::wire::trailer(&mut reader)?))
+        let (command, origin) = (Command::deserialize(&mut reader)?, super::wire::trailer::<Origin>(&mut reader)?);
+        let change_log_bytes = super::wire::trailer(&mut reader)?;
+        Ok((command, origin.map(|origin| Origin { change_log_bytes, ..origin })))
     }
 
     /// Re-encrypts the command with `keyring`.

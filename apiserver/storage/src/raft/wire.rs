@@ -39,6 +39,8 @@ pub mod rpc {
     pub const HISTORY: &str = "history";
     /// Asks for a member's wall clock.
     pub(crate) const CLOCK: &str = "clock";
+    /// Asks how full a member's disk is.
+    pub(crate) const PRESSURE: &str = "pressure";
 }
 
 /// Length of a frame header in bytes: transfer id, frame index and frame count.

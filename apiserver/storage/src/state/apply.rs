@@ -41,6 +41,9 @@ impl State {
             applied.outcomes.push(outcome);
         }
         self.log.trim(&self.limits, self.now_ms);
+        if let Some(bytes) = origin.and_then(|origin| origin.change_log_bytes) {
+            self.log.shorten(bytes, &self.limits, self.now_ms);
+        }
         self.history.trim(self.now_ms);
         self.compress(SWEEP_COUNT * applied.entries.len());
         applied

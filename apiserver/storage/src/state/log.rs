@@ -19,6 +19,8 @@ pub const LOG_FLOOR: usize = 4_096;
 pub const DEDUP_WINDOW_MS: i64 = 60 * 1000;
 /// Factor by which the log may exceed its limits for that purpose.
 const DEDUP_SLACK: usize = 4;
+/// How long a change is kept whatever size the leader asks for, in milliseconds. Its response is built from it.
+const RESPONSE_MS: i64 = 3_000;
 /// Measured size of an entry without its previous object, in bytes: strings, counters and map nodes.
 const ENTRY_BYTES: usize = 320;
 
@@ -117,6 +119,11 @@ impl Entry {
         }
     }
 
+    /// The size with the larger of its objects, in bytes. On disk it takes up to twice that.
+    pub(crate) fn size(&self) -> usize {
+        ENTRY_BYTES + self.before.iter().chain(&self.after).map(|object| object.bytes.len()).max().unwrap_or_default()
+    }
+
     fn bytes(&self) -> usize {
         ENTRY_BYTES + self.before.as_ref().map_or(0, |object| object.bytes.len())
     }
@@ -129,11 +136,14 @@ pub(super) struct ChangeLog {
     /// Revision of the first entry of each transaction.
     transactions: HashMap<RequestId, u64>,
     bytes: usize,
+    /// The sum of [`Entry::size`].
+    size: usize,
 }
 
 impl ChangeLog {
     pub fn push(&mut self, entry: Arc<Entry>) {
         self.bytes += entry.bytes();
+        self.size += entry.size();
         self.transactions.entry(entry.request).or_insert(entry.revision);
         self.entries.push_back(entry);
     }
@@ -151,14 +161,30 @@ impl ChangeLog {
             if within(1) && !aged || may_be_retried && within(DEDUP_SLACK) {
                 break;
             }
-            // Drop a transaction as a whole. A replica that reloads its log from disk would take a remainder for a
-            // complete transaction, and respond to a retry with only part of the result.
-            let request = first.request;
-            self.transactions.remove(&request);
-            while let Some(first) = self.entries.front().filter(|first| first.request == request) {
-                self.bytes -= first.bytes();
-                self.entries.pop_front();
+            self.drop_first(first.request);
+        }
+    }
+
+    /// Drops the entries beyond the size of `bytes` that the leader asks for.
+    pub fn shorten(&mut self, bytes: u64, limits: &Limits, now_ms: i64) {
+        while let Some(first) = self.entries.front() {
+            let age_ms = now_ms.saturating_sub(first.at_ms);
+            let times = if age_ms < limits.answer_age_ms { DEDUP_SLACK } else { 1 };
+            if age_ms < RESPONSE_MS || (self.size / times) as u64 <= bytes {
+                break;
             }
+            self.drop_first(first.request);
+        }
+    }
+
+    /// Drops the oldest transaction as a whole. A replica that reloads its log from disk would take a remainder for a
+    /// complete transaction, and respond to a retry with only part of the result.
+    fn drop_first(&mut self, request: RequestId) {
+        self.transactions.remove(&request);
+        while let Some(first) = self.entries.front().filter(|first| first.request == request) {
+            self.bytes -= first.bytes();
+            self.size -= first.size();
+            self.entries.pop_front();
         }
     }
 

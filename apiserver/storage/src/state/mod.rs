@@ -139,6 +139,17 @@ impl State {
         self.resources.values().map(|rows| rows.objects.len()).sum()
     }
 
+    /// What the objects of each resource count for against the store quota, in bytes.
+    #[doc(hidden)]
+    pub fn resource_bytes(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.resources.iter().map(|(resource, rows)| (&**resource, rows.objects.bytes()))
+    }
+
+    /// The sum of [`State::resource_bytes`].
+    pub(crate) fn object_bytes(&self) -> u64 {
+        self.resource_bytes().map(|(_, bytes)| bytes).sum()
+    }
+
     /// Whether there is no object.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -14,6 +14,8 @@ use serde_json::Value;
 const EMPTY_STRING: u8 = 0xa0;
 /// The length bits in the first byte of a fixstr.
 const FIXSTR_LENGTH_MASK: u8 = 0x1f;
+/// What an object counts for besides its encoding and its labels, in bytes: its key, and its nodes in the maps.
+const OBJECT_BYTES: usize = 256;
 
 /// An object cannot be stored.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +100,11 @@ impl Draft {
         })
     }
 
+    /// What the object counts for against the store quota, in bytes.
+    pub(crate) fn size(&self) -> u64 {
+        (OBJECT_BYTES + self.bytes.len() + self.selectable.0.len()) as u64
+    }
+
     /// The object this draft becomes at `revision`.
     pub(crate) fn complete(self, revision: u64) -> Object {
         Object {
@@ -171,6 +178,12 @@ impl Object {
     /// The encoded form of [`Object::selectable`].
     pub(super) fn packed(&self) -> &[u8] {
         &self.packed.0
+    }
+
+    /// The [`Draft::size`] of its draft, which lacks the digits of the revision.
+    pub(super) fn size(&self) -> u64 {
+        let digits = self.revision.checked_ilog10().unwrap_or_default() + 1;
+        (OBJECT_BYTES + self.bytes.len() + self.packed.0.len()) as u64 - u64::from(digits)
     }
 
     /// The CRC-32 of [`Object::bytes`].

@@ -81,6 +81,8 @@ type Item<'a> = (&'a Arc<Name>, &'a Stored);
 pub(super) struct Objects {
     by_name: OrdMap<Arc<Name>, Stored>,
     index: OrdSet<Posting>,
+    /// The sum of [`Stored::size`].
+    bytes: u64,
     compressor: Compressor,
     /// The last object that [`Objects::sweep`] visited.
     swept: Option<Arc<Name>>,
@@ -93,6 +95,10 @@ impl Objects {
         self.by_name.len()
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub fn get(&self, namespace: &str, name: &str) -> Option<Item<'_>> {
         self.by_name.get_key_value(&NameRef { namespace, name })
     }
@@ -100,10 +106,12 @@ impl Objects {
     /// Stores or, with `None`, removes an object.
     pub fn set(&mut self, name: &Arc<Name>, object: Option<Arc<Object>>) {
         let new = object.as_deref().and_then(terms).unwrap_or_default();
+        self.bytes += object.as_deref().map_or(0, Object::size);
         let replaced = match object {
             Some(object) => self.by_name.insert(name.clone(), object.into()),
             None => self.by_name.remove(name),
         };
+        self.bytes -= replaced.as_ref().map_or(0, Stored::size);
         let old = replaced.and_then(|stored| terms(&stored.load())).unwrap_or_default();
         for term in old.iter().filter(|term| new.binary_search(term).is_err()) {
             self.index.remove(&(*term, name.clone()));
@@ -214,6 +222,7 @@ mod tests {
                 objects.set(&name, content.as_ref().map(pod));
                 objects.sweep(2, u64::MAX);
             }
+            prop_assert_eq!(objects.bytes(), objects.list(None, None).map(|(_, stored)| stored.load().size()).sum::<u64>());
             prop_assert_eq!(objects.index.len(), 3 * objects.len());
             let (namespace, after) = (namespace.as_deref(), after.as_ref().map(|(a, b)| (a.as_str(), b.as_str())));
             let indexed = |term| objects.with_term(term, namespace, after).map(|(name, _)| name).collect::<Vec<_>>();

@@ -26,6 +26,8 @@ struct Compressed {
     checksum: u32,
     /// Size before compression, in bytes.
     size: u32,
+    /// See [`Object::size`].
+    object_size: u32,
     dictionary: Arc<[u8]>,
     block: Box<[u8]>,
     /// The copy that [`Stored::borrow`] returns.
@@ -72,6 +74,14 @@ impl Stored {
         match &self.0 {
             Form::Plain(object) => object.checksum(),
             Form::Compressed(compressed) => compressed.checksum,
+        }
+    }
+
+    /// See [`Object::size`]. It is the size before compression, so the quota also limits decompressed copies.
+    pub(crate) fn size(&self) -> u64 {
+        match &self.0 {
+            Form::Plain(object) => object.size(),
+            Form::Compressed(compressed) => compressed.object_size.into(),
         }
     }
 
@@ -123,6 +133,7 @@ impl Compressor {
             revision: object.revision,
             checksum: object.checksum(),
             size: u32::try_from(row.len()).ok()?,
+            object_size: u32::try_from(object.size()).ok()?,
             dictionary: self.dictionary.clone(),
             // A copy, because the allocator may keep a shrunk vector at its old size.
             block: block.as_slice().into(),

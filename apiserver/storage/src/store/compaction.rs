@@ -4,6 +4,7 @@
 //! to a new database while writes continue, replays the writes made meanwhile, and switches to the copy.
 
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
+use super::headroom::{Pressure, Room};
 use super::{OpenError, SledDisk, StoreDirs, Switch};
 use arc_swap::ArcSwap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +20,12 @@ const LARGE_BYTES: u64 = 64 << 20;
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A check reads the whole store, so a file of this many bytes adds one more interval.
 const INTERVAL_BYTES: u64 = 64 << 20;
+/// The interval is this many times shorter while the disk is full, so that deletions free space soon.
+const FULL_DISK_SPEEDUP: u32 = 12;
+/// The slack is at most the disk's size divided by this.
+const SLACK_SHARE: u64 = 16;
+/// Free space that a copy needs besides twice its rows, in bytes.
+const COPY_BYTES: u64 = 4 << 20;
 /// Maximum size of the writes kept for replay. Compaction is abandoned if the store is written faster than it is
 /// copied.
 const BACKLOG_BYTES: usize = 128 << 20;
@@ -36,10 +43,10 @@ fn allowed(row_bytes: u64, slack_bytes: u64) -> u64 {
     2 * row_bytes + row_bytes.saturating_sub(LARGE_BYTES) + slack_bytes
 }
 
-/// The file size at which to check again: a quarter more, but within 1.5 times the allowance. Even a fresh copy can be
+/// The file size at which to check again: an eighth more, but within 1.5 times the allowance. Even a fresh copy can be
 /// close to that, depending on when sled reuses segments.
 fn next_check(size: u64, allowed_bytes: u64, slack_bytes: u64) -> u64 {
-    let (grown, ceiling) = (size + size / 4, allowed_bytes + (allowed_bytes - slack_bytes) / 2);
+    let (grown, ceiling) = (size + size / 8, allowed_bytes + (allowed_bytes - slack_bytes) / 2);
     if size < ceiling { grown.clamp(allowed_bytes, ceiling) } else { grown }
 }
 
@@ -102,6 +109,8 @@ impl CompactingDisk {
     pub fn new(disk: SledDisk, dirs: StoreDirs, slack_bytes: u64, check_interval: Duration) -> Self {
         // A file that is already large can wait: the first writes after a power failure are votes, which must be fast.
         let size = disk.file_bytes().unwrap_or_default();
+        let slack_bytes = disk.room().map_or(slack_bytes, |room| slack_bytes.min(room.total_bytes / SLACK_SHARE));
+        disk.keep_headroom();
         Self(Arc::new(Shared {
             dirs,
             disk: ArcSwap::from_pointee(disk),
@@ -118,7 +127,10 @@ impl CompactingDisk {
     fn check(&self) -> Result<(), DiskError> {
         let (shared, size) = (&self.0, self.0.disk.load().file_bytes()?);
         let (bytes, at) = *shared.check_due.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = size > bytes || (size > shared.slack_bytes && Instant::now() >= at);
+        let (left, interval) = (at.saturating_duration_since(Instant::now()), shared.interval(size));
+        let is_full = || self.room().is_some_and(|room| room.pressure() > Pressure::None);
+        let is_late = left.is_zero() || (left + interval / FULL_DISK_SPEEDUP <= interval && is_full());
+        let is_due = size > bytes || (size > shared.slack_bytes && is_late);
         if !is_due || shared.is_busy.swap(true, Ordering::AcqRel) {
             return Ok(());
         }
@@ -145,6 +157,11 @@ impl Drop for Busy<'_> {
 impl Shared {
     fn backlog(&self) -> MutexGuard<'_, Option<Backlog>> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The interval between checks of a file of `size` bytes.
+    fn interval(&self, size: u64) -> Duration {
+        self.check_interval.mul_f64(1.0 + size as f64 / INTERVAL_BYTES as f64)
     }
 
     fn work(&self) {
@@ -177,8 +194,7 @@ impl Shared {
         // A check reads all rows, and is pointless until the file reaches its allowed size. The interval catches rows
         // that have shrunk.
         let size = self.disk.load().file_bytes().unwrap_or_default();
-        let scaled = self.check_interval.mul_f64(1.0 + size as f64 / INTERVAL_BYTES as f64);
-        let next = (next_check(size, allowed_bytes, self.slack_bytes), Instant::now() + scaled);
+        let next = (next_check(size, allowed_bytes, self.slack_bytes), Instant::now() + self.interval(size));
         *self.check_due.lock().unwrap_or_else(PoisonError::into_inner) = next;
     }
 
@@ -190,7 +206,8 @@ impl Shared {
         if old.file_bytes()? <= allowed_bytes {
             return Ok(Checked { allowed_bytes, sizes: None });
         }
-        if !old.has_room_for(2 * row_bytes) {
+        // The copy may use the disk's reserve, or a full disk would stay full.
+        if old.room().is_some_and(|room| room.free_bytes < 2 * row_bytes + COPY_BYTES) {
             return Err(CompactionError::NoSpace);
         }
         let fresh = SledDisk::open(&self.dirs.spare()?)?;
@@ -254,7 +271,9 @@ impl Disk for CompactingDisk {
 
     fn sync(&self) -> Result<(), DiskError> {
         self.0.check_writable()?;
-        self.0.disk.load().sync()?;
+        let disk = self.0.disk.load();
+        disk.sync()?;
+        disk.keep_headroom();
         self.check()
     }
 
@@ -280,6 +299,14 @@ impl Disk for CompactingDisk {
 
     fn exhausted(&self) -> bool {
         self.0.disk.load().exhausted()
+    }
+
+    fn room(&self) -> Option<Room> {
+        self.0.disk.load().room()
+    }
+
+    fn note_objects(&self, bytes: u64) {
+        self.0.disk.load().note_objects(bytes);
     }
 }
 
@@ -387,7 +414,7 @@ mod tests {
 
     #[test]
     fn a_large_copy_is_checked_before_it_passes_the_limit() {
-        assert_eq!([20, 28, 36, 48].map(|size| next_check(size, allowed(12, 4), 4)), [28, 35, 40, 60]);
+        assert_eq!([20, 28, 36, 48].map(|size| next_check(size, allowed(12, 4), 4)), [28, 31, 40, 54]);
     }
 
     #[test]

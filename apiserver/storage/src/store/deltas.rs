@@ -19,6 +19,8 @@ const SEGMENT_BYTES: usize = 256 << 10;
 const CHANGE_BYTES: usize = 512;
 /// Changes that each write may fold, in addition to twice as many as it adds. Folding delays the next log write.
 const FOLD_COUNT: u64 = 64;
+/// Bytes of rows that it may write for that, in addition to as many as it adds. The folded segments are freed only after the batch is written.
+const FOLD_BYTES: usize = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Delta {
@@ -139,9 +141,13 @@ impl Deltas {
         log_first: u64,
         keyring: &Keyring,
     ) -> Result<(), LoadError> {
-        let (added, _) = (std::mem::take(&mut self.added), std::mem::take(&mut self.added_bytes));
+        let (added, added_bytes) = (std::mem::take(&mut self.added), std::mem::take(&mut self.added_bytes));
         let mut allowance = FOLD_COUNT + 2 * added.len() as u64;
-        while let Some((first, last)) = self.stored.pop_front_if(|(_, last)| *last < log_first && allowance > 0) {
+        let limit_bytes = batch.bytes + FOLD_BYTES + added_bytes;
+        while allowance > 0
+            && batch.bytes < limit_bytes
+            && let Some((first, last)) = self.stored.pop_front_if(|(_, last)| *last < log_first)
+        {
             self.fold(disk, batch, (first, last), keyring)?;
             allowance = allowance.saturating_sub(last - first + 1);
         }

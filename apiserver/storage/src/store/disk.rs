@@ -1,6 +1,7 @@
 //! The storage engine interface: an ordered byte map with atomic batches and an explicit sync. Implemented by sled and
 //! in memory.
 
+use super::headroom::Room;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Mutex, PoisonError};
@@ -89,6 +90,16 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Whether space is so low that even writes that cannot be rejected must wait.
     fn exhausted(&self) -> bool;
+
+    /// Measures the space of a disk that is in a file system.
+    #[doc(hidden)]
+    fn room(&self) -> Option<Room> {
+        None
+    }
+
+    /// Tells such a disk the size of the objects, so that it keeps room for their deletion.
+    #[doc(hidden)]
+    fn note_objects(&self, _bytes: u64) {}
 }
 
 /// A disk in memory, for tests.

@@ -7,6 +7,7 @@ mod deltas;
 mod directories;
 pub mod disk;
 pub mod fenced;
+mod headroom;
 pub mod layout;
 mod local;
 pub(crate) mod records;
@@ -23,6 +24,9 @@ pub use crate::compat::store::*;
 pub use compaction::{CHECK_INTERVAL, CompactingDisk, SLACK_BYTES, is_bloated};
 pub use directories::StoreDirs;
 pub(crate) use directories::Switch;
+pub(crate) use headroom::Pressure;
+#[cfg(test)]
+pub(crate) use headroom::Room;
 pub use local::Local;
 pub use sled_disk::{OpenError, SledDisk};
 pub use space::Space;
@@ -52,8 +56,8 @@ pub enum StoreError {
     /// The write may or may not have been committed. Retrying with the same request id is safe.
     #[error("the store did not respond in time")]
     Timeout,
-    /// The disk is full. Reads still work.
-    #[error("the store is read-only: {0}")]
+    /// The quota is reached or the disk is full. Reads still work.
+    #[error("the store is full: {0}")]
     Full(String),
     /// The writer no longer holds the Lease that it relies on.
     #[error("{} no longer holds the lease {} ({})", holding.holder, holding.lease, held_by(now))]

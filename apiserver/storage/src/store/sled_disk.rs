@@ -1,11 +1,13 @@
 //! sled as a [`Disk`]: a bounded cache, no background flush, and a sync that survives a power failure.
 
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
+use super::headroom::{self, Pressure, Room};
 use super::space::Space;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -38,6 +40,8 @@ const SPLIT: u8 = 1;
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 /// Interval between attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(20);
+/// Delay before the next attempt to allocate headroom, if the file system did not provide it.
+const HEADROOM_RETRY: Duration = Duration::from_secs(5);
 /// sled's data file.
 pub(super) const FILE: &str = "db";
 /// sled's settings file.
@@ -69,6 +73,10 @@ pub struct SledDisk {
     database: sled::Db,
     file: File,
     space: Space,
+    /// The earliest time of the next attempt to allocate headroom.
+    headroom_due: Mutex<Instant>,
+    /// See [`Disk::note_objects`].
+    object_bytes: AtomicU64,
     /// Number of parts of each split value, so that parts are removed together with their value.
     part_counts: Mutex<HashMap<Vec<u8>, u16>>,
 }
@@ -111,8 +119,8 @@ impl SledDisk {
         let mut rows = self.evicting(self.database.iter()).peekable();
         let mut unsynced_bytes = 0;
         while rows.peek().is_some() {
-            if let Some(reason) = fresh.space.full() {
-                return Err(DiskError::Failed(reason));
+            if fresh.space.exhausted() {
+                return Err(DiskError::Failed("no space left for the copy".to_owned()));
             }
             let mut batch = sled::Batch::default();
             for row in rows.by_ref().take(COPY_ROWS) {
@@ -160,6 +168,18 @@ impl SledDisk {
         self.space.has_room_for(more)
     }
 
+    /// Replenishes the headroom. Without it the store only needs more free space, so a failure is no error.
+    pub(super) fn keep_headroom(&self) {
+        let wanted = || self.room().and_then(|room| Some(room.file_bytes + room.wanted_bytes()?));
+        let mut due = self.headroom_due.lock().unwrap_or_else(PoisonError::into_inner);
+        if Instant::now() >= *due
+            && let Some(bytes) = wanted()
+            && (headroom::allocate(&self.file, bytes).is_err() || wanted().is_some())
+        {
+            *due = Instant::now() + HEADROOM_RETRY;
+        }
+    }
+
     /// Rows from `start` to `end` (exclusive). The iterator keeps the database open.
     pub fn rows(self: &Arc<Self>, start: &[u8], end: &[u8]) -> impl Iterator<Item = Result<Row, DiskError>> + use<> {
         let disk = self.clone();
@@ -172,6 +192,9 @@ impl SledDisk {
         let damaged = |reason| OpenError::Damaged { folder: directory.to_owned(), reason };
         std::fs::create_dir_all(directory).map_err(io)?;
         let is_new = !directory.join(FILE).exists();
+        let space = Space::of(directory);
+        // If the file cannot be written, sled reports that.
+        _ = headroom::release(&directory.join(FILE), &space);
         let config = sled::Config::new()
             .path(directory)
             .cache_capacity(CACHE_BYTES)
@@ -213,7 +236,14 @@ impl SledDisk {
                 File::open(parent).and_then(|f| f.sync_all()).map_err(io)?;
             }
         }
-        let disk = Self { database, file, space: Space::of(directory), part_counts: Mutex::default() };
+        let disk = Self {
+            database,
+            file,
+            space,
+            headroom_due: Mutex::new(Instant::now()),
+            object_bytes: AtomicU64::default(),
+            part_counts: Mutex::default(),
+        };
         let mut part_counts: HashMap<Vec<u8>, u16> = HashMap::new();
         for row in disk.evicting(disk.database.scan_prefix([PARTS])) {
             let (key, _) = row.map_err(|error| match failed(error) {
@@ -335,11 +365,22 @@ impl Disk for SledDisk {
     }
 
     fn full(&self) -> Option<String> {
-        self.space.full()
+        let room = self.room().filter(|room| room.pressure() > Pressure::None)?;
+        let (left, required) = (room.available_bytes() >> 20, room.required_bytes().div_ceil(1 << 20));
+        let directory = self.space.directory().display();
+        Some(format!("{left} MiB left for it on the disk of {directory}, at least {required} MiB are needed"))
     }
 
     fn exhausted(&self) -> bool {
-        self.space.exhausted()
+        self.room().is_some_and(Room::is_exhausted)
+    }
+
+    fn room(&self) -> Option<Room> {
+        Room::of(&self.file, &self.space, self.object_bytes.load(Ordering::Relaxed))
+    }
+
+    fn note_objects(&self, bytes: u64) {
+        self.object_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 

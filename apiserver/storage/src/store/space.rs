@@ -1,5 +1,5 @@
-//! Free space on the store's file system. sled fails permanently after one failed write, so client writes are rejected
-//! while there is still space for Raft's own writes (votes and purges).
+//! Free space on the store's file system. sled fails permanently after one failed write, so the store stops growing
+//! while there is still a reserve.
 
 use std::path::{Path, PathBuf};
 
@@ -23,24 +23,34 @@ impl Space {
     /// Returns the reason if writes must be rejected. If `statvfs` fails, the disk is assumed to have space.
     pub fn full(&self) -> Option<String> {
         let (free, total) = self.bytes()?;
-        let reserve = RESERVE_BYTES.min(total / RESERVE_SHARE);
+        let reserve = Self::reserve(total);
         (free < reserve).then(|| {
             let (free, reserve) = (free >> 20, reserve >> 20);
             format!("{free} MiB left on the disk of {}, at least {reserve} MiB must be free", self.directory.display())
         })
     }
 
-    /// Whether half of the reserve is used, so that even Raft's own writes must wait.
+    /// Whether half of the reserve is used.
     pub fn exhausted(&self) -> bool {
-        self.bytes().is_some_and(|(free, total)| free < RESERVE_BYTES.min(total / RESERVE_SHARE) / 2)
+        self.bytes().is_some_and(|(free, total)| free < Self::reserve(total) / 2)
     }
 
     /// Whether `more` bytes can be written without using the reserve.
     pub fn has_room_for(&self, more: u64) -> bool {
-        self.bytes().is_none_or(|(free, total)| free >= more + RESERVE_BYTES.min(total / RESERVE_SHARE))
+        self.bytes().is_none_or(|(free, total)| free >= more + Self::reserve(total))
     }
 
-    fn bytes(&self) -> Option<(u64, u64)> {
+    /// The reserve of a file system of `total` bytes.
+    pub(super) fn reserve(total: u64) -> u64 {
+        RESERVE_BYTES.min(total / RESERVE_SHARE)
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// The free and the total space.
+    pub(super) fn bytes(&self) -> Option<(u64, u64)> {
         let status = nix::sys::statvfs::statvfs(&self.directory).ok()?;
         let unit = status.fragment_size();
         Some((unit * status.blocks_available(), unit * status.blocks()))

@@ -19,10 +19,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// Maximum number of queued writes.
 const QUEUE_COUNT: usize = 4_096;
+/// Maximum size of the writes that are queued or pending, in bytes.
+const QUEUE_BYTES: usize = 64 << 20;
 /// Maximum size of a batch, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
 /// Maximum bytes of state written before the queue is checked for log writes again.
@@ -38,6 +40,8 @@ const STATE_DELAY: Duration = Duration::from_millis(500);
 const STATE_BATCH_COUNT: usize = 512;
 /// Interval between free space checks while the disk is full.
 const SPACE_POLL: Duration = Duration::from_millis(200);
+/// Free space that a batch needs, as a multiple of its size. sled rewrites the pages that it changes.
+const SPACE_FACTOR: u64 = 2;
 
 /// Callback for the result of a write.
 pub type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
@@ -87,11 +91,13 @@ struct Queued {
     history: Option<History>,
     /// For [`Write::Replace`]: the snapshot if it is on the disk already. It takes the place of the image.
     staged: Option<Box<Staged>>,
+    /// Its share of [`QUEUE_BYTES`].
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl From<Write> for Queued {
     fn from(write: Write) -> Self {
-        Self { write, history: None, staged: None }
+        Self { write, history: None, staged: None, permit: None }
     }
 }
 
@@ -99,6 +105,7 @@ impl From<Write> for Queued {
 #[derive(Clone)]
 pub struct Writer {
     queue: mpsc::Sender<Queued>,
+    bytes: Arc<Semaphore>,
     thread: std::thread::Thread,
 }
 
@@ -121,7 +128,11 @@ impl Writer {
         let (queue, receiver) = mpsc::channel(QUEUE_COUNT);
         let thread = Thread::new(disk, keyring, receiver, generation, undo_first, stop);
         let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || thread.run())?;
-        Ok((Self { queue, thread: thread.thread().clone() }, thread))
+        Ok((Self::new(queue, thread.thread().clone()), thread))
+    }
+
+    fn new(queue: mpsc::Sender<Queued>, thread: std::thread::Thread) -> Self {
+        Self { queue, bytes: Arc::new(Semaphore::new(QUEUE_BYTES)), thread }
     }
 
     /// Queues a write; waits while the queue is full.
@@ -131,25 +142,35 @@ impl Writer {
 
     /// Queues a write of the state, together with its history.
     pub(crate) async fn send_state(&self, write: Write, history: History) -> Result<(), Closed> {
-        self.enqueue(Queued { write, history: Some(history), staged: None }).await
+        self.enqueue(Queued { history: Some(history), ..write.into() }).await
     }
 
     /// Queues the switch to a snapshot that is on the disk already.
     pub(crate) async fn send_staged(&self, staged: Box<Staged>, applied: Applied, done: Done) -> Result<(), Closed> {
         let write = Write::Replace { image: Box::default(), applied, done };
-        self.enqueue(Queued { write, history: None, staged: Some(staged) }).await
+        self.enqueue(Queued { staged: Some(staged), ..write.into() }).await
     }
 
-    async fn enqueue(&self, write: Queued) -> Result<(), Closed> {
-        self.queue.send(write).await.map_err(|_| Closed)?;
+    async fn enqueue(&self, mut queued: Queued) -> Result<(), Closed> {
+        let bytes = match &queued.write {
+            Write::Rows { rows, .. } => {
+                rows.iter().map(|(key, row)| key.len() + row.as_ref().map_or(0, Vec::len)).sum()
+            }
+            Write::Apply { entries, .. } => object_bytes(entries),
+            // Raft installs one snapshot at a time.
+            Write::Purge { .. } | Write::Replace { .. } => 0,
+        };
+        let permit = self.bytes.clone().acquire_many_owned(bytes.min(QUEUE_BYTES) as u32);
+        queued.permit = Some(permit.await.map_err(|_| Closed)?);
+        self.queue.send(queued).await.map_err(|_| Closed)?;
         self.thread.unpark();
         Ok(())
     }
 }
 
-/// Total size of the objects that `entries` wrote.
+/// Total size of the objects that `entries` wrote or deleted.
 fn object_bytes(entries: &[Arc<Entry>]) -> usize {
-    entries.iter().filter_map(|entry| Some(entry.after.as_ref()?.bytes.len())).sum()
+    entries.iter().map(|entry| entry.size()).sum()
 }
 
 /// What the thread does next.
@@ -269,7 +290,7 @@ impl Thread {
     fn commit(&mut self, first: Queued) {
         let (mut batch, mut callbacks) = (Batch { in_order: true, ..Batch::default() }, Vec::new());
         let mut next = Some(first);
-        while let Some(Queued { write, history, staged }) = next {
+        while let Some(Queued { write, history, staged, permit }) = next {
             match write {
                 Write::Rows { rows, done } => {
                     for (key, value) in rows {
@@ -295,7 +316,7 @@ impl Thread {
                         self.pending_bytes += object_bytes(entries);
                     }
                     self.pending_since.get_or_insert_with(Instant::now);
-                    self.pending.push_back(Queued { write, history, staged });
+                    self.pending.push_back(Queued { write, history, staged, permit });
                 }
             }
             next = if batch.bytes < BATCH_BYTES { self.queue.try_recv().ok() } else { None };
@@ -307,7 +328,7 @@ impl Thread {
         if batch.is_empty() && callbacks.is_empty() {
             return;
         }
-        self.wait_for_space();
+        self.wait_for_space(batch.bytes);
         let result = self.change(|disk| disk.write(batch).and_then(|()| disk.sync()));
         if let Err(error) = &result {
             tracing::error!(%error, "cannot write the log");
@@ -319,6 +340,7 @@ impl Thread {
         let mut batch = Batch::default();
         indices.for_each(|index| batch.remove(layout::log_key(index)));
         batch.put(layout::meta_key(layout::PURGED), log_id);
+        self.wait_for_space(batch.bytes);
         self.change(|disk| disk.write(batch))
     }
 
@@ -333,7 +355,7 @@ impl Thread {
     /// Writes pending state, up to about `limit_bytes`.
     fn catch_up(&mut self, limit_bytes: usize) {
         while self.deltas.added_bytes() < limit_bytes {
-            let Some(Queued { write, history, staged }) = self.pending.pop_front() else { break };
+            let Some(Queued { write, history, staged, .. }) = self.pending.pop_front() else { break };
             match write {
                 Write::Apply { entries, applied, log_first } => {
                     self.pending_count -= entries.len();
@@ -347,13 +369,13 @@ impl Thread {
                 }
                 Write::Replace { image, applied, done } => {
                     self.write_state();
-                    self.wait_for_space();
+                    self.wait_for_space(0);
                     done(self.replace(*image, staged, &applied));
                 }
                 // Only state writes are ever pending.
                 Write::Rows { .. } | Write::Purge { .. } => break,
             }
-            if self.deltas.added_bytes() >= BATCH_BYTES {
+            if self.deltas.added_bytes() >= STATE_BYTES {
                 self.write_state();
             }
         }
@@ -402,7 +424,7 @@ impl Thread {
         }
         let added =
             self.deltas.write(&*self.disk, &mut batch, log_first, &self.keyring).map_err(LoadError::into_disk_error);
-        self.wait_for_space();
+        self.wait_for_space(batch.bytes);
         // The log still has these changes. The next append fails with the same error and stops Raft.
         match self.change(|disk| added.and_then(|()| disk.write(batch))) {
             Ok(()) => self.history_rows.written(),
@@ -410,10 +432,11 @@ impl Thread {
         }
     }
 
-    /// Blocks until there is free space, because sled fails permanently after one failed write.
-    fn wait_for_space(&self) {
+    /// Blocks until there is space for `bytes`, because sled fails permanently after one failed write.
+    fn wait_for_space(&self, bytes: usize) {
+        let is_short = || self.disk.room().is_some_and(|room| room.available_bytes() < SPACE_FACTOR * bytes as u64);
         let mut logged = false;
-        while self.disk.exhausted() && !self.stop.load(Ordering::Relaxed) {
+        while (self.disk.exhausted() || is_short()) && !self.stop.load(Ordering::Relaxed) {
             if !logged {
                 tracing::error!(
                     reason = self.disk.full(),

@@ -32,6 +32,6 @@ impl Writer {
                 }
             }
         });
-        Self { queue, thread: std::thread::current() }
+        Self::new(queue, std::thread::current())
     }
 }
