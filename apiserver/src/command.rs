@@ -10,6 +10,7 @@ use crate::backup::access::{self, Access};
 use crate::backup::offline::{self, Offline};
 use crate::backup::schedule::Schedule;
 use crate::pipeline::{Api, JoinHandler};
+use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status, unready_members};
 use crate::usage::{self, UsageCache};
@@ -95,6 +96,8 @@ struct Arguments {
     backups: Schedule,
     #[command(flatten)]
     history: history::Limits,
+    #[command(flatten)]
+    quota: QuotaArguments,
 }
 
 /// The audit log, with the flags of kube-apiserver.
@@ -182,6 +185,7 @@ async fn run() -> anyhow::Result<()> {
     // Not earlier: while the store is opened, a panic in sled means damage, which is reported with its remedy.
     panics::fatal_in_threads(&["store", "sled-io", "audit"]);
     replica.retain_history(arguments.history.into());
+    let quota = Quota::set(&replica, arguments.quota);
     let store: Arc<dyn Consensus> = replica.clone();
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
     if let Some(path) = &arguments.service_account_key {
@@ -212,6 +216,9 @@ async fn run() -> anyhow::Result<()> {
     api = api.with_usage(usage_cache.clone());
     tasks.spawn(usage::listen(bus.clone(), usage_cache));
     let mut registry = metrics::registry();
+    api = api.with_quota(quota.clone());
+    tasks.spawn(quota.clone().log_warnings());
+    registry.register_collector(Box::new(quota));
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());

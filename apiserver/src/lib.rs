@@ -22,6 +22,7 @@ mod monitor;
 mod objects;
 pub mod openapi;
 pub mod pipeline;
+mod quota;
 pub mod server;
 pub mod tasks;
 pub mod usage;

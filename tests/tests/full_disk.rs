@@ -1,5 +1,5 @@
-//! A full disk under the store: the apiserver stops taking writes and says so, loses nothing, and goes on when there is
-//! space again.
+//! A store at its quota or on a full disk: the API server refuses growth and says why, loses nothing, keeps deleting, and
+//! goes on when there is space again.
 
 use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
@@ -13,7 +13,7 @@ struct SmallDisk(PathBuf);
 impl SmallDisk {
     fn mount(at: &Path) -> Self {
         std::fs::create_dir_all(at).expect("a folder");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(at).status();
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=128m", "tmpfs"]).arg(at).status();
         assert!(mounted.expect("mount runs").success(), "mount {}", at.display());
         Self(at.to_owned())
     }
@@ -36,6 +36,35 @@ impl Drop for SmallDisk {
         // Lazily: the apiserver may still have files open; they end with the cluster.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
     }
+}
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Creates a ConfigMap of 100 kB in `namespace`. Returns whether it was accepted, and what was printed.
+fn create(cluster: &Cluster, namespace: &str) -> (bool, String) {
+    let random = || uuid::Uuid::new_v4().simple().to_string();
+    let literal = format!("--from-literal=a={}", (0..3_125).map(|_| random()).collect::<String>());
+    let output = cluster.kubus(&["create", "configmap", &random(), "-n", namespace, &literal]);
+    (output.status.success(), kubus_tests::cluster::text(&output.stderr))
+}
+
+/// Creates the namespace `tenant` with a running pod that belongs to a Deployment.
+fn add_tenant(cluster: &Cluster) {
+    cluster.run("kubectl create namespace tenant");
+    cluster.run("kubectl create deployment web --image=nginx:1 -n tenant");
+    cluster.wait_for("kubectl get pods -n tenant", TIMEOUT, |pods| pods.contains("Running"));
+}
+
+/// Checks that Leases are renewed, and that garbage collection and the deletion of `tenant` make room for writes.
+fn deleting_frees_space(cluster: &Cluster) {
+    let renewed = "kubectl get lease kube-scheduler -n kube-system -o 'jsonpath={.spec.renewTime}'";
+    let before = cluster.run(renewed);
+    cluster.wait_for(renewed, TIMEOUT, |now| now != before);
+    cluster.run("kubectl delete deployment web -n tenant --cascade=foreground --timeout=60s");
+    assert_eq!(cluster.run("kubectl get pods -n tenant -o name"), "");
+    cluster.run("kubectl delete namespace tenant --timeout=60s");
+    let (is_accepted, printed) = create(cluster, "default");
+    assert!(is_accepted, "{printed}");
 }
 
 #[test]
@@ -62,31 +91,42 @@ fn the_supervisor_restarts_a_process_with_no_byte_free_for_logs_and_pid_files() 
 }
 
 #[test]
-fn a_full_disk_refuses_writes_and_loses_nothing() {
+fn a_store_at_its_quota_warns_refuses_growth_and_keeps_deleting() {
+    let cluster = Cluster::up(&["--control-planes", "1", "--runtime", "sim", "--store-quota", "1Mi"]);
+    add_tenant(&cluster);
+    let printed: Vec<(bool, String)> = (0..11).map(|_| create(&cluster, "tenant")).collect();
+    let first_refused = printed.iter().position(|(is_accepted, _)| !is_accepted).expect("a write is refused");
+    assert_eq!(printed[0], (true, String::new()));
+    assert!(printed[first_refused - 1].1.contains("the store is nearly full"), "{printed:?}");
+    assert!(printed[first_refused].1.contains("kubus up --store-quota"), "{printed:?}");
+    let problems = cluster.fails("kubus status");
+    assert!(problems.contains("by configmaps); delete objects"), "{problems}");
+    deleting_frees_space(&cluster);
+    assert!(cluster.run("kubus status").contains("of 1.0 MiB used"));
+}
+
+#[test]
+fn a_full_disk_refuses_growth_keeps_deleting_and_loses_nothing() {
     kubus_tests::require::root();
     let mut disk = None;
     let cluster = Cluster::up_prepared(
         |home| disk = Some(SmallDisk::mount(&home.join("data/apiserver-1"))),
-        &["--control-planes", "1", "--nodes", "0", "--runtime", "sim"],
+        &["--control-planes", "1", "--runtime", "sim"],
     );
     let disk = disk.expect("mounted");
     cluster.run("kubectl create configmap before --from-literal=a=b");
+    add_tenant(&cluster);
+    assert!((0..4).all(|_| create(&cluster, "tenant").0));
     disk.fill();
-    let filling = "x".repeat(100_000);
-    let refused = cluster.wait("a write is refused", Duration::from_secs(60), || {
-        let name = format!("fill-{}", uuid::Uuid::new_v4().simple());
-        let output = cluster.kubus(&["create", "configmap", &name, &format!("--from-literal=a={filling}")]);
-        (!output.status.success()).then(|| kubus_tests::cluster::text(&output.stderr))
-    });
-    assert!(refused.contains("disk") || refused.contains("space"), "{refused}");
-    // Reads go on, and what was acknowledged is there.
-    assert_eq!(cluster.run("kubectl get configmap before -o 'jsonpath={.data.a}'"), "b");
+    let (is_accepted, refusal) = create(&cluster, "default");
+    assert!(!is_accepted && refusal.contains("free disk space or delete objects"), "{refusal}");
+    deleting_frees_space(&cluster);
     let there = cluster.run("kubectl get configmap -o name");
+    // The store opens without a free byte too.
+    cluster.run("kubus restart");
+    assert_eq!(cluster.run("kubectl get configmap before -o 'jsonpath={.data.a}'"), "b");
     std::fs::remove_file(disk.filler()).expect("space again");
-    cluster.wait("writes go on", Duration::from_secs(60), || {
-        let name = format!("after-{}", uuid::Uuid::new_v4().simple());
-        cluster.kubus(&["create", "configmap", &name, "--from-literal=a=b"]).status.success().then_some(())
-    });
+    cluster.wait("writes go on", TIMEOUT, || create(&cluster, "default").0.then_some(()));
     let now = cluster.run("kubectl get configmap -o name");
     assert!(there.lines().all(|name| now.contains(name)), "nothing is lost");
 }

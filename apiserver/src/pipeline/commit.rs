@@ -1,11 +1,14 @@
 //! Commits a write optimistically: decides on a state, proposes a transaction with preconditions, and starts over if
 //! they fail.
 
+use super::call::Call;
 use super::{Api, internal, store_error};
 use crate::webhook::cache::{PendingCalls, ROUNDS_LIMIT, Stop};
 use bytes::Bytes;
 use futures::future::join_all;
-use kubus_proto::{ApiError, Reason};
+use kubus_proto::kinds::review;
+use kubus_proto::{ApiError, Reason, Verb};
+use kubus_storage::history::is_recorded;
 use kubus_storage::state::{Action, Entry, Key, Object, Op, Outcome, RequestId, State, Transaction};
 use kubus_storage::store::fenced;
 use std::sync::Arc;
@@ -145,6 +148,11 @@ impl Api {
         questions.into_iter().zip(responses).for_each(|(request, response)| memo.insert(request, response));
     }
 
+    /// The warning for a write while the store is near its quota.
+    pub(super) fn quota_warning(&self) -> Option<String> {
+        self.quota.as_ref()?.warning()
+    }
+
     /// Proposes transactions, under the fencing token if there is one. Returns their outcomes in order.
     pub(crate) async fn propose(&self, transactions: Vec<Transaction>) -> Result<Vec<Outcome>, ApiError> {
         if transactions.is_empty() {
@@ -157,6 +165,14 @@ impl Api {
         };
         outcomes.map_err(store_error)
     }
+}
+
+/// Whether a request stores what its author wrote. Statuses, Leases and Events are written constantly, and by programs.
+pub fn may_grow(call: &Call) -> bool {
+    matches!(call.verb, Verb::Create | Verb::Update | Verb::Patch)
+        && call.path.subresource.is_empty()
+        && !review::is_one(call.row())
+        && is_recorded(&call.row().resource_key())
 }
 
 /// The change log entry of `revision`.

@@ -61,6 +61,7 @@ use crate::authorize::Access;
 use crate::error::internal;
 use crate::flow_control::FlowControl;
 use crate::openapi::OpenApi;
+use crate::quota::Quota;
 use crate::usage::UsageCache;
 use crate::webhook::Webhooks;
 use call::{Call, Parsed};
@@ -105,6 +106,7 @@ pub struct Api {
     oidc: Option<Arc<Oidc>>,
     auditor: Option<Arc<Auditor>>,
     join_handler: Option<Arc<JoinHandler>>,
+    quota: Option<Quota>,
     usage: Arc<UsageCache>,
     aggregation: Arc<Aggregation>,
     flow_control: Arc<FlowControl>,
@@ -129,6 +131,7 @@ impl Api {
             oidc: None,
             auditor: None,
             join_handler: None,
+            quota: None,
             usage: Arc::default(),
             aggregation: Arc::default(),
             flow_control: Arc::default(),
@@ -150,6 +153,11 @@ impl Api {
     /// Lets other hosts join the cluster.
     pub fn with_join_handler(self, join_handler: JoinHandler) -> Self {
         Self { join_handler: Some(Arc::new(join_handler)), ..self }
+    }
+
+    /// Warns the clients that write when the store is near `quota`.
+    pub(crate) fn with_quota(self, quota: Quota) -> Self {
+        Self { quota: Some(quota), ..self }
     }
 
     /// Serves the metrics API from `usage`.
@@ -245,6 +253,9 @@ impl Api {
         let writer = (!is_read).then(|| self.acting_for(&call.caller, &call.path.subresource));
         let mut response = writer.as_ref().unwrap_or(self).serve_call(&call).await?;
         response.warnings.extend(call.duplicate_warnings());
+        if commit::may_grow(&call) {
+            response.warnings.extend(self.quota_warning());
+        }
         Ok(response)
     }
 

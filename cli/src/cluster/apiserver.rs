@@ -61,8 +61,9 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let ipv4 = spec.network.service_cidr.map(|cidr| ("--service-cidr", cidr.to_string()));
     let age = spec.settings.history_retention_s.map(|seconds| ("--history-retention", seconds.to_string()));
     let size = spec.settings.history_bytes.map(|bytes| ("--history-size", bytes.to_string()));
-    let arguments =
-        arguments.into_iter().chain(age).chain(size).chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
+    let quota = spec.settings.store_quota_bytes.map(|bytes| ("--store-quota", bytes.to_string()));
+    let arguments = arguments.into_iter().chain(age).chain(size).chain(quota);
+    let arguments = arguments.chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home))).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }

@@ -31,6 +31,7 @@ mod preflight;
 mod process;
 mod progress;
 mod purge;
+mod quota;
 mod ready;
 mod recover;
 mod restart;

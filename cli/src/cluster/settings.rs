@@ -35,8 +35,10 @@ const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 
 /// Sizes of history in bytes. A snapshot for a member of release 0.2.0 contains all of it, and must stay below 2 GiB.
 const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
+/// The smallest store quota, in bytes.
+const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
 
-/// Flags for backups, history, credentials, restarts and OIDC.
+/// Flags for backups, history, the store quota, credentials, restarts and OIDC.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct SettingsArgs {
     /// Time between scheduled backups, such as 30m; 0 turns them off [default: 1h]
@@ -51,6 +53,9 @@ pub struct SettingsArgs {
     /// Maximum size of that history before compression, from 1Mi to 1Gi [default: 256Mi]
     #[arg(long, value_name = "SIZE", value_parser = history_size)]
     history_size: Option<u64>,
+    /// Maximum size of all objects, at least 1Mi; auto derives it from the memory and the disk [default: auto]
+    #[arg(long, value_name = "SIZE", value_parser = store_quota)]
+    store_quota: Option<u64>,
     /// Lifetime of certificates and NATS tokens; they are renewed halfway through [default: 8760h]
     #[arg(long, value_name = "DURATION", value_parser = lifetime)]
     credential_lifetime: Option<u64>,
@@ -75,9 +80,18 @@ fn lifetime(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "must be between 20s and 87600h".to_owned())
 }
 
+fn bytes(text: &str) -> Option<u64> {
+    u64::try_from(Quantity::parse(text).ok()?.value()).ok()
+}
+
+/// Returns 0 for `auto`.
+fn store_quota(text: &str) -> Result<u64, String> {
+    let quota = if text == "auto" { Some(0) } else { bytes(text).filter(|bytes| *bytes >= SMALLEST_QUOTA_BYTES) };
+    quota.ok_or_else(|| "must be auto or at least 1Mi".to_owned())
+}
+
 fn history_size(text: &str) -> Result<u64, String> {
-    let bytes = Quantity::parse(text).ok().and_then(|size| u64::try_from(size.value()).ok());
-    bytes.filter(|bytes| HISTORY_BYTES.contains(bytes)).ok_or_else(|| "must be between 1Mi and 1Gi".to_owned())
+    bytes(text).filter(|bytes| HISTORY_BYTES.contains(bytes)).ok_or_else(|| "must be between 1Mi and 1Gi".to_owned())
 }
 
 /// See [`SettingsArgs`].
@@ -89,6 +103,7 @@ pub struct Settings {
     /// The API server has the defaults of history.
     pub history_retention_s: Option<u64>,
     pub history_bytes: Option<u64>,
+    pub store_quota_bytes: Option<u64>,
     pub credential_lifetime_s: u64,
     pub auto_restart: bool,
     pub oidc: Option<OidcSettings>,
@@ -102,6 +117,7 @@ impl Default for Settings {
             backup_retention: 24,
             history_retention_s: None,
             history_bytes: None,
+            store_quota_bytes: None,
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
             oidc: None,
@@ -119,11 +135,12 @@ impl Settings {
             "this host is a worker; set backups and the credential lifetime on the control planes"
         );
         anyhow::ensure!(
-            is_control_plane || args.history_retention.or(args.history_size).is_none(),
-            "this host is a worker; set the limits of history on the control planes"
+            is_control_plane || args.history_retention.or(args.history_size).or(args.store_quota).is_none(),
+            "this host is a worker; set the limits of history and the store quota on the control planes"
         );
         self.history_retention_s = args.history_retention.or(self.history_retention_s);
         self.history_bytes = args.history_size.or(self.history_bytes);
+        self.store_quota_bytes = args.store_quota.or(self.store_quota_bytes).filter(|bytes| *bytes > 0);
         self.backup_interval_s = args.backup_interval.unwrap_or(self.backup_interval_s);
         self.backup_retention = args.backup_retention.map_or(self.backup_retention, NonZeroU16::get);
         self.credential_lifetime_s = args.credential_lifetime.unwrap_or(self.credential_lifetime_s);

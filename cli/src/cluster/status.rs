@@ -1,7 +1,7 @@
 //! `kubus status`: the condition of this host and of the control plane. It works while the cluster is down.
 
 use super::spec::ClusterSpec;
-use super::{Home, members, process, ready, supervise, up};
+use super::{Home, members, process, quota, ready, supervise, up};
 use jiff::Timestamp;
 use kubus_client::{Credentials, backups, bus_token, certificate};
 use kubus_proto::duration::human;
@@ -19,8 +19,12 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     processes(&spec, home, &mut problems)?;
     if spec.is_control_plane() {
         println!();
-        match async { members::print(&up::connect(home).await?).await }.await {
-            Ok(members) => problems.extend(member_problems(&members)),
+        let connected = async {
+            let bus = up::connect(home).await?;
+            anyhow::Ok((members::print(&bus).await?, bus))
+        };
+        match connected.await {
+            Ok((members, bus)) => problems.extend(member_problems(&members).chain(quota::status(&bus, &members).await)),
             Err(error) => problems.push(format!("no API server responds: {error:#}")),
         }
         problems.extend(super::clocks::check(home).await);

@@ -77,7 +77,7 @@ impl Api {
             });
         }
         let (results, write_warnings) = applied?;
-        warnings.extend(write_warnings);
+        warnings.extend(write_warnings.into_iter().chain(self.quota_warning()));
         Ok(ApiResponse { warnings, ..response::value(200, &Committed { results })? })
     }
 
