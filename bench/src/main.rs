@@ -1,6 +1,7 @@
 //! `kubus-bench`: benchmarks with baselines measured in the same run. It reports timings and never asserts on them.
 
 mod api;
+mod churn;
 mod etcd;
 mod gateway;
 mod ingress;
@@ -43,6 +44,15 @@ enum Command {
         only: Option<api::Only>,
         /// Number of API servers
         #[arg(long, default_value_t = 3)]
+        control_planes: u8,
+    },
+    /// Paced churn on 2 MB of objects; fails unless the memory of every process and the store's disk level off
+    Churn {
+        /// Duration in minutes
+        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=1_440))]
+        minutes: u64,
+        /// Number of API servers
+        #[arg(long, default_value_t = 1)]
         control_planes: u8,
     },
     /// API throughput and latency over HTTPS, compared with NATS; gateway memory with 1,000 watches
@@ -142,6 +152,9 @@ fn main() -> anyhow::Result<()> {
         match command {
             Command::Api { seconds, only, control_planes } => {
                 measure_api(Duration::from_secs(seconds), only, control_planes).await
+            }
+            Command::Churn { minutes, control_planes } => {
+                churn::measure(Duration::from_secs(60 * minutes), control_planes).await
             }
             Command::Ingress { seconds, routes } => ingress::measure(Duration::from_secs(seconds), &routes),
             Command::Network { seconds, services } => network::measure(Duration::from_secs(seconds), services).await,
