@@ -129,7 +129,7 @@ fn by_the_clock(cluster: &Cluster) {
         &cluster.run("kubectl get cronjob"),
     );
     assert_reads_like(
-        "cronjob.batch \"corn-batch-job\" deleted",
+        "cronjob.batch \"corn-batch-job\" deleted from default namespace",
         &cluster.run("kubectl delete CronJob corn-batch-job"),
     );
     cluster.wait_for("kubectl get job,pod --no-headers", SOON, |out| !out.contains("corn-batch-job"));

@@ -122,7 +122,7 @@ fn deployment_by_command(cluster: &Cluster) {
         assert!(described.contains(part), "{part}\nin\n{described}");
     }
     assert_reads_like(
-        "deployment.apps \"nginx-deployment\" deleted",
+        "deployment.apps \"nginx-deployment\" deleted from default namespace",
         &cluster.run("kubectl delete deployment nginx-deployment"),
     );
     cluster.wait_for("kubectl get pod --no-headers", SOON, str::is_empty);
@@ -139,7 +139,7 @@ fn deployment_by_file(cluster: &Cluster) {
         &cluster.run("kubectl get deployment"),
     );
     assert_reads_like(
-        "deployment.apps \"nginx-deployment\" deleted",
+        "deployment.apps \"nginx-deployment\" deleted from default namespace",
         &cluster.run(&format!("kubectl delete -f {file}")),
     );
     assert_reads_like("deployment.apps/nginx-deployment created", &cluster.run(&apply));
@@ -254,7 +254,7 @@ fn placement_by_label(cluster: &Cluster) {
     settled(cluster, 5);
     let placed = pods_by_node(cluster);
     assert!(placed.iter().all(|(.., node)| node == "kubus-m02"), "{placed:?}");
-    assert_reads_like("node/kubus-m02 labeled", &cluster.run("kubectl label node kubus-m02 disktype-"));
+    assert_reads_like("node/kubus-m02 unlabeled", &cluster.run("kubectl label node kubus-m02 disktype-"));
     assert_eq!(pods_by_node(cluster), placed, "pods that run are not moved when a label goes");
     cluster.manifest("nginx.yml", &nginx_yml(5, "nginx:1.14.2", ""));
     cluster.run(&format!("kubectl apply -f {file}"));

@@ -149,7 +149,10 @@ fn a_daemon_set_is_updated_and_rolled_back(cluster: &Cluster) {
     cluster.run("kubectl rollout status ds/ssd-monitor");
     let images = cluster.run("kubectl get pods -o jsonpath={.items[*].spec.containers[0].image}");
     assert_eq!(images.trim(), "nginx nginx");
-    assert_reads_like("daemonset.apps \"ssd-monitor\" deleted", &cluster.run("kubectl delete ds ssd-monitor"));
+    assert_reads_like(
+        "daemonset.apps \"ssd-monitor\" deleted from default namespace",
+        &cluster.run("kubectl delete ds ssd-monitor"),
+    );
     cluster.wait_for("kubectl get pods --no-headers", SOON, str::is_empty);
 }
 

@@ -36,7 +36,7 @@ async fn nothing_is_asked_for_an_empty_word() {
 async fn an_empty_namespace_is_that_of_the_context() {
     let server = FakeServer::with(&[map("a", "default"), map("b", "other")]);
     let outcome = server.run_with_input(&["delete", "configmaps", "--all", "-n", ""], "").await;
-    assert_eq!(outcome.out, "configmap \"a\" deleted\n", "{}", outcome.err);
+    assert_eq!(outcome.out, "configmap \"a\" deleted from default namespace\n", "{}", outcome.err);
     let requests = server.requests();
     assert!(requests.iter().all(|request| request.contains("/namespaces/default/")), "{requests:?}");
 }
@@ -57,7 +57,7 @@ async fn a_selector_picks_from_files_too() {
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [map("a", "default"), map("b", "default")]});
     for (words, expected) in [
         (vec!["label", "-f", "-", "-l", "app=b", "x=y"], "configmap/b labeled\n"),
-        (vec!["delete", "-f", "-", "-l", "app=a"], "configmap \"a\" deleted\n"),
+        (vec!["delete", "-f", "-", "-l", "app=a"], "configmap \"a\" deleted from default namespace\n"),
         (vec!["delete", "-f", "-", "-l", "app=c"], "No resources found\n"),
     ] {
         let outcome = server.run_with_input(&words, &list.to_string()).await;

@@ -47,13 +47,16 @@ impl Field {
         }
     }
 
-    /// The verb to report. Removing a label also reports `labeled`, as in the Kubernetes documentation; newer kubectl
-    /// prints `unlabeled`.
+    /// The verb to report, as kubectl chooses it.
     fn done(self, before: &Value, after: &Value) -> &'static str {
-        match self {
-            Field::Annotations => "annotated",
-            Field::Labels if before == after => "not labeled",
-            Field::Labels => "labeled",
+        let is_removed = before.as_object().into_iter().flatten().any(|(key, _)| after[key].is_null());
+        let is_set = after.as_object().into_iter().flatten().any(|(key, value)| before[key] != *value);
+        match (self, is_set, is_removed) {
+            (Field::Annotations, ..) => "annotated",
+            (Field::Labels, true, true) => "modified",
+            (Field::Labels, true, false) => "labeled",
+            (Field::Labels, false, true) => "unlabeled",
+            (Field::Labels, false, false) => "not labeled",
         }
     }
 }

@@ -103,7 +103,7 @@ pub async fn wait_until_gone(
     .map(|_| ())
 }
 
-/// Reports a deletion as the Kubernetes documentation shows it; newer kubectl adds the namespace.
+/// Reports a deletion as kubectl does.
 pub fn report_deletion(
     target: &Target<'_>,
     is_forced: bool,
@@ -111,10 +111,11 @@ pub fn report_deletion(
     output: Option<&str>,
     context: &Context,
 ) {
-    let Target { row, name, .. } = *target;
+    let Target { row, namespace, name, .. } = *target;
     if output == Some("name") {
         return context.console.line(&full_name(row, name));
     }
     let done = if is_forced { "force deleted" } else { "deleted" };
-    context.console.line(&dry_run.message(&format!("{} {done}", quoted_name(row, name))));
+    let place = if row.namespaced { format!(" from {namespace} namespace") } else { String::new() };
+    context.console.line(&dry_run.message(&format!("{} {done}{place}", quoted_name(row, name))));
 }

@@ -156,7 +156,7 @@ mod tests {
             (vec![], &text, "configmap/a replaced\n", ""),
             (vec!["-o", "jsonpath={.data.k}"], &text, "2", ""),
             (vec!["--dry-run=server"], &text, "configmap/a replaced (server dry run)\n", ""),
-            (vec!["--force"], &text, "configmap \"a\" deleted\nconfigmap/a replaced\n", ""),
+            (vec!["--force"], &text, "configmap \"a\" deleted from default namespace\nconfigmap/a replaced\n", ""),
             (
                 vec![],
                 &missing,

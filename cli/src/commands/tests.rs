@@ -85,7 +85,7 @@ async fn a_deployment_goes_the_way_of_the_document() {
         ("rollout pause deployment/nginx-deployment", "deployment.apps/nginx-deployment paused\n"),
         ("rollout resume deployment nginx-deployment", "deployment.apps/nginx-deployment resumed\n"),
         ("rollout restart deployment nginx-deployment", "deployment.apps/nginx-deployment restarted\n"),
-        ("delete deployment nginx-deployment", "deployment.apps \"nginx-deployment\" deleted\n"),
+        ("delete deployment nginx-deployment", "deployment.apps \"nginx-deployment\" deleted from default namespace\n"),
     ] {
         let outcome = server.run(line).await;
         if line.contains("jsonpath") {
@@ -234,11 +234,13 @@ async fn labels_and_annotations_change() {
     let server = FakeServer::with(&[node("minikube-m02"), pod("p", json!({"env": "prod"}))]);
     for (line, out, err) in [
         ("label node minikube-m02 disktype=ssd", "node/minikube-m02 labeled\n", ""),
-        ("label node minikube-m02 disktype-", "node/minikube-m02 labeled\n", ""),
+        ("label node minikube-m02 disktype-", "node/minikube-m02 unlabeled\n", ""),
         ("label node minikube-m02 disktype-", "label \"disktype\" not found.\nnode/minikube-m02 not labeled\n", ""),
         ("label po p env=debug", "", "error: 'env' already has a value (prod), and --overwrite is false\n"),
         ("label po p env=debug --overwrite", "pod/p labeled\n", ""),
-        ("label po --all tier=x", "pod/p labeled\n", ""),
+        ("label po p old=1", "pod/p labeled\n", ""),
+        ("label po p old- tier=y", "pod/p modified\n", ""),
+        ("label po --all tier=x --overwrite", "pod/p labeled\n", ""),
         ("label po p --list", "env=debug\ntier=x\n", ""),
         ("annotate pod p mycompany.com/note=foo", "pod/p annotated\n", ""),
         (
@@ -261,21 +263,26 @@ async fn deleting_says_what_kubectl_says() {
     let all = [pod("a", json!({})), pod("b", json!({"x": "1"})), pod("c", json!({})), deployment()];
     let server = FakeServer::with(&all);
     for (line, out, err, code) in [
-        ("delete po a", "pod \"a\" deleted\n", "", 0),
+        ("delete po a", "pod \"a\" deleted from default namespace\n", "", 0),
         ("delete po a", "", "Error from server (NotFound): pods \"a\" not found\n", 1),
         ("delete po a --ignore-not-found", "", "", 0),
-        ("delete po -l x", "pod \"b\" deleted\n", "", 0),
+        ("delete po -l x", "pod \"b\" deleted from default namespace\n", "", 0),
         ("delete po -l x", "No resources found\n", "", 0),
         ("delete po", "", "error: resource(s) were provided, but no name was specified\n", 1),
         ("delete po c --all", "", "error: name cannot be provided when a selector is specified\n", 1),
         (
             "delete po c --force --grace-period=0",
-            "pod \"c\" force deleted\n",
+            "pod \"c\" force deleted from default namespace\n",
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been terminated. \
              The resource may continue to run on the cluster indefinitely.\n",
             0,
         ),
-        ("delete all --all --cascade=orphan", "deployment.apps \"nginx-deployment\" deleted\n", "", 0),
+        (
+            "delete all --all --cascade=orphan",
+            "deployment.apps \"nginx-deployment\" deleted from default namespace\n",
+            "",
+            0,
+        ),
     ] {
         assert_eq!(said(&server.run(line).await), (out, err, code), "{line}");
     }
@@ -295,12 +302,12 @@ async fn a_delete_waits_until_the_object_is_gone() {
     server.responses.lock().expect("responses").insert(("DELETE", path), pod("a", json!({})));
     let gone = WatchedChange { change: ChangeType::Deleted, object: pod("a", json!({})) };
     *server.changes.lock().expect("changes") = vec![gone];
-    assert_eq!(said(&server.run("delete po a").await), ("pod \"a\" deleted\n", "", 0));
+    assert_eq!(said(&server.run("delete po a").await), ("pod \"a\" deleted from default namespace\n", "", 0));
     let watched = server.requests().into_iter().find(|r| r.starts_with("WATCH")).expect("watch");
     assert!(watched.contains("fieldSelector=metadata.name%3Da") && watched.contains("resourceVersion=5"), "{watched}");
     let late = server.run("delete po a --timeout=300ms").await;
     let expected = "error: timed out waiting for the condition on pods/a\n";
-    assert_eq!(said(&late), ("pod \"a\" deleted\n", expected, 1));
+    assert_eq!(said(&late), ("pod \"a\" deleted from default namespace\n", expected, 1));
 }
 
 #[tokio::test]
@@ -379,7 +386,7 @@ async fn revisions_are_listed_and_put_back() {
         outcome.out.starts_with("deployment.apps/nginx-deployment with revision #1\nPod Template:\n"),
         "{outcome:?}"
     );
-    assert!(outcome.out.contains("    Image:        nginx:1.16.1\n"), "{}", outcome.out);
+    assert!(outcome.out.contains("    Image:         nginx:1.16.1\n"), "{}", outcome.out);
     let outcome = server.run("rollout history deployment/nginx-deployment --revision=1 -o name").await;
     assert_eq!(said(&outcome), ("replicaset.apps/nginx-deployment-h1\n", "", 0));
     for (line, out, err) in [

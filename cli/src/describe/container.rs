@@ -79,7 +79,8 @@ fn describe_basics(container: &Value, status: Option<&Value>, out: &mut Descript
             .map(|port| {
                 let protocol = text(&port["protocol"]);
                 let protocol = if protocol.is_empty() { "TCP".to_owned() } else { protocol };
-                format!("{}/{protocol}", number(&port[key]))
+                let name = port["name"].as_str().map(|name| format!(" ({name})")).unwrap_or_default();
+                format!("{}/{protocol}{name}", number(&port[key]))
             })
             .collect();
         let title = if ports.len() > 1 { many } else { one };

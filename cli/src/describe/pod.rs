@@ -13,10 +13,7 @@ pub(super) fn describe(pod: &Value, out: &mut Description) {
     out.field_if(0, "Priority", &spec["priority"]);
     out.field_if(0, "Priority Class Name", &spec["priorityClassName"]);
     out.field_if(0, "Runtime Class Name", &spec["runtimeClassName"]);
-    // The default ServiceAccount is not shown.
-    if text(&spec["serviceAccountName"]) != "default" {
-        out.field_if(0, "Service Account", &spec["serviceAccountName"]);
-    }
+    out.field_if(0, "Service Account", &spec["serviceAccountName"]);
     let node = text(&spec["nodeName"]);
     out.field(0, "Node", &if node.is_empty() { or_none(node) } else { format!("{node}/{}", text(&status["hostIP"])) });
     if status["startTime"].is_string() {
@@ -54,7 +51,7 @@ pub(super) fn describe(pod: &Value, out: &mut Description) {
     volume::describe(&spec["volumes"], Indent::Pod, out);
     out.field(0, "QoS Class", &or_none(text(&status["qosClass"])));
     out.labels("Node-Selectors", &spec["nodeSelector"]);
-    describe_tolerations(&spec["tolerations"], out);
+    describe_tolerations(&spec["tolerations"], "", out);
     super::pod_template::describe_spread(&spec["topologySpreadConstraints"], "", out);
 }
 
@@ -77,15 +74,16 @@ fn describe_conditions(spec: &Value, status: &Value, out: &mut Description) {
     }
 }
 
-fn describe_tolerations(tolerations: &Value, out: &mut Description) {
+/// Adds the tolerations of a pod or a template.
+pub(super) fn describe_tolerations(tolerations: &Value, indent: &str, out: &mut Description) {
     let mut all = list(tolerations).to_vec();
     all.sort_by_key(|toleration| text(&toleration["key"]));
     if all.is_empty() {
-        out.field(0, "Tolerations", "<none>");
+        out.field(0, &format!("{indent}Tolerations"), "<none>");
     }
     for (i, toleration) in all.iter().enumerate() {
         let head = if i == 0 { "Tolerations:" } else { "" };
-        out.line(0, &format!("{head}\t{}", toleration_text(toleration)));
+        out.line(0, &format!("{indent}{head}\t{}", toleration_text(toleration)));
     }
 }
 

@@ -25,9 +25,8 @@ pub(crate) fn describe(template: &Value, out: &mut Description) {
     volume::describe(&spec["volumes"], Indent::Template, out);
     describe_spread(&spec["topologySpreadConstraints"], "  ", out);
     out.field_if(0, "  Priority Class Name", &spec["priorityClassName"]);
-    if spec["nodeSelector"].as_object().is_some_and(|s| !s.is_empty()) {
-        out.labels("  Node-Selectors", &spec["nodeSelector"]);
-    }
+    out.labels("  Node-Selectors", &spec["nodeSelector"]);
+    super::pod::describe_tolerations(&spec["tolerations"], "  ", out);
 }
 
 /// Adds topology spread constraints, if there are any.

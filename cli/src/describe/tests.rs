@@ -96,12 +96,14 @@ Pod Template:
   Labels:  app=nginx-deployment
   Containers:
    nginx:
-    Image:        nginx
-    Port:         <none>
-    Host Port:    <none>
-    Environment:  <none>
-    Mounts:       <none>
-  Volumes:        <none>
+    Image:         nginx
+    Port:          <none>
+    Host Port:     <none>
+    Environment:   <none>
+    Mounts:        <none>
+  Volumes:         <none>
+  Node-Selectors:  <none>
+  Tolerations:     <none>
 Conditions:
   Type           Status  Reason
   ----           ------  ------
@@ -134,13 +136,15 @@ Pod Template:
            pod-template-hash=84cd76b964
   Containers:
    nginx:
-    Image:        nginx
-    Port:         <none>
-    Host Port:    <none>
-    Environment:  <none>
-    Mounts:       <none>
-  Volumes:        <none>
-Events:           <none>
+    Image:         nginx
+    Port:          <none>
+    Host Port:     <none>
+    Environment:   <none>
+    Mounts:        <none>
+  Volumes:         <none>
+  Node-Selectors:  <none>
+  Tolerations:     <none>
+Events:            <none>
 ";
     let objects = [deployment(), replica_set(), pod("a"), pod("b")];
     let line = "describe replicaset nginx-deployment-84cd76b964";
@@ -150,16 +154,17 @@ Events:           <none>
 #[tokio::test]
 async fn a_pod_is_described_as_in_the_document() {
     let expected = "\
-Name:         nginx-deployment-84cd76b964-rp4vh
-Namespace:    default
-Priority:     0
-Node:         minikube/192.168.49.2
-Start Time:   Tue, 27 Sep 2022 17:17:10 +0800
-Labels:       app=nginx-deployment
-              pod-template-hash=84cd76b964
-Annotations:  <none>
-Status:       Running
-IP:           172.17.0.12
+Name:             nginx-deployment-84cd76b964-rp4vh
+Namespace:        default
+Priority:         0
+Service Account:  default
+Node:             minikube/192.168.49.2
+Start Time:       Tue, 27 Sep 2022 17:17:10 +0800
+Labels:           app=nginx-deployment
+                  pod-template-hash=84cd76b964
+Annotations:      <none>
+Status:           Running
+IP:               172.17.0.12
 IPs:
   IP:           172.17.0.12
 Controlled By:  ReplicaSet/nginx-deployment-84cd76b964
@@ -188,7 +193,7 @@ Volumes:
     Type:                    Projected (a volume that contains injected data from multiple sources)
     TokenExpirationSeconds:  3607
     ConfigMapName:           kube-root-ca.crt
-    ConfigMapOptional:       <nil>
+    Optional:                false
     DownwardAPI:             true
 QoS Class:                   BestEffort
 Node-Selectors:              <none>

@@ -1,7 +1,7 @@
 //! Volumes in a description.
 
 use super::container::Indent;
-use super::writer::{Description, list, or_none, text};
+use super::writer::{Description, list, text};
 use serde_json::Value;
 
 /// A volume type: its key, its description, and its fields, each with a key and a placeholder for when it is unset.
@@ -69,17 +69,16 @@ pub(super) fn describe(volumes: &Value, indent: Indent, out: &mut Description) {
 
 fn describe_projected(projected: &Value, out: &mut Description) {
     out.field(2, "Type", "Projected (a volume that contains injected data from multiple sources)");
-    // kubectl prints a pointer here, and Go's nil pointers print like this.
-    let optional = |value: &Value| or_none(text(value)).replace("<none>", "<nil>");
+    let optional = |value: &Value| (*value == true).to_string();
     for source in list(&projected["sources"]) {
         if source["secret"].is_object() {
             out.field(2, "SecretName", &text(&source["secret"]["name"]));
-            out.field(2, "SecretOptionalName", &optional(&source["secret"]["optional"]));
+            out.field(2, "Optional", &optional(&source["secret"]["optional"]));
         } else if source["downwardAPI"].is_object() {
             out.field(2, "DownwardAPI", "true");
         } else if source["configMap"].is_object() {
             out.field(2, "ConfigMapName", &text(&source["configMap"]["name"]));
-            out.field(2, "ConfigMapOptional", &optional(&source["configMap"]["optional"]));
+            out.field(2, "Optional", &optional(&source["configMap"]["optional"]));
         } else if source["serviceAccountToken"].is_object() {
             out.field(2, "TokenExpirationSeconds", &text(&source["serviceAccountToken"]["expirationSeconds"]));
         }

@@ -16,7 +16,6 @@ const fn ours(step: &'static str, pattern: &'static str, replacement: &'static s
 pub const OF_CONTAINERS: &[Difference] = &[
     old("delete", r" from \{namespace\} namespace", "", "it does not say from which namespace something is deleted"),
     old("nobody", r"(?m) out of: \w+$|Error from server \(BadRequest\)|error", "", "it names no other containers"),
-    ours("delete", r" from \{namespace\} namespace", "", "it is as short as in the documents that the project follows"),
     old(
         "cp",
         r"(?m)^(! )?tar: .*\n",
@@ -65,18 +64,8 @@ pub const OF_COMMANDS: &[Difference] = &[
     old("scale deployment nobody", "!.*", "", "it said less of what is not there"),
     old("label configmap settings none-", "not labeled", "labeled", "it does not say that nothing changed"),
     old("logs nobody", "!.*", "", "it said less of what is not there"),
-    ours("delete", r" from \{namespace\} namespace", "", "it is as short as in the documents that the project follows"),
-    ours("label", "unlabeled", "labeled", "so it is in the documents"),
-    ours("describe", r"(?m)^ *(Node-Selectors|Tolerations):  <none>\n", "", "so are templates in the documents"),
     ours("describe configmap", r"(?m)^Events:.*\n", "", "several objects are described with their events"),
-    ours("describe pod web", r" \(http\)", "", "ports have no names there"),
-    ours("describe pod web", r"ConfigMapOptional:  <nil>|Optional:  false", "", "so is this field in the documents"),
-    ours(
-        "history",
-        r"(?m)^ *(Node-Selectors|Tolerations|Annotations):  .*\n",
-        "",
-        "causes stand in the table of revisions",
-    ),
+    ours("history", r"(?m)^ *Annotations:  .*\n", "", "causes stand in the table of revisions"),
     ours("describe pod web", r"NODE:  (\{node\} )?", "NODE:  ", "it looks up this field too"),
     ours("history", r"(?m)^\s+", " ", "its columns are aligned"),
     ours("autoscale", r"(?m)^! Flag --cpu-percent has been deprecated.*\n", "", "the flag is as good as any"),

@@ -115,7 +115,7 @@ async fn kustomizations_are_applied() {
     for (words, out, err) in [
         (vec!["apply", "-k", &name], "configmap/p-empty-6ct58987ht created\n", ""),
         (vec!["get", "-k", &name, "-o", "name"], "configmap/p-empty-6ct58987ht\n", ""),
-        (vec!["delete", "-k", &name], "configmap \"p-empty-6ct58987ht\" deleted\n", ""),
+        (vec!["delete", "-k", &name], "configmap \"p-empty-6ct58987ht\" deleted from default namespace\n", ""),
         (vec!["apply", "-k", &name, "-f", "x"], "", "error: only one of -f or -k can be specified\n"),
         (vec!["apply", "-k", &name, "-R"], "", "error: the -k flag can't be used with -f or -R\n"),
     ] {

@@ -193,7 +193,7 @@ mod tests {
                 Received::End { exit_code: None },
             ];
             let outcome = server.run(&format!("run box --image=x --restart={restart} --attach --rm -- echo hi")).await;
-            let expected = "hi\npod \"box\" deleted\n";
+            let expected = "hi\npod \"box\" deleted from default namespace\n";
             assert_eq!((outcome.out.as_str(), outcome.err.as_str(), outcome.code), (expected, err, code), "{phase}");
         }
         for (line, part) in [
