@@ -26,8 +26,15 @@ mod quota;
 pub mod server;
 pub mod tasks;
 pub mod usage;
+mod version;
 pub mod webhook;
 
 pub use command::main;
 #[doc(hidden)]
 pub use compat::root::*;
+
+/// For the other crates of the workspace; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::version::set_commit;
+}

@@ -94,7 +94,7 @@ Use \"kubus <command> --help\" for the flags and examples of a command.
 
 /// Kubus: a Kubernetes whose components communicate over NATS. Its resource commands are compatible with kubectl
 #[derive(Parser, Debug)]
-#[command(name = "kubus", version = kubus_proto::VERSION, help_template = HELP, max_term_width = 110)]
+#[command(name = "kubus", version = crate::release::version(), help_template = HELP, max_term_width = 110)]
 #[command(args = crate::connection::definitions())]
 pub struct Cli {
     /// The global flags.

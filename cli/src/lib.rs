@@ -31,6 +31,7 @@ pub mod kustomize;
 pub mod manifest;
 pub mod merge;
 pub mod printer;
+mod release;
 pub mod resource_args;
 pub mod run;
 pub mod selection;
@@ -42,3 +43,9 @@ pub mod why;
 pub mod yaml;
 
 pub use kubus_proto::jsonpath;
+
+/// For the other crates of the workspace; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::release::{set_commit, version};
+}

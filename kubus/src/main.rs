@@ -1,12 +1,18 @@
 //! The multi-call binary: the CLI and every component, selected by the name it is called with.
 
 use std::ffi::{CString, OsStr};
+use std::io::Write;
 use std::path::PathBuf;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// From `build.rs`; empty if the sources do not name their commit.
+const COMMIT: &str = env!("KUBUS_COMMIT");
+
 fn main() -> anyhow::Result<()> {
+    kubus_apiserver::internal::set_commit(COMMIT);
+    kubus_cli::internal::set_commit(COMMIT);
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let name = called.file_name().and_then(OsStr::to_str).unwrap_or_default();
     let component = match name {
@@ -18,6 +24,9 @@ fn main() -> anyhow::Result<()> {
         "kubus-scheduler" => kubus_scheduler::main,
         _ => std::process::exit(kubus_cli::run::main()),
     };
+    if std::env::args_os().nth(1).is_some_and(|flag| flag == "--version" || flag == "-V") {
+        return Ok(writeln!(std::io::stdout(), "{name} {}", kubus_cli::internal::version())?);
+    }
     // Otherwise `ps` and `top` would list every component as `kubus`.
     nix::sys::prctl::set_name(&CString::new(name)?)?;
     component()

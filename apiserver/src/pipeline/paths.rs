@@ -17,9 +17,8 @@ use kubus_proto::join::{BACKUP_PATH, JOIN_PATH, MEMBERS_PATH};
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{BOOTSTRAP_ROLES_PATH, CLOCKS_PATH, ClusterIdentity, IDENTITY_PATH, STATUS_PATH};
-use kubus_proto::{ApiError, ApiResponse, Reason, VERSION};
+use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_storage::state::{Key, State};
-use serde_json::json;
 use std::sync::Arc;
 
 impl Api {
@@ -78,7 +77,7 @@ impl Api {
             return Err(if path == BINDINGS_PATH { not_allowed() } else { unknown_path() });
         }
         match path.as_str() {
-            "/version" => response::value(200, &version()),
+            "/version" => response::value(200, &crate::version::document()),
             "/livez" | "/healthz" => response::value(200, "ok"),
             "/readyz" => self.ready(),
             BOOTSTRAP_ROLES_PATH => self.has_roles(),
@@ -168,14 +167,4 @@ fn discovery_response(document: Document) -> Result<ApiResponse, ApiError> {
     let body =
         serde_json::to_vec(&document.value).map_err(|e| super::internal("the response cannot be encoded", &e))?;
     Ok(ApiResponse { content_type: document.content_type.to_owned(), ..response::bytes(200, body.into()) })
-}
-
-fn version() -> serde_json::Value {
-    let mut numbers = VERSION.trim_start_matches('v').split('.');
-    let mut number = || numbers.next().unwrap_or_default();
-    json!({
-        "major": number(), "minor": number(), "gitVersion": VERSION, "gitCommit": "", "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z", "goVersion": "", "compiler": "rustc",
-        "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
-    })
 }

@@ -16,6 +16,7 @@ const BACKUP_SLACK_S: u64 = 120;
 /// Prints the status, and fails with a list of the problems.
 pub async fn run(home: &Home) -> anyhow::Result<()> {
     let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
+    println!("kubus {}\n", crate::release::version());
     processes(&spec, home, &mut problems)?;
     if spec.is_control_plane() {
         println!();
