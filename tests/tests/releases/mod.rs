@@ -1,0 +1,108 @@
+//! The homes, backups and flags of earlier releases still work, and a build names its version and commit.
+//!
+//! Each directory holds what that release wrote. Its Secrets are encrypted with a key of 32 zero bytes.
+#![allow(clippy::unwrap_used)]
+
+use kubus_tests::Cluster;
+use kubus_tests::cluster::program;
+use kubus_tests::testbed::command::output;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+
+/// Runs `script` beside the fixtures of a release, with `path` as `$0`.
+fn unpack(release: &str, script: &str, path: &Path) -> String {
+    output(
+        Command::new("sh")
+            .args(["-c", script])
+            .arg(path)
+            .current_dir(format!("{}/tests/releases/{release}", env!("CARGO_MANIFEST_DIR"))),
+    )
+    .unwrap()
+}
+
+fn write_key(home: &Path) {
+    let keys = json!([{"name": "key1", "secret": "A".repeat(43) + "="}]);
+    let configuration = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration",
+        "resources": [{"resources": ["secrets"], "providers": [{"aesgcm": {"keys": keys}}]}]});
+    std::fs::create_dir_all(home.join("pki")).unwrap();
+    std::fs::write(home.join("pki/encryption.yaml"), configuration.to_string()).unwrap();
+}
+
+fn assert_whole(release: &str, cluster: &Cluster) {
+    let list = cluster.json("kubus get cm,secret,deploy,svc,cj,role,widgets -n kept -l kept=yes");
+    let found = list["items"].as_array().unwrap().iter().map(|item| {
+        json!({"kind": item["kind"], "name": item["metadata"]["name"], "uid": item["metadata"]["uid"],
+            "spec": item["spec"], "data": item["data"], "rules": item["rules"]})
+    });
+    let expected = unpack(release, "xz -dc objects.jsonl.xz", cluster.home());
+    assert_eq!(found.collect::<Vec<_>>(), expected.lines().map(|line| line.parse().unwrap()).collect::<Vec<Value>>());
+}
+
+#[test]
+fn a_home_opens_whole_and_a_newer_one_is_refused() {
+    for release in RELEASES {
+        let prepare = |home: &Path| {
+            write_key(home);
+            unpack(release, r#"tar -xf store.tar.xz -C "$0""#, home);
+        };
+        let cluster = Cluster::up_prepared(prepare, &[]);
+        assert_whole(release, &cluster);
+        cluster.run("kubus restart");
+        assert_whole(release, &cluster);
+
+        let spec = std::fs::read_to_string(cluster.home().join("cluster.json")).unwrap();
+        cluster.manifest("cluster.json", &spec.replace(r#""format": 2"#, r#""format": 3"#));
+        assert!(cluster.fails("kubus up").contains("home directory has format 3"));
+        cluster.manifest("cluster.json", &spec);
+    }
+}
+
+#[test]
+fn a_backup_is_restored_whole() {
+    for release in RELEASES {
+        let file = std::env::temp_dir().join("release.backup");
+        unpack(release, r#"xz -dc backup.xz >"$0""#, &file);
+        assert_whole(
+            release,
+            &Cluster::up_prepared(write_key, &["--runtime=sim", "--restore", file.to_str().unwrap()]),
+        );
+    }
+}
+
+#[test]
+fn released_commands_keep_their_flags() {
+    let tables = RELEASES.map(|release| unpack(release, "xz -dc flags.tsv.xz", Path::new("sh"))).concat();
+    let mut released: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (command, flags) in tables.lines().map(|line| line.split_once('\t').unwrap()) {
+        released.entry(command).or_default().extend(flags.split_whitespace());
+    }
+    for (command, mut flags) in released {
+        let mut words = command.split(' ');
+        let help = output(Command::new(program(words.next().unwrap())).args(words).arg("--help")).unwrap();
+        let known: Vec<&str> = help.split(|c: char| !c.is_alphanumeric() && c != '-').collect();
+        flags.retain(|flag| !known.contains(flag));
+        assert!(flags.is_empty(), "{command} lost {flags:?}");
+    }
+}
+
+#[test]
+fn version_status_and_api_name_the_same_commit() {
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    let versions = cluster.json("kubus version");
+    let commit = versions["serverVersion"]["gitCommit"].as_str().unwrap();
+    assert_eq!(versions["clientVersion"]["gitCommit"], commit);
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    if root.join(".git").exists() {
+        assert_eq!(output(Command::new("git").args(["rev-parse", "HEAD"]).current_dir(root)).unwrap().trim(), commit);
+    }
+    let version = format!("{} (commit {})\n", kubus_proto::VERSION, commit.get(..12).unwrap_or("unknown"));
+    for name in ["kubus", "kubus-nodeagent"] {
+        assert_eq!(output(Command::new(program(name)).arg("--version")).unwrap(), format!("{name} {version}"));
+    }
+    let status = cluster.run("kubus status");
+    assert!(status.starts_with(&format!("kubus {version}")), "{status}");
+}
