@@ -15,6 +15,10 @@ pub enum Profile {
     Dist,
 }
 
+/// The Rust version that releases are built and linted with.
+const TOOLCHAIN: &str = env!("CARGO_PKG_RUST_VERSION");
+/// See `docs/benchmarks.md`.
+const RELEASE_BUILD_MINUTES: u32 = 15;
 /// What `cargo clippy -- -D warnings` says to its compiler.
 const CLIPPY_ARGUMENTS: &str = "-Dwarnings__CLIPPY_HACKERY__";
 
@@ -32,7 +36,10 @@ pub fn target() -> PathBuf {
 pub fn programs(profile: Profile) -> anyhow::Result<PathBuf> {
     match profile {
         Profile::Dev => cargo(&["build", "--workspace", "--bins"])?,
-        Profile::Use => cargo(&["build", "--release", "--package", "kubus"])?,
+        Profile::Use => {
+            eprintln!("Building the release. The first build takes about {RELEASE_BUILD_MINUTES} minutes on 2 cores");
+            cargo(&["build", "--release", "--package", "kubus"])?;
+        }
         Profile::Dist => cargo(&["build", "--profile", "dist", "--workspace", "--bins"])?,
     }
     Ok(target().join(match profile {
@@ -49,24 +56,34 @@ pub fn cargo(arguments: &[&str]) -> anyhow::Result<()> {
     run(Command::new(cargo).args(arguments))
 }
 
-/// The same, with the compiler that looks at the project's own code as clippy does and takes no warning: checking and building
-/// apart would read everything twice, which is six minutes of a cold run on two cores.
+/// The same with clippy as the compiler of the workspace's crates. A separate `cargo clippy` would compile everything
+/// twice.
 pub fn strict_cargo(arguments: &[&str]) -> anyhow::Result<()> {
-    eprintln!("+ cargo {}    # by clippy, without warnings", arguments.join(" "));
+    eprintln!("+ cargo {}    # with clippy as the compiler", arguments.join(" "));
     let cargo = std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from);
     let checker = cargo.with_file_name("clippy-driver");
     if !checker.exists() {
         bail!("no clippy beside {}; install it with: rustup component add clippy", cargo.display());
     }
-    let checker = [("RUSTC_WORKSPACE_WRAPPER", checker.as_os_str()), ("CLIPPY_ARGS", CLIPPY_ARGUMENTS.as_ref())];
+    let version = Command::new(&cargo).arg("--version").output().context("cannot run cargo")?;
+    let lints = if is_release_toolchain(&String::from_utf8_lossy(&version.stdout)) {
+        CLIPPY_ARGUMENTS
+    } else {
+        eprintln!("This is not Rust {TOOLCHAIN}, so warnings are not errors");
+        ""
+    };
+    let checker = [("RUSTC_WORKSPACE_WRAPPER", checker.as_os_str()), ("CLIPPY_ARGS", lints.as_ref())];
     run(Command::new(cargo).args(arguments).envs(checker))
+}
+
+/// Another toolchain has other lints, which must not fail the suite.
+fn is_release_toolchain(cargo_version: &str) -> bool {
+    cargo_version.starts_with(&format!("cargo {TOOLCHAIN}."))
 }
 
 /// Runs a program to its end.
 pub fn run(command: &mut Command) -> anyhow::Result<()> {
-    let tools = super::tools::folder();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let path = std::env::join_paths(std::iter::once(tools).chain(std::env::split_paths(&path)))?;
+    let path = std::env::join_paths(super::tools::search_path())?;
     // Cargo tells xtask which package it is of. Build scripts would take that for a change of their own surroundings, and
     // a build by hand after one from here would begin with cryptography from its first line.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("CARGO_")) {
@@ -81,4 +98,17 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
         bail!("{:?} failed: {status}", command.get_program());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_workflow_uses_the_release_toolchain() {
+        let workflow = std::fs::read_to_string(root().join(".github/workflows/build.yml")).expect("the workflow");
+        let version = workflow.lines().find_map(|line| line.trim().strip_prefix("RUSTUP_TOOLCHAIN: "));
+        assert!(is_release_toolchain(&format!("cargo {} (f2d3ce0bd)", version.expect("a toolchain"))));
+        assert!(!is_release_toolchain("cargo 1.94.1 (29ea6fb6a)"));
+    }
 }

@@ -1,6 +1,7 @@
 //! The direction of dependencies between the workspace's crates. `docs/architecture.md` explains the layers.
 
 use crate::build::root;
+use crate::features::Library;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use std::path::PathBuf;
@@ -41,6 +42,10 @@ const IO_LIBRARIES: [&str; 5] = ["tokio", "async-nats", "sled", "hyper", "nix"];
 pub struct Package {
     /// Its name without the `kubus-` prefix.
     pub name: String,
+    /// Its name for cargo.
+    pub full_name: String,
+    /// The libraries that it or its tests use.
+    pub libraries: Vec<Library>,
     /// The directory of its manifest.
     pub directory: PathBuf,
     /// The workspace crates and libraries that it depends on, except for its tests.
@@ -60,12 +65,15 @@ pub fn packages() -> anyhow::Result<Vec<Package>> {
 }
 
 impl Package {
-    fn parse(package: &Value) -> Self {
+    /// Reads a package of `cargo metadata`.
+    pub fn parse(package: &Value) -> Self {
         let name = |of: &Value| of["name"].as_str().unwrap_or_default().to_owned();
         let all = || package["dependencies"].as_array().into_iter().flatten();
         let manifest = PathBuf::from(package["manifest_path"].as_str().unwrap_or_default());
         Self {
             name: name(package).trim_start_matches("kubus-").to_owned(),
+            full_name: name(package),
+            libraries: all().filter_map(Library::parse).collect(),
             directory: manifest.parent().map(PathBuf::from).unwrap_or_default(),
             dependencies: all().filter(|dependency| dependency["kind"] != "dev").map(name).collect(),
             test_dependencies: all().filter(|dependency| dependency["kind"] == "dev").map(name).collect(),

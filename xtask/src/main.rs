@@ -2,6 +2,7 @@
 
 mod build;
 mod dist;
+mod features;
 mod fuzz;
 mod hosts;
 mod layers;
@@ -28,8 +29,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install missing tools and run every check and test; --quick skips those that need Docker or root, --test NAME
-    /// selects one file, other arguments are passed to `cargo nextest run`
+    /// Install missing tools and run every check and test; --quick skips those that need Docker or root, -p CRATE
+    /// builds and tests one crate, --test NAME selects one file, other arguments are passed to `cargo nextest run`
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -73,14 +74,18 @@ enum Command {
 fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Up { arguments } => {
-            tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES])?;
+            if !arguments.join("=").contains("--runtime=sim") {
+                tools::ensure_docker_daemon()?;
+                tools::ensure(tools::NETWORK)?;
+            }
+            tools::ensure(&[&tools::NATS_SERVER])?;
             let directory = build::programs(build::Profile::Use)?;
             eprintln!("The binaries are in {}; add that directory to PATH to run `kubus`", directory.display());
             build::run(std::process::Command::new(directory.join("kubus")).arg("up").args(arguments))
         }
         Command::Test { arguments } => test::run(&arguments),
         Command::Bench { arguments } => {
-            tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX, &tools::ETCD])?;
+            tools::ensure(&[tools::SANDBOX, &[&tools::ETCD]].concat())?;
             match arguments.first().map(String::as_str) {
                 Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
@@ -93,8 +98,7 @@ fn main() -> anyhow::Result<()> {
         }
         Command::Testbed { command } => testbed::run(&command),
         Command::Chaos { arguments } => {
-            tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX])?;
-            tools::ensure(&[&tools::WIREFILTER, &tools::FAKETIME])?;
+            tools::ensure(&[tools::SANDBOX, tools::FAULTS].concat())?;
             // Development builds have debug assertions.
             let directory = build::programs(build::Profile::Dev)?;
             build::run(std::process::Command::new(directory.join("kubus-chaos")).args(arguments))

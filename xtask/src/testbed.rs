@@ -27,7 +27,7 @@ pub enum TestbedCommand {
 pub fn run(command: &TestbedCommand) -> anyhow::Result<()> {
     match command {
         TestbedCommand::Up { control_planes, workers } => {
-            tools::ensure(&[&tools::NATS_SERVER, &tools::DOCKER, &tools::NFTABLES, &tools::BUSYBOX])?;
+            tools::ensure(tools::SANDBOX)?;
             let programs = build::programs(build::Profile::Use)?;
             let started = Instant::now();
             let size =

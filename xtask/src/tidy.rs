@@ -1,4 +1,4 @@
-//! Checks that the compiler does not make: dependency direction, paths and links in the manual, module headers, file sizes.
+//! Checks that the compiler does not make: dependencies, paths and links in the manual, module headers, file sizes.
 
 use super::build::root;
 use super::layers::{self, Package};
@@ -14,6 +14,7 @@ const LONG_FILES: usize = 12;
 pub fn check() -> anyhow::Result<()> {
     let packages = layers::packages()?;
     let mut findings: Vec<String> = packages.iter().flat_map(Package::violations).collect();
+    findings.extend(super::features::uncovered(&packages));
     for document in documents() {
         let text = std::fs::read_to_string(&document)?;
         let name = document.strip_prefix(root()).unwrap_or(&document).display();
@@ -56,7 +57,9 @@ fn undeclared_tests(directory: &Path) -> Vec<String> {
 
 /// The Markdown files of the manual.
 fn documents() -> Vec<PathBuf> {
-    let entries = [".", "docs", "deploy"].into_iter().flat_map(|directory| std::fs::read_dir(root().join(directory)));
+    let entries = [".", "docs", "docs/tutorials", "deploy"]
+        .into_iter()
+        .flat_map(|directory| std::fs::read_dir(root().join(directory)));
     let files = entries.flatten().flatten().map(|entry| entry.path());
     files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()
 }
@@ -76,7 +79,8 @@ fn broken_links(text: &str, directory: &Path) -> Vec<String> {
     targets.filter(|target| !target.contains(':') && !directory.join(target).exists()).map(str::to_owned).collect()
 }
 
-fn sources(directory: &Path) -> Vec<PathBuf> {
+/// The Rust files below a directory.
+pub fn sources(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();

@@ -1,0 +1,94 @@
+//! `cargo xtask test`: static checks, then every test under nextest.
+
+mod selection;
+mod times;
+
+use crate::layers::{self, Package};
+use crate::{build, features, tidy, tools};
+use anyhow::{Context, ensure};
+use selection::Selection;
+use std::time::Instant;
+
+/// How long the steps of the full suite take on 2 cores; see `docs/benchmarks.md`.
+const FIRST_BUILD: &str = "the first build takes about 10 minutes on 2 cores";
+const ALL_TESTS: &str = "all of them take about 35 minutes on 2 cores";
+
+/// Runs the checks and the tests that `arguments` select.
+pub fn run(arguments: &[String]) -> anyhow::Result<()> {
+    let packages = layers::packages()?;
+    let selection = Selection::parse(arguments, &packages)?;
+    ensure!(
+        !selection.needs_root() || tools::is_root(),
+        "these tests need root for their namespaces and mounts; without root, add --quick"
+    );
+    let started = Instant::now();
+    let step = |number: u32, title: &str| eprintln!("\n[{number}/4, {} s] {title}", started.elapsed().as_secs());
+
+    step(1, "Looking for tools");
+    tools::ensure(&selection.tools())?;
+
+    step(2, "Static checks");
+    tidy::check()?;
+    build::cargo(&["fmt", "--all", "--check"])?;
+    if selection.is_full_suite() {
+        check_scripts()?;
+        check_dashboard()?;
+        // Advisories need a database from the network, so only the workflow checks them.
+        build::cargo(&["deny", "check", "bans", "licenses", "sources"])?;
+    }
+
+    step(3, &format!("Building; {FIRST_BUILD}"));
+    build::strict_cargo(&selection.build())?;
+
+    step(4, &format!("Running the tests; {ALL_TESTS}"));
+    if !selection.is_filtered() {
+        run_doc_tests(packages.iter().filter(|package| selection.includes(&package.name)))?;
+    }
+    // Cluster tests mostly wait, so one more than there are cores.
+    let threads = format!("--test-threads={}", std::thread::available_parallelism().map_or(2, |cores| cores.get() + 1));
+    let report = build::root().join("target/nextest").join(selection.profile()).join("junit.xml");
+    _ = std::fs::remove_file(&report);
+    let result = build::strict_cargo(&selection.nextest(&threads));
+    if let Ok(junit) = std::fs::read_to_string(&report) {
+        eprintln!("\n{}All times are in {}", times::slowest(&junit), report.display());
+    }
+    result
+}
+
+/// nextest cannot run doc tests. rustdoc takes seconds for each crate, so it gets only those with a code block.
+fn run_doc_tests<'a>(packages: impl Iterator<Item = &'a Package>) -> anyhow::Result<()> {
+    let has_block = |text: String| {
+        text.lines().any(|line| ["//! ```", "/// ```"].iter().any(|fence| line.trim().starts_with(fence)))
+    };
+    let documented = packages.filter(|package| {
+        tidy::sources(&package.directory.join("src")).iter().flat_map(std::fs::read_to_string).any(has_block)
+    });
+    let selected: Vec<&str> = documented.flat_map(|package| ["-p", package.full_name.as_str()]).collect();
+    if selected.is_empty() {
+        return Ok(());
+    }
+    build::strict_cargo(&[vec!["test", "--doc", "-p", features::CRATE], selected].concat())
+}
+
+fn check_scripts() -> anyhow::Result<()> {
+    let scripts =
+        "shellcheck tests/*.sh tests/hosts/*.sh tests/tests/routing/*.sh deploy/deb/p* deploy/compose/docker.sh";
+    build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
+    build::run(std::process::Command::new("sh").args(["-c", "actionlint .github/workflows/*.yml"]))?;
+    let ruff = tools::in_path("ruff").context("ruff is missing")?;
+    build::run(std::process::Command::new(ruff).args([
+        "check",
+        "--no-cache",
+        "tests/tests/nodes",
+        "tests/tests/routing",
+    ]))
+}
+
+fn check_dashboard() -> anyhow::Result<()> {
+    let environment = tools::web_checkers();
+    let command = |binary: &str| std::process::Command::new(environment.join("bin").join(binary));
+    build::run(command("biome").args(["check", "--error-on-warnings", "gateway/dashboard"]))?;
+    // conda-forge's `tsc` works only in an activated environment.
+    let tsc = environment.join("lib/node_modules/typescript/bin/tsc");
+    build::run(command("node").arg(tsc).args(["--project", "gateway/dashboard"]))
+}

@@ -1,0 +1,166 @@
+//! Decides from the arguments of `cargo xtask test` what is installed, built and run.
+
+use crate::features;
+use crate::layers::Package;
+use crate::tools::{self, Tool};
+use anyhow::Context;
+
+/// The crate of the cluster tests, which start the binaries of `kubus`.
+const CLUSTER_CRATE: &str = "tests";
+/// The crates with tests that use Docker or QEMU.
+const NODE_CRATES: [&str; 3] = [CLUSTER_CRATE, "nodeagent", "runtime"];
+/// The crate whose tests mount a FUSE file system.
+const FUSE_CRATE: &str = "apiserver";
+
+/// The tests that a command line selects.
+pub struct Selection<'a> {
+    is_quick: bool,
+    /// Empty for the whole workspace.
+    packages: Vec<&'a Package>,
+    /// The arguments for nextest.
+    rest: Vec<String>,
+}
+
+impl<'a> Selection<'a> {
+    /// Reads arguments in the style of `cargo test`. `--test NAME` selects the module `NAME` of the integration binaries.
+    pub fn parse(arguments: &[String], workspace: &'a [Package]) -> anyhow::Result<Self> {
+        let mut selection = Self { is_quick: false, packages: Vec::new(), rest: Vec::new() };
+        let mut words = arguments.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            let (flag, attached) = match word.strip_prefix("-p").filter(|name| !name.is_empty()) {
+                Some(name) => ("-p", Some(name.trim_start_matches('='))),
+                None => word.split_once('=').map_or((word, None), |(flag, value)| (flag, Some(value))),
+            };
+            let mut value = || attached.or_else(|| words.next()).with_context(|| format!("{flag} needs a name"));
+            match flag {
+                "--quick" => selection.is_quick = true,
+                "--test" => selection.rest.push(format!("--filterset=kind(test) & test(/^{}::/)", value()?)),
+                "-p" | "--package" => selection.packages.push(find(value()?, workspace)?),
+                _ => selection.rest.push(word.to_owned()),
+            }
+        }
+        Ok(selection)
+    }
+
+    /// Whether the crate with this short name is selected.
+    pub fn includes(&self, name: &str) -> bool {
+        self.packages.is_empty() || self.packages.iter().any(|package| package.name == name)
+    }
+
+    /// Whether the checks of scripts, the dashboard and dependencies run too.
+    pub fn is_full_suite(&self) -> bool {
+        !self.is_quick && self.packages.is_empty()
+    }
+
+    /// Whether nextest gets arguments that may leave tests out.
+    pub fn is_filtered(&self) -> bool {
+        !self.rest.is_empty()
+    }
+
+    pub fn needs_root(&self) -> bool {
+        self.runs_all_of(&NODE_CRATES) || self.runs_all_of(&[FUSE_CRATE])
+    }
+
+    /// Whether one of `crates` is selected with the tests that `--quick` omits.
+    fn runs_all_of(&self, crates: &[&str]) -> bool {
+        !self.is_quick && crates.iter().any(|name| self.includes(name))
+    }
+
+    pub fn tools(&self) -> Vec<&'static Tool> {
+        let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST];
+        if self.runs_all_of(&NODE_CRATES) {
+            needed.extend([tools::SANDBOX, tools::NODE_TESTS].concat());
+        }
+        if self.runs_all_of(&[CLUSTER_CRATE]) {
+            needed.extend([tools::FAULTS, tools::CLUSTER_TESTS].concat());
+        }
+        if self.is_full_suite() {
+            needed.extend(tools::CHECKS);
+        }
+        needed
+    }
+
+    /// The profile in `.config/nextest.toml`.
+    pub fn profile(&self) -> &'static str {
+        if self.is_quick { "quick" } else { "default" }
+    }
+
+    /// Cargo's arguments for the build. Built together, binaries and tests share one set of dependencies.
+    pub fn build(&self) -> Vec<&str> {
+        let binaries = self.runs_all_of(&[CLUSTER_CRATE]).then_some("--bins");
+        ["build", "--tests"].into_iter().chain(binaries).chain(self.scope()).collect()
+    }
+
+    /// Cargo's arguments for the run. `threads` applies unless the command line has its own.
+    pub fn nextest<'b>(&'b self, threads: &'b str) -> Vec<&'b str> {
+        let has_threads = self.rest.iter().any(|word| word.starts_with("--test-threads") || word.starts_with("-j"));
+        let options = self.is_quick.then_some("--profile=quick").into_iter().chain((!has_threads).then_some(threads));
+        let rest = self.rest.iter().map(String::as_str);
+        ["nextest", "run"].into_iter().chain(self.scope()).chain(options).chain(rest).collect()
+    }
+
+    fn scope(&self) -> Vec<&str> {
+        if self.packages.is_empty() {
+            return vec!["--workspace"];
+        }
+        let named = self.packages.iter().map(|package| package.full_name.as_str());
+        let binaries = self.runs_all_of(&[CLUSTER_CRATE]).then_some("kubus");
+        named.chain(binaries).chain([features::CRATE]).flat_map(|name| ["-p", name]).collect()
+    }
+}
+
+fn find<'a>(name: &str, workspace: &'a [Package]) -> anyhow::Result<&'a Package> {
+    workspace.iter().find(|package| package.name == name || package.full_name == name).with_context(|| {
+        let names: Vec<&str> = workspace.iter().map(|package| package.name.as_str()).collect();
+        format!("there is no crate {name}; choose from: {}", names.join(", "))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// The build, the run and whether they need root.
+    fn plan(line: &str) -> anyhow::Result<(String, String, bool)> {
+        let workspace = ["kubus-cli", "kubus-tests"].map(|name| Package::parse(&json!({"name": name})));
+        let selection = Selection::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &workspace)?;
+        Ok((selection.build().join(" "), selection.nextest("-j3").join(" "), selection.needs_root()))
+    }
+
+    #[test]
+    fn a_package_is_built_and_run_alone() {
+        let scope = "-p kubus-cli -p kubus-features";
+        for line in ["-p cli", "-pcli", "-p=cli", "--package kubus-cli", "--package=cli"] {
+            let expected = (format!("build --tests {scope}"), format!("nextest run {scope} -j3"), false);
+            assert_eq!(plan(line).expect("valid"), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn cluster_tests_get_the_binaries_and_need_root() {
+        let filter = "--filterset=kind(test) & test(/^hosts::/) cut -j1";
+        for (line, scope) in [
+            ("--test hosts cut -j1", "--workspace"),
+            ("--test=hosts -p tests cut -j1", "-p kubus-tests -p kubus -p kubus-features"),
+        ] {
+            let expected = (format!("build --tests --bins {scope}"), format!("nextest run {scope} {filter}"), true);
+            assert_eq!(plan(line).expect("valid"), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn quick_tests_need_no_root() {
+        let (_, run, needs_root) = plan("--quick").expect("valid");
+        assert_eq!((run.as_str(), needs_root), ("nextest run --workspace --profile=quick -j3", false));
+    }
+
+    #[test]
+    fn a_missing_or_unknown_name_is_an_error() {
+        for (line, message) in
+            [("--test", "--test needs a name"), ("-p clu", "there is no crate clu; choose from: cli, tests")]
+        {
+            assert_eq!(plan(line).expect_err(line).to_string(), message);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Installs tools from Debian's packages, conda-forge and crates.io.
+
+use super::{folder, in_path, is_root};
+use crate::build;
+use anyhow::Context;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Installs packages of the system, separated by spaces.
+pub fn apt(packages: &str) -> anyhow::Result<()> {
+    update_package_lists()?;
+    build::run(apt_get()?.args(["install", "--yes"]).args(packages.split(' ')))
+}
+
+/// The version of a package that apt would install.
+pub fn candidate(package: &str) -> anyhow::Result<Option<String>> {
+    update_package_lists()?;
+    let policy = Command::new("apt-cache").args(["policy", package]).env("LC_ALL", "C").output()?;
+    let policy = String::from_utf8_lossy(&policy.stdout);
+    let version = policy.lines().find_map(|line| line.trim().strip_prefix("Candidate: "));
+    Ok(version.filter(|version| *version != "(none)").map(str::to_owned))
+}
+
+fn update_package_lists() -> anyhow::Result<()> {
+    static IS_DONE: AtomicBool = AtomicBool::new(false);
+    if IS_DONE.swap(true, Ordering::Relaxed) { Ok(()) } else { build::run(apt_get()?.arg("update")) }
+}
+
+fn apt_get() -> anyhow::Result<Command> {
+    in_path("apt-get").context("there is no apt-get; install it with your system's package manager")?;
+    let mut command = Command::new(if is_root() { "env" } else { "sudo" });
+    // sudo would drop the variable if it were only inherited.
+    command.args((!is_root()).then_some("env")).args(["DEBIAN_FRONTEND=noninteractive", "apt-get", "--quiet"]);
+    Ok(command)
+}
+
+/// Copies one binary of a package into the tools directory. Installing the package would start a network service.
+pub fn apt_binary(package: &str, path: &str) -> anyhow::Result<()> {
+    update_package_lists()?;
+    std::fs::create_dir_all(folder())?;
+    let script = r#"set -e; work=$(mktemp -d); trap 'rm -rf "$work"' EXIT; cd "$work"
+        apt-get download "$1"; dpkg -x ./*.deb .; mv "$2" "$3""#;
+    build::run(Command::new("sh").args(["-c", script, "sh", package, path]).arg(folder()))
+}
+
+/// Installs conda-forge packages, separated by spaces, and links their `binaries` into the tools directory.
+pub fn conda(packages: &str, binaries: &[&str]) -> anyhow::Result<()> {
+    let environment = folder().join(format!("{}-environment", binaries[0]));
+    let mut command = Command::new(in_path("micromamba").context("micromamba is missing")?);
+    command.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
+    build::run(command.arg(&environment).args(packages.split(' ')))?;
+    binaries.iter().try_for_each(|binary| {
+        let link = folder().join(binary);
+        std::os::unix::fs::symlink(environment.join("bin").join(binary), &link)
+            .with_context(|| format!("cannot link {}", link.display()))
+    })
+}
+
+/// Prefers conda-forge's binary, because compiling nextest takes minutes.
+pub fn nextest() -> anyhow::Result<()> {
+    if in_path("micromamba").is_some() && conda("cargo-nextest", &["cargo-nextest"]).is_ok() {
+        return Ok(());
+    }
+    build::cargo(&["install", "--locked", "cargo-nextest"])
+}
+
+/// The package `busybox` has the same path, but its binary needs libraries that the test images lack.
+pub fn has_static_busybox() -> bool {
+    let libraries = Command::new("ldd").arg("/bin/busybox").output();
+    std::path::Path::new("/bin/busybox").exists() && libraries.is_ok_and(|output| !output.status.success())
+}

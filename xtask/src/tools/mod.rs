@@ -1,0 +1,147 @@
+//! The tools that Kubus and its tests need: finds them, and installs the missing ones.
+
+mod catalog;
+mod install;
+mod nats;
+
+pub use catalog::*;
+pub use install::apt;
+
+use anyhow::{Context, bail, ensure};
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::process::Command;
+
+const DOCKER_SOCKET: &str = "/var/run/docker.sock";
+/// Debian leaves these out of the `PATH` of other users than root.
+const SYSTEM_DIRECTORIES: [&str; 2] = ["/usr/sbin", "/sbin"];
+
+/// A tool, and how to find and install it.
+pub struct Tool {
+    name: &'static str,
+    why: &'static str,
+    probe: Probe,
+    source: Source,
+}
+
+enum Probe {
+    InPath(&'static [&'static str]),
+    /// A file in [`folder`].
+    Installed(&'static str),
+    Check(fn() -> bool),
+}
+
+enum Source {
+    Apt(&'static str),
+    /// Packages, and the binaries to link.
+    Conda(&'static str, &'static [&'static str]),
+    Other(fn() -> anyhow::Result<()>),
+}
+
+impl Tool {
+    fn is_present(&self) -> bool {
+        match self.probe {
+            Probe::InPath(binaries) => binaries.iter().all(|binary| in_path(binary).is_some()),
+            Probe::Installed(file) => folder().join(file).exists(),
+            Probe::Check(check) => check(),
+        }
+    }
+
+    fn install(&self) -> anyhow::Result<()> {
+        match self.source {
+            Source::Apt(packages) => apt(packages),
+            Source::Conda(packages, binaries) => install::conda(packages, binaries),
+            Source::Other(install) => install(),
+        }
+    }
+}
+
+/// Installs the missing ones of `tools`. If a package manager is missing, it fails before it installs any.
+pub fn ensure(tools: &[&Tool]) -> anyhow::Result<()> {
+    let missing: Vec<&Tool> = tools.iter().copied().filter(|tool| !tool.is_present()).collect();
+    for tool in &missing {
+        eprintln!("Missing: {} ({})", tool.name, tool.why);
+    }
+    check_installers(&missing, |installer| in_path(installer).is_some())?;
+    for (index, tool) in missing.iter().enumerate() {
+        // An earlier package may have brought it along.
+        if !tool.is_present() {
+            eprintln!("Installing {} ({} of {})", tool.name, index + 1, missing.len());
+            tool.install().with_context(|| format!("cannot install {}", tool.name))?;
+            ensure!(tool.is_present(), "{} is still missing after its installation", tool.name);
+        }
+    }
+    Ok(())
+}
+
+fn check_installers(missing: &[&Tool], has: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+    let names = |is_from: fn(&Source) -> bool| {
+        missing.iter().filter(|tool| is_from(&tool.source)).map(|tool| tool.name).collect::<Vec<_>>().join(", ")
+    };
+    let conda = names(|source| matches!(source, Source::Conda(..)));
+    ensure!(
+        conda.is_empty() || has("micromamba"),
+        "micromamba is missing; it installs {conda}. Put it into PATH (see https://mamba.readthedocs.io) and run this \
+         again. `cargo xtask test --quick` does not need it"
+    );
+    let debian = names(|source| matches!(source, Source::Apt(_)));
+    ensure!(
+        debian.is_empty() || has("apt-get"),
+        "install the equivalents of these Debian packages and run this again: {debian}"
+    );
+    Ok(())
+}
+
+/// Installs Docker if there is none, and fails if this user cannot reach its daemon.
+pub fn ensure_docker_daemon() -> anyhow::Result<()> {
+    if std::env::var_os("DOCKER_HOST").is_some() {
+        return Ok(());
+    }
+    if !std::path::Path::new(DOCKER_SOCKET).exists() {
+        ensure(&[&DOCKER])?;
+    }
+    match std::os::unix::net::UnixStream::connect(DOCKER_SOCKET) {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            bail!("no access to {DOCKER_SOCKET}; run this as root, join the group docker, or pass --runtime sim")
+        }
+        Err(_) => bail!("the Docker daemon is not running; start it with: sudo service docker start"),
+    }
+}
+
+/// Where tools go that do not come from the system's packages.
+pub fn folder() -> PathBuf {
+    super::build::target().join("tools")
+}
+
+/// The `PATH` of every command that xtask runs.
+pub fn search_path() -> Vec<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::iter::once(folder()).chain(std::env::split_paths(&path)).chain(SYSTEM_DIRECTORIES.map(PathBuf::from)).collect()
+}
+
+/// Finds a binary in [`search_path`].
+pub fn in_path(name: &str) -> Option<PathBuf> {
+    search_path().into_iter().map(|directory| directory.join(name)).find(|file| file.is_file())
+}
+
+/// Whether this process runs as root.
+pub fn is_root() -> bool {
+    Command::new("id").arg("-u").output().is_ok_and(|output| output.stdout.starts_with(b"0"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_package_manager_is_reported_with_what_needs_it() {
+        let without = |absent: &str, missing: &[&Tool]| {
+            check_installers(missing, |installer| installer != absent).err().map(|error| error.to_string())
+        };
+        let error = without("micromamba", CHECKS).expect("an error");
+        assert!(error.starts_with("micromamba is missing") && error.contains("cargo-deny"), "{error}");
+        assert!(without("apt-get", CHECKS).expect("an error").ends_with(": shellcheck"));
+        assert_eq!(without("micromamba", &[&NATS_SERVER, &NEXTEST, &DOCKER]), None);
+    }
+}
