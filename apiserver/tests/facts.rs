@@ -1,6 +1,6 @@
-//! What a Kubernetes 1.36 apiserver refuses and stores, replayed through the whole pipeline: small manifests of every kind
-//! (`facts/defaults.jsonl`), wrong ones (`facts/errors.jsonl`), and those of the documents Kubus comes from
-//! (`facts/seeds.jsonl`). Where Kubus differs, it says so in [`crate::differences::DIFFERENCES`], with the reason.
+//! Replays what kube-apiserver refuses and stores through the whole pipeline: small manifests of every kind
+//! (`facts/defaults.jsonl`) and invalid ones (`facts/errors.jsonl`), recorded on 1.36, and the manifests of an application
+//! (`facts/applications.jsonl`), recorded on 1.34. [`crate::differences::DIFFERENCES`] lists where Kubus differs.
 
 use crate::common::Cluster;
 use crate::differences::{Difference, UNSERVED, comparable, differences_of};
@@ -53,7 +53,7 @@ async fn objects_are_stored_or_refused_as_kubernetes_does() {
     let all = [
         facts("defaults", include_str!("facts/defaults.jsonl")),
         facts("errors", include_str!("facts/errors.jsonl")),
-        facts("seeds", include_str!("facts/seeds.jsonl")),
+        facts("applications", include_str!("facts/applications.jsonl")),
     ];
     let mut wrong = Vec::new();
     for Fact { id, sent, expected } in all.into_iter().flatten() {
@@ -93,8 +93,10 @@ async fn objects_are_stored_or_refused_as_kubernetes_does() {
 
 #[tokio::test]
 async fn what_is_stored_is_read_and_written_again_unchanged() {
-    let all =
-        [facts("defaults", include_str!("facts/defaults.jsonl")), facts("seeds", include_str!("facts/seeds.jsonl"))];
+    let all = [
+        facts("defaults", include_str!("facts/defaults.jsonl")),
+        facts("applications", include_str!("facts/applications.jsonl")),
+    ];
     for Fact { id, sent, expected } in all.into_iter().flatten().filter(|fact| fact.expected["status"] == 201) {
         let cluster = Cluster::new().await;
         let stored = create(&cluster, &sent).await.ok(201);

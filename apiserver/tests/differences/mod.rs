@@ -21,11 +21,6 @@ pub static DIFFERENCES: &[Difference] = &[
         change: |fact| without_projection(&mut fact["stored"], "openshift-service-ca.crt"),
     },
     Difference {
-        facts: &["S1#3.1"],
-        reason: "the observed server forbids privileged containers; Kubus, like Kubernetes, allows them by default",
-        change: |fact| *fact = json!({"status": 201}),
-    },
-    Difference {
         facts: &["defaults:33"],
         reason: "a definition's names are accepted as it is stored, and not a moment later by a controller",
         change: |fact| {

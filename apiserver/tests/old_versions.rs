@@ -1,4 +1,4 @@
-//! Manifests of the documents Kubus comes from that are in older versions: stored as the newer ones are, with a warning.
+//! Manifests in removed API versions are stored like current ones, with a warning.
 
 use crate::common::Cluster;
 use kubus_proto::kinds::{by_kind, versions};
@@ -159,20 +159,20 @@ async fn misspelt_fields_get_a_suggestion() {
     let pod = |container: Value| json!({"metadata": {"name": "a"}, "spec": {"containers": [container]}});
     let variable = |source: Value| json!({"name": "c", "image": "x", "env": [{"name": "v", "valueFrom": source}]});
     let affinity = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
-        {"topologyKey": "k", "labelSelector": {"marchExpressions": []}}]}});
+        {"topologyKey": "k", "labelSelector": {"matchExpresions": []}}]}});
     let mut with_affinity = pod(json!({"name": "c", "image": "x"}));
     with_affinity["spec"]["affinity"] = affinity;
     let cluster = Cluster::new().await;
     for (object, path, meant) in [
-        (pod(json!({"name": "c", "image": "x", "reources": {}})), "spec.containers[0].reources", "resources"),
+        (pod(json!({"name": "c", "image": "x", "resorces": {}})), "spec.containers[0].resorces", "resources"),
         (
-            pod(variable(json!({"resourcefieldRef": {}}))),
-            "spec.containers[0].env[0].valueFrom.resourcefieldRef",
+            pod(variable(json!({"resourceFieldref": {}}))),
+            "spec.containers[0].env[0].valueFrom.resourceFieldref",
             "resourceFieldRef",
         ),
         (
             with_affinity,
-            "spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].labelSelector.marchExpressions",
+            "spec.affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].labelSelector.matchExpresions",
             "matchExpressions",
         ),
     ] {
@@ -184,12 +184,8 @@ async fn misspelt_fields_get_a_suggestion() {
         // Without the misspelt one a field that must be there may be missing.
         assert!(warned.code == 422 || warned.warnings.contains(&said), "{:?}", warned.warnings);
     }
-    let wrong = json!({"apiVersion": "apps/v1", "kind": "ReplicationSet", "metadata": {"name": "a"}});
+    let wrong = json!({"apiVersion": "apps/v1", "kind": "ReplicasSet", "metadata": {"name": "a"}});
     let answer = cluster.post("/apis/apps/v1/namespaces/default/replicasets", wrong).await;
     assert_eq!(answer.code, 400);
-    assert!(
-        answer.body["message"].as_str().is_some_and(|m| m.contains("ReplicationSet")),
-        "{}",
-        answer.body["message"]
-    );
+    assert!(answer.body["message"].as_str().is_some_and(|m| m.contains("ReplicasSet")), "{}", answer.body["message"]);
 }
