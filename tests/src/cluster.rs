@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     /// What cluster was asked for.
-    fn spec(&self) -> Value {
+    pub(crate) fn spec(&self) -> Value {
         let spec = std::fs::read(self.home.join("cluster.json")).expect("the cluster's spec");
         serde_json::from_slice(&spec).expect("JSON")
     }

@@ -11,8 +11,8 @@ const REFUSED: &[(&str, &str, &[&str])] = &[
     ("broken.yml", "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n bad: [\n", &["broken.yml", "line"]),
     (
         "kind.yml",
-        "apiVersion: apps/v1\nkind: ReplicationSet\nmetadata:\n  name: a\nspec: {}\n",
-        &["no matches for kind \"ReplicationSet\" in version \"apps/v1\"", "ReplicaSet"],
+        "apiVersion: apps/v1\nkind: ReplicasSet\nmetadata:\n  name: a\nspec: {}\n",
+        &["no matches for kind \"ReplicasSet\" in version \"apps/v1\"", "ReplicaSet"],
     ),
     (
         "field.yml",

@@ -13,7 +13,7 @@ const SOON: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The documents' Ingresses, with a server for each service, and one that changes its protocol.
+/// An Ingress and its backends, one of which upgrades the protocol.
 const MANIFEST: &str = r#"
 apiVersion: apps/v1
 kind: Deployment
@@ -32,13 +32,13 @@ spec: {selector: {app: web}, ports: [{name: http, port: 8000, targetPort: http}]
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: kubia, labels: {app: kubia}}
-spec: {containers: [{name: kubia, image: luksa/kubia}]}
+metadata: {name: greeter, labels: {app: greeter}}
+spec: {containers: [{name: greeter, image: greeter}]}
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: kubia-nodeport}
-spec: {type: NodePort, selector: {app: kubia}, ports: [{port: 80, targetPort: 8080}]}
+metadata: {name: greeter-nodeport}
+spec: {type: NodePort, selector: {app: greeter}, ports: [{port: 80, targetPort: 8080}]}
 ---
 apiVersion: v1
 kind: Pod
@@ -67,13 +67,13 @@ spec: {selector: {app: echo}, ports: [{port: 80, targetPort: 8080}]}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {name: kubia}
+metadata: {name: greeter}
 spec:
   rules:
-  - host: kubia.example.com
+  - host: greeter.example.com
     http:
       paths:
-      - {path: /, pathType: Prefix, backend: {service: {name: kubia-nodeport, port: {number: 80}}}}
+      - {path: /, pathType: Prefix, backend: {service: {name: greeter-nodeport, port: {number: 80}}}}
       - {path: /index.html, pathType: Exact, backend: {service: {name: web, port: {name: http}}}}
   - host: web.example.com
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 8000}}}}]}
@@ -127,9 +127,9 @@ fn replace_pods(cluster: &Cluster, port: u16) -> usize {
     asked
 }
 
-/// Makes a certificate for the documents' host, puts it into the Secret, and gives the file that it is in.
+/// Makes a certificate for the TLS host, puts it into the Secret, and gives the file that it is in.
 fn renew_certificate(cluster: &Cluster, name: &str) -> String {
-    let pair = rcgen::generate_simple_self_signed(vec!["kubia.example.com".to_owned()]).expect("a certificate");
+    let pair = rcgen::generate_simple_self_signed(vec!["greeter.example.com".to_owned()]).expect("a certificate");
     let certificate = cluster.manifest(&format!("{name}.crt"), &pair.cert.pem());
     let key = cluster.manifest(&format!("{name}.key"), &pair.signing_key.serialize_pem());
     let line = format!("kubus create secret tls tls-secret --cert={certificate} --key={key} --dry-run=client -o yaml");
@@ -138,9 +138,10 @@ fn renew_certificate(cluster: &Cluster, name: &str) -> String {
     certificate
 }
 
-/// What the documents' host answers over TLS to who believes this certificate alone.
+/// What the TLS host answers over TLS to who believes this certificate alone.
 fn get_by_tls(port: u16, certificate: &str) -> String {
-    let (resolve, url) = (format!("kubia.example.com:{port}:127.0.0.1"), format!("https://kubia.example.com:{port}/"));
+    let (resolve, url) =
+        (format!("greeter.example.com:{port}:127.0.0.1"), format!("https://greeter.example.com:{port}/"));
     let arguments = ["-s", "-m", "10", "--cacert", certificate, "--resolve", &resolve, &url];
     text(&Command::new("curl").args(arguments).output().expect("curl runs").stdout)
 }
@@ -157,18 +158,18 @@ fn ingresses_lead_to_pods_through_every_change() {
 
     // By host and path; the address is the node's.
     for (host, path, expected) in [
-        ("kubia.example.com", "/", "You've hit kubia"),
-        ("Kubia.example.com:80", "/any/thing?a=b", "You've hit kubia"),
-        ("kubia.example.com", "/index.html", "nginx 1.14.2"),
+        ("greeter.example.com", "/", "Hello from greeter"),
+        ("Greeter.example.com:80", "/any/thing?a=b", "Hello from greeter"),
+        ("greeter.example.com", "/index.html", "nginx 1.14.2"),
         ("web.example.com", "/", "nginx 1.14.2"),
     ] {
         cluster.wait(&format!("{host}{path}"), SOON, || (get(http, host, path).ok()? == expected).then_some(()));
     }
     assert!(get(http, "other.example.com", "/").expect_err("no rule").starts_with("HTTP/1.1 404 "));
     let node = cluster.run("kubus get nodes -o jsonpath={.items[0].status.addresses[0].address}");
-    let hosts = "kubia.example.com,web.example.com,echo.example.com";
+    let hosts = "greeter.example.com,web.example.com,echo.example.com";
     cluster.wait_for("kubus get ingresses --no-headers", SOON, |out| {
-        out.split_whitespace().take(5).eq(["kubia", "nginx", hosts, &node, "80"])
+        out.split_whitespace().take(5).eq(["greeter", "nginx", hosts, &node, "80"])
     });
 
     // A connection changes its protocol, and carries bytes both ways.
@@ -193,10 +194,10 @@ fn ingresses_lead_to_pods_through_every_change() {
 
     // TLS, and another certificate without a restart.
     let first = renew_certificate(&cluster, "first");
-    let patch = r#"{"spec":{"tls":[{"hosts":["kubia.example.com"],"secretName":"tls-secret"}]}}"#;
-    cluster.run(&format!("kubus patch ingress kubia --type=merge -p '{patch}'"));
+    let patch = r#"{"spec":{"tls":[{"hosts":["greeter.example.com"],"secretName":"tls-secret"}]}}"#;
+    cluster.run(&format!("kubus patch ingress greeter --type=merge -p '{patch}'"));
     let shows = |certificate: &str| {
-        let answer = || get_by_tls(https, certificate).starts_with("You've hit kubia").then_some(());
+        let answer = || get_by_tls(https, certificate).starts_with("Hello from greeter").then_some(());
         cluster.wait(&format!("{certificate} is shown"), SOON, answer);
     };
     shows(&first);
@@ -211,7 +212,7 @@ fn ingresses_lead_to_pods_through_every_change() {
     assert!(log.contains("\"GET /index.html HTTP/1.1\" 200 13 ") && log.contains("[default-web-http]"), "{log}");
 
     // The last one closes the door.
-    cluster.run("kubus delete ingress kubia");
+    cluster.run("kubus delete ingress greeter");
     cluster.wait("nothing listens", SOON, || TcpStream::connect(("127.0.0.1", http)).is_err().then_some(()));
 }
 
@@ -220,11 +221,11 @@ fn a_route_with_unsupported_access_control_is_not_served() {
     images::ensure();
     let cluster = Cluster::up(&[]);
     let (http, _) = cluster.ingress_ports();
-    cluster.run("kubus run kubia --image=kubia --port=8080");
-    cluster.run("kubus expose pod kubia");
+    cluster.run("kubus run greeter --image=greeter --port=8080");
+    cluster.run("kubus expose pod greeter");
     let create = |name: &str, class: &str, path: &str, annotation: &str| {
         let (rule, annotation) =
-            (format!("--rule=shop{path}*=kubia:8080"), format!("nginx.ingress.kubernetes.io/{annotation}"));
+            (format!("--rule=shop{path}*=greeter:8080"), format!("nginx.ingress.kubernetes.io/{annotation}"));
         let output = cluster.kubus(&["create", "ingress", name, "--class", class, &rule, "--annotation", &annotation]);
         assert!(output.status.success(), "{output:?}");
         text(&output.stderr)

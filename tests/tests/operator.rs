@@ -72,39 +72,39 @@ fn an_operator_looks_after_its_kind() {
     cluster.run(&format!("kubus wait --for=condition=Established {definition}"));
 
     // Defaults, rules, columns, short names, explain.
-    let kubia = cluster.manifest("kubia.json", &website("kubia", &json!({"title": "Kubia"})));
-    assert_eq!(cluster.run(&format!("kubus apply -f {kubia}")), "website.extensions.example.com/kubia created\n");
+    let board = cluster.manifest("board.json", &website("board", &json!({"title": "Board"})));
+    assert_eq!(cluster.run(&format!("kubus apply -f {board}")), "website.extensions.example.com/board created\n");
     let draft = cluster.manifest("draft.json", &website("draft", &json!({"title": "draft", "replicas": 6})));
     let refused = cluster.fails(&format!("kubus apply -f {draft}"));
     assert!(refused.contains("a draft needs no more than 5 replicas"), "{refused}");
-    let ready = |out: &str| out.lines().nth(1).is_some_and(|row| row.starts_with("kubia   Kubia   1        1 "));
+    let ready = |out: &str| out.lines().nth(1).is_some_and(|row| row.starts_with("board   Board   1        1 "));
     let table = cluster.wait_for("kubus get ws", LIMIT, ready);
     assert!(table.starts_with("NAME    TITLE   WANTED   READY   AGE\n"), "{table}");
     let explained = cluster.run("kubus explain website.spec.title");
     assert!(explained.contains("What stands at the top of the page."), "{explained}");
 
     // What the operator made is its own, and says so.
-    let page = cluster.json("kubus get configmap kubia");
-    assert_eq!(page["data"]["index.html"], "<h1>Kubia</h1>");
+    let page = cluster.json("kubus get configmap board");
+    assert_eq!(page["data"]["index.html"], "<h1>Board</h1>");
     assert_eq!(page["metadata"]["ownerReferences"][0]["kind"], "Website");
-    cluster.wait_for("kubus describe ws kubia", LIMIT, |out| out.contains("\"Kubia\" is shown by 1 servers"));
-    cluster.run("kubus scale website/kubia --replicas=3");
-    until(&cluster, "deployment/kubia", "/status/readyReplicas", &json!(3));
-    until(&cluster, "website/kubia", "/status/readyReplicas", &json!(3));
+    cluster.wait_for("kubus describe ws board", LIMIT, |out| out.contains("\"Board\" is shown by 1 servers"));
+    cluster.run("kubus scale website/board --replicas=3");
+    until(&cluster, "deployment/board", "/status/readyReplicas", &json!(3));
+    until(&cluster, "website/board", "/status/readyReplicas", &json!(3));
 
     // While nobody looks after them, one is changed, one is made, and one is deleted and held.
     let old = cluster.manifest("old.json", &website("old", &json!({"title": "Old"})));
     cluster.run(&format!("kubus apply -f {old}"));
-    until(&cluster, &format!("configmap/{INDEX}"), "/data", &json!({"kubia": "Kubia", "old": "Old"}));
+    until(&cluster, &format!("configmap/{INDEX}"), "/data", &json!({"board": "Board", "old": "Old"}));
     drop(operator);
     cluster.run("kubus delete website old --wait=false");
-    change(&cluster, "/apis/extensions.example.com/v1/namespaces/default/websites/kubia", &json!({"title": "Kubia 2"}));
+    change(&cluster, "/apis/extensions.example.com/v1/namespaces/default/websites/board", &json!({"title": "Board 2"}));
     let new = cluster.manifest("new.json", &website("new", &json!({"title": "New"})));
     cluster.run(&format!("kubus create -f {new}"));
     assert!(cluster.json("kubus get website old")["metadata"]["deletionTimestamp"].is_string());
     let operator = Operator::start(&cluster);
-    until(&cluster, &format!("configmap/{INDEX}"), "/data", &json!({"kubia": "Kubia 2", "new": "New"}));
-    until(&cluster, "configmap/kubia", "/data/index.html", &json!("<h1>Kubia 2</h1>"));
+    until(&cluster, &format!("configmap/{INDEX}"), "/data", &json!({"board": "Board 2", "new": "New"}));
+    until(&cluster, "configmap/board", "/data/index.html", &json!("<h1>Board 2</h1>"));
     for gone in ["website/old", "deployment/old", "configmap/old"] {
         until_gone(&cluster, gone);
     }
@@ -112,15 +112,15 @@ fn an_operator_looks_after_its_kind() {
     // Once all is said, nothing is written any more.
     until(&cluster, "website/new", "/status/readyReplicas", &json!(1));
     let version = |object: &str| cluster.json(&format!("kubus get {object}"))["metadata"]["resourceVersion"].clone();
-    let before = version("website/kubia");
+    let before = version("website/board");
     let touched = cluster.manifest("touched.json", &website("touched", &json!({"title": "Last"})));
     cluster.run(&format!("kubus apply -f {touched}"));
     until(&cluster, "website/touched", "/status/readyReplicas", &json!(1));
-    assert_eq!(version("website/kubia"), before);
+    assert_eq!(version("website/board"), before);
 
     // The kind goes, with its objects, what they own, and what the operator keeps elsewhere.
     cluster.run(&format!("kubus delete {definition}"));
-    for gone in ["deployment/kubia", "configmap/new", "deployment/touched"] {
+    for gone in ["deployment/board", "configmap/new", "deployment/touched"] {
         until_gone(&cluster, gone);
     }
     let index = cluster.json(&format!("kubus get configmap {INDEX}"));

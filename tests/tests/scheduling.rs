@@ -1,4 +1,4 @@
-//! Where pods go, as the documents tell it: labels of nodes, affinity, taints and priorities, on simulated nodes.
+//! Scheduling by node labels, affinity, taints and priorities, on simulated nodes.
 
 use kubus_tests::Cluster;
 use std::time::Duration;
@@ -28,28 +28,28 @@ fn refusal_of(cluster: &Cluster, pod: &str) -> String {
 }
 
 #[test]
-fn pods_go_where_the_documents_say() {
+fn selectors_affinity_taints_and_priorities_place_pods() {
     let cluster = Cluster::up(&["--nodes", "3", "--runtime", "sim"]);
     let nodes = cluster.run("kubectl get nodes -o 'jsonpath={.items[*].metadata.name}'");
     let [one, two, three] = nodes.split_whitespace().collect::<Vec<_>>()[..] else { panic!("three nodes: {nodes}") };
     let hopeless = "preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling.";
 
     // A node selector: the pod waits for the label.
-    apply(&cluster, "kubia-gpu", "", "  nodeSelector:\n    gpu: \"true\"\n");
+    apply(&cluster, "renderer", "", "  nodeSelector:\n    gpu: \"true\"\n");
     let selector = "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector.";
-    assert_eq!(refusal_of(&cluster, "kubia-gpu"), format!("{selector} {hopeless}"));
-    let told = cluster.run("kubus why pod/kubia-gpu");
-    assert!(told.starts_with("pod/kubia-gpu is unschedulable: it fits on none of the 3 nodes\n"), "{told}");
+    assert_eq!(refusal_of(&cluster, "renderer"), format!("{selector} {hopeless}"));
+    let told = cluster.run("kubus why pod/renderer");
+    assert!(told.starts_with("pod/renderer is unschedulable: it fits on none of the 3 nodes\n"), "{told}");
     assert_eq!(
         told.matches("node(s) didn't match Pod's node affinity/selector").count(),
         3,
         "each node says it: {told}"
     );
     cluster.run(&format!("kubectl label node {two} gpu=true"));
-    assert_eq!(node_of(&cluster, "kubia-gpu"), two);
+    assert_eq!(node_of(&cluster, "renderer"), two);
 
     // Node affinity: any node of the architecture will do, and the one with the better disk is chosen.
-    cluster.run(&format!("kubectl label node {three} disk-type=ssd"));
+    cluster.run(&format!("kubectl label node {three} storage=ssd"));
     let affinity = "  affinity:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -60,45 +60,38 @@ fn pods_go_where_the_documents_say() {
       - weight: 1
         preference:
           matchExpressions:
-          - {key: disk-type, operator: In, values: [ssd]}
+          - {key: storage, operator: In, values: [ssd]}
 ";
-    apply(&cluster, "redis-master", "", affinity);
-    assert_eq!(node_of(&cluster, "redis-master"), three);
+    apply(&cluster, "cache", "", affinity);
+    assert_eq!(node_of(&cluster, "cache"), three);
 
     // Pods beside and away from another: n1 and n2 are one zone.
     for (node, zone) in [(one, "a"), (two, "a"), (three, "b")] {
         cluster.run(&format!("kubectl label node {node} failure-domain.beta.kubernetes.io/zone={zone}"));
     }
-    apply(
-        &cluster,
-        "pod-flag",
-        "security: S1, app: nginx",
-        &format!("  nodeSelector: {{kubernetes.io/hostname: {one}}}\n"),
-    );
-    assert_eq!(node_of(&cluster, "pod-flag"), one);
+    apply(&cluster, "anchor", "team: red, app: web", &format!("  nodeSelector: {{kubernetes.io/hostname: {one}}}\n"));
+    assert_eq!(node_of(&cluster, "anchor"), one);
     let term = |label: &str, value: &str, key: &str| {
         format!(
             "      requiredDuringSchedulingIgnoredDuringExecution:\n      - labelSelector:\n          matchExpressions:\n          \
              - {{key: {label}, operator: In, values: [{value}]}}\n        topologyKey: {key}\n"
         )
     };
-    let beside = term("security", "S1", "kubernetes.io/hostname");
+    let beside = term("team", "red", "kubernetes.io/hostname");
     apply(&cluster, "pod-affinity", "", &format!("  affinity:\n    podAffinity:\n{beside}"));
     assert_eq!(node_of(&cluster, "pod-affinity"), one);
-    let (zone, away) = (
-        term("security", "S1", "failure-domain.beta.kubernetes.io/zone"),
-        term("app", "nginx", "kubernetes.io/hostname"),
-    );
+    let (zone, away) =
+        (term("team", "red", "failure-domain.beta.kubernetes.io/zone"), term("app", "web", "kubernetes.io/hostname"));
     apply(&cluster, "anti-affinity", "", &format!("  affinity:\n    podAffinity:\n{zone}    podAntiAffinity:\n{away}"));
     assert_eq!(node_of(&cluster, "anti-affinity"), two, "the same zone, another node");
 
     // Taints keep pods away that do not tolerate them.
-    cluster.run(&format!("kubectl taint nodes {three} key=value:NoSchedule"));
+    cluster.run(&format!("kubectl taint nodes {three} reserved=ci:NoSchedule"));
     let there = format!("  nodeSelector: {{kubernetes.io/hostname: {three}}}\n");
     apply(&cluster, "intolerant", "", &there);
     let said = refusal_of(&cluster, "intolerant");
-    assert!(said.contains("1 node(s) had untolerated taint {key: value}"), "{said}");
-    let toleration = "  tolerations:\n  - {key: key, operator: Equal, value: value, effect: NoSchedule}\n";
+    assert!(said.contains("1 node(s) had untolerated taint {reserved: ci}"), "{said}");
+    let toleration = "  tolerations:\n  - {key: reserved, operator: Equal, value: ci, effect: NoSchedule}\n";
     apply(&cluster, "tolerant", "", &format!("{there}{toleration}"));
     assert_eq!(node_of(&cluster, "tolerant"), three);
 

@@ -20,8 +20,20 @@ const FAILURES_LIMIT: usize = 8;
 /// How often it looks.
 const POLL: Duration = Duration::from_millis(300);
 /// Commands that change nothing, so that they can be typed again until the cluster is where the page has it.
-const LOOKING: [&str; 10] =
-    ["get", "describe", "logs", "top", "exec", "events", "rollout status", "rollout history", "explain", "auth"];
+const LOOKING: [&str; 12] = [
+    "get",
+    "describe",
+    "logs",
+    "top",
+    "exec",
+    "events",
+    "rollout status",
+    "rollout history",
+    "explain",
+    "auth",
+    "why",
+    "history",
+];
 
 /// Follows a page on a cluster to its end and fails the test where a step shows something else than the page.
 pub fn follow(page: &Page, cluster: &Cluster) {
@@ -49,8 +61,8 @@ pub fn follow(page: &Page, cluster: &Cluster) {
 
 fn step(shell: &Shell, command: &str, shown: &str, names: &mut Names, patience: Duration) -> Result<(), String> {
     let words: Vec<&str> = command.split_whitespace().collect();
-    let line = words.join(" ");
-    let looks = LOOKING.iter().any(|verb| line.contains(&format!("kubectl {verb}")) || line.starts_with("curl"));
+    let line = words.join(" ").replace("kubectl ", "kubus ");
+    let looks = LOOKING.iter().any(|verb| line.contains(&format!("kubus {verb}")) || line.starts_with("curl"));
     let deadline = Instant::now() + if looks { patience } else { Duration::ZERO };
     loop {
         let (output, succeeded) = shell.type_in(command);

@@ -1,5 +1,5 @@
-//! The shell that a page's commands are typed into: `kubectl` and `minikube` are our client, variables last from one command to the next,
-//! and what runs in the background ends with the page.
+//! The shell that runs a page's commands. `kubectl` is `kubus`, variables last from one command to the next, and
+//! background jobs end with the page.
 
 use crate::Cluster;
 use crate::cluster::{program, text};
@@ -20,12 +20,12 @@ impl Shell {
     pub fn new(cluster: &Cluster) -> Self {
         let folder = cluster.home().join("tutorial");
         std::fs::create_dir_all(folder.join("bin")).expect("a folder for the page's files");
-        for name in ["kubectl", "minikube", "kubus"] {
+        for name in ["kubectl", "kubus"] {
             std::os::unix::fs::symlink(program("kubus"), folder.join("bin").join(name)).expect("a name for our client");
         }
         // Nobody but the cluster itself knows which ports are free; pages have them in variables.
-        let (http, https) = cluster.ingress_ports();
-        let variables = format!("export HTTP_PORT={http} HTTPS_PORT={https}\n");
+        let ports = &cluster.spec()["ingress"];
+        let variables = format!("export HTTP_PORT={} HTTPS_PORT={}\n", ports["http"], ports["https"]);
         std::fs::write(folder.join(".variables"), variables).expect("the page's variables");
         Self { folder, home: cluster.home().to_owned() }
     }

@@ -22,7 +22,7 @@ static CHANGING: LazyLock<Vec<(Regex, Option<&str>)>> = LazyLock::new(|| {
             r"[A-Z][a-z]{2}, \d\d [A-Z][a-z]{2} \d{4} \d\d:\d\d:\d\d [+-]\d{4}".to_owned(),
             Some(r"[A-Z][a-z]{2}, .* [+-]\d{4}"),
         ),
-        row(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ".to_owned(), Some(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")),
+        row(r"\d{4}-\d\d-\d\dT\d\d:\d\d:[\d.]+Z".to_owned(), Some(r"\d{4}-\d\d-\d\dT\d\d:\d\d:[\d.]+Z")),
         row(r"[0-9a-f]{64}".to_owned(), Some(r"[0-9a-f]{64}")),
         row(r"\d+\.\d+\.\d+\.\d+".to_owned(), Some(r"\d+\.\d+\.\d+\.\d+")),
         row(format!(r"{age} \(x\d+ over {age}\)"), Some(r"(?:\d+[smhdy])+(?: \(x\d+ over (?:\d+[smhdy])+\))?")),
@@ -151,45 +151,45 @@ impl Names {
 mod tests {
     use super::*;
 
-    const SHOWN: &str = "NAME          READY   STATUS        RESTARTS   AGE\nkubia-dssvz   1/1     Terminating   0          2m2s\n\
-                         kubia-krlcr   1/1     Running       0          2m2s\n";
+    const SHOWN: &str = "NAME          READY   STATUS        RESTARTS   AGE\nboard-b7kqm   1/1     Terminating   0          2m2s\n\
+                         board-t2xwn   1/1     Running       0          2m2s\n";
 
     #[test]
     fn names_are_learned_and_used_again() {
         let mut names = Names::default();
-        let output = "NAME        READY STATUS      RESTARTS AGE\nkubia-bbbbb 1/1   Running     0        1s\n\
-                      kubia-ccccc 1/1   Terminating 0        17s\n";
+        let output = "NAME        READY STATUS      RESTARTS AGE\nboard-bbbbb 1/1   Running     0        1s\n\
+                      board-ccccc 1/1   Terminating 0        17s\n";
         assert_eq!(names.compare(SHOWN, output), Ok(()));
         assert_eq!(
-            names.in_command("kubectl delete pod kubia-dssvz -n kube-system"),
-            "kubectl delete pod kubia-ccccc -n kube-system"
+            names.in_command("kubectl delete pod board-b7kqm -n kube-system"),
+            "kubectl delete pod board-ccccc -n kube-system"
         );
-        assert_eq!(names.compare("pod \"kubia-krlcr\" deleted", "pod \"kubia-bbbbb\" deleted\n"), Ok(()));
-        assert!(names.compare("pod \"kubia-krlcr\" deleted", "pod \"kubia-ccccc\" deleted\n").is_err());
+        assert_eq!(names.compare("pod \"board-t2xwn\" deleted", "pod \"board-bbbbb\" deleted\n"), Ok(()));
+        assert!(names.compare("pod \"board-t2xwn\" deleted", "pod \"board-ccccc\" deleted\n").is_err());
     }
 
     #[test]
     fn random_names_are_sorted_by_chance() {
-        let shown = "NAME\nkubia-manual   1/1\nkubia-rdzb4   1/1\n";
-        assert_eq!(Names::default().compare(shown, "NAME\nkubia-bbbbb 1/1\nkubia-manual 1/1\n"), Ok(()));
-        assert!(Names::default().compare(shown, "kubia-bbbbb 1/1\nkubia-manual 1/1\nNAME\n").is_err());
+        let shown = "NAME\nboard-single   1/1\nboard-r6zgp   1/1\n";
+        assert_eq!(Names::default().compare(shown, "NAME\nboard-bbbbb 1/1\nboard-single 1/1\n"), Ok(()));
+        assert!(Names::default().compare(shown, "board-bbbbb 1/1\nboard-single 1/1\nNAME\n").is_err());
     }
 
     #[test]
     fn a_new_name_is_none_that_is_known() {
         let mut names = Names::default();
-        assert_eq!(names.compare("pod/kubia-krlcr created\n", "pod/kubia-bbbbb created\n"), Ok(()));
-        let shown = "kubia-4dzw8   1/1   Running\nkubia-krlcr   1/1   Running\n";
-        assert_eq!(names.compare(shown, "kubia-bbbbb 1/1 Running\nkubia-ccccc 1/1 Running\n"), Ok(()));
-        assert_eq!(names.in_command("kubectl delete pod kubia-4dzw8"), "kubectl delete pod kubia-ccccc");
+        assert_eq!(names.compare("pod/board-t2xwn created\n", "pod/board-bbbbb created\n"), Ok(()));
+        let shown = "board-5hjvc   1/1   Running\nboard-t2xwn   1/1   Running\n";
+        assert_eq!(names.compare(shown, "board-bbbbb 1/1 Running\nboard-ccccc 1/1 Running\n"), Ok(()));
+        assert_eq!(names.in_command("kubectl delete pod board-5hjvc"), "kubectl delete pod board-ccccc");
     }
 
     #[test]
     fn what_is_missing_or_more_or_otherwise_is_found() {
         for output in [
-            "NAME READY STATUS RESTARTS AGE\nkubia-bbbbb 1/1 Running 0 1s\n",
-            "NAME READY STATUS RESTARTS AGE\nkubia-bbbbb 1/1 Running 0 1s\nkubia-ccccc 1/1 Running 0 1s\n",
-            "NAME READY STATUS RESTARTS AGE\nkubia-bbbbb 1/1 Running 0 1s\nkubia-ccccc 1/1 Terminating 0 1s\nmore\n",
+            "NAME READY STATUS RESTARTS AGE\nboard-bbbbb 1/1 Running 0 1s\n",
+            "NAME READY STATUS RESTARTS AGE\nboard-bbbbb 1/1 Running 0 1s\nboard-ccccc 1/1 Running 0 1s\n",
+            "NAME READY STATUS RESTARTS AGE\nboard-bbbbb 1/1 Running 0 1s\nboard-ccccc 1/1 Terminating 0 1s\nmore\n",
         ] {
             assert!(Names::default().compare(SHOWN, output).is_err(), "{output}");
         }

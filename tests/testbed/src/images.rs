@@ -1,4 +1,4 @@
-//! Stand-ins for the images that tutorials use, built from Debian's static busybox so that tests need no registry.
+//! Stand-ins for the images that tests and tutorials use, built from Debian's static busybox so that tests need no registry.
 
 use crate::command::output;
 use std::io::Write;
@@ -8,44 +8,33 @@ use std::sync::Once;
 /// Where Debian puts the static busybox.
 const BUSYBOX: &str = "/bin/busybox";
 /// Applets that the images have as commands.
-const APPLETS: [&str; 17] = [
+const APPLETS: [&str; 18] = [
     "sh", "sleep", "echo", "cat", "httpd", "nc", "env", "hostname", "id", "ls", "true", "false", "kill", "touch",
-    "test", "stty", "tar",
+    "test", "stty", "tar", "wget",
 ];
 /// An HTTP server that exits on SIGTERM. PID 1 has no default signal actions, so a shell traps the signal.
 const SERVER: &str = "trap 'exit 0' TERM; httpd -f -p 80 -h /www & wait";
 
 /// Tags of the nginx stand-in. Each serves a page that names its version.
-const NGINX: [&str; 4] = ["latest", "1.7.9", "1.14.2", "1.16.1"];
+const NGINX: [&str; 3] = ["latest", "1.14.2", "1.16.1"];
 
-/// The names under which tutorials use the kubia server.
-const KUBIA: [&str; 4] = ["kubia:latest", "luksa/kubia:latest", "ksfzhaohui/kubia:latest", "ximage/kubia:latest"];
-/// Variants that return errors after five requests.
-const KUBIA_UNHEALTHY: [&str; 2] = ["luksa/kubia-unhealthy:latest", "ksfzhaohui/kubia-unhealthy:latest"];
-/// Runs `/kubia` for each connection and exits on SIGTERM.
-const KUBIA_SERVER: &str = "trap 'exit 0' TERM; echo 'Kubia server starting...'; nc -ll -p 8080 -e /kubia & wait";
-/// The same without a handler, so that it ignores SIGTERM like the original Node.js server.
-const DEAF_SERVER: &str = "echo 'Kubia server starting...'; exec nc -ll -p 8080 -e /kubia";
-/// The tutorials' batch job, shortened from two minutes to two seconds.
-const BATCH: [&str; 2] = ["luksa/batch-job:latest", "ksfzhaohui/batch-job:latest"];
-const BATCH_WORK: &str =
-    "echo \"$(busybox date) Batch job starting\"; sleep 2; echo \"$(busybox date) Finished succesfully\"";
-/// Responds to one request like the original `app.js`. Requests after the first `LIMIT` fail.
-const KUBIA_HANDLER: &str = r#"#!/bin/sh
+/// The tutorials roll out one version after the other.
+const BUSYBOX_TAGS: [&str; 3] = ["busybox:latest", "busybox:1.36", "busybox:1.37"];
+/// An HTTP server on port 8080 that responds to every path with its host name.
+const GREETER: &str = "greeter:latest";
+const GREETER_SERVER: &str = "trap 'exit 0' TERM; nc -ll -p 8080 -e /greet & wait";
+/// Responds to one request.
+const GREETER_HANDLER: &str = r#"#!/bin/sh
 while read -r line && [ -n "${line%?}" ]; do :; done
-count=$(($(cat /tmp/requests 2>/dev/null) + 1))
-echo $count > /tmp/requests
-echo "Received request" > /proc/1/fd/1
-status='200 OK' body="You've hit $(hostname)
+body="Hello from $(hostname)
 "
-if [ $count -gt LIMIT ]; then status='500 Internal Server Error' body="I'm not well. Please restart me!"; fi
-printf 'HTTP/1.1 %s\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "$status" "${#body}" "$body"
+printf 'HTTP/1.1 200 OK\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s' "${#body}" "$body"
 "#;
 
 /// The tags of all stand-in images.
 pub fn tags() -> Vec<String> {
     let nginx = NGINX.iter().map(|version| format!("nginx:{version}"));
-    let others = ["busybox:latest"].into_iter().chain(KUBIA).chain(KUBIA_UNHEALTHY).chain(BATCH);
+    let others = BUSYBOX_TAGS.into_iter().chain([GREETER]);
     nginx.chain(others.map(str::to_owned)).collect()
 }
 
@@ -68,10 +57,8 @@ pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
     for version in NGINX {
         make(&[&format!("nginx:{version}")], ("www/index.html", &format!("nginx {version}\n")), SERVER);
     }
-    make(&["busybox:latest"], ("www/index.html", ""), "exec sh");
-    make(&BATCH, ("www/index.html", ""), BATCH_WORK);
-    make(&KUBIA, ("kubia", &KUBIA_HANDLER.replace("LIMIT", "999999999")), KUBIA_SERVER);
-    make(&KUBIA_UNHEALTHY, ("kubia", &KUBIA_HANDLER.replace("LIMIT", "5")), DEAF_SERVER);
+    make(&BUSYBOX_TAGS, ("www/index.html", ""), "exec sh");
+    make(&[GREETER], ("greet", GREETER_HANDLER), GREETER_SERVER);
 }
 
 /// Imports an image into the sandbox's daemon that holds `binary` as `/bin/<name>`, with its shared libraries.

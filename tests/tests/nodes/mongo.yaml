@@ -1,4 +1,4 @@
-# The fifth tutorial's StatefulSet. The test configures the replica set, which the tutorial leaves to a sidecar.
+# MongoDB with one member on each node. The test configures the replica set.
 apiVersion: v1
 kind: Service
 metadata: {name: mongo}
@@ -12,9 +12,9 @@ spec:
   replicas: 3
   selector: {matchLabels: {role: mongo}}
   template:
-    metadata: {labels: {role: mongo, environment: test}}
+    metadata: {labels: {role: mongo}}
     spec:
-      terminationGracePeriodSeconds: 10
+      terminationGracePeriodSeconds: 5
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -24,7 +24,7 @@ spec:
         image: mongo:4.2
         command: [mongod, --replSet, rs0, --bind_ip_all, --nounixsocket, --oplogSize, "16"]
         ports: [{containerPort: 27017}]
-        volumeMounts: [{name: mongo-persistent-storage, mountPath: /data/db}]
+        volumeMounts: [{name: data, mountPath: /data/db}]
   volumeClaimTemplates:
-  - metadata: {name: mongo-persistent-storage}
-    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 10Gi}}}
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
