@@ -293,16 +293,16 @@ mod tests {
             ),
             ("apiVersion: v1\nmetadata: {}\n", vec!["unable to decode \"f.yml\": Object 'Kind' is missing in '{"]),
             (
-                "apiVersion: v1\nking: Pod\n",
-                vec!["Object 'Kind' is missing", "did you mean \"kind\" instead of \"king\"?"],
+                "apiVersion: v1\nkint: Pod\n",
+                vec!["Object 'Kind' is missing", "did you mean \"kind\" instead of \"kint\"?"],
             ),
             ("kind: Pod\n", vec!["Object 'apiVersion' is missing"]),
             ("- a\n", vec!["an object was expected"]),
             (
-                "apiVersion: apps/v1\nkind: ReplicationSet\nmetadata: {name: x}\n",
+                "apiVersion: apps/v1\nkind: ReplicasSet\nmetadata: {name: x}\n",
                 vec![
                     "error: resource mapping not found for name: \"x\" namespace: \"\" from \"f.yml\": no matches for \
-                     kind \"ReplicationSet\" in version \"apps/v1\"\nensure CRDs are installed first\ndid you mean \
+                     kind \"ReplicasSet\" in version \"apps/v1\"\nensure CRDs are installed first\ndid you mean \
                      \"ReplicaSet\"?",
                 ],
             ),

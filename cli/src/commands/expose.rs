@@ -192,8 +192,8 @@ mod tests {
 
     fn controller() -> Value {
         json!({"apiVersion": "v1", "kind": "ReplicationController",
-            "metadata": {"name": "kubia", "namespace": "default", "labels": {"run": "kubia"}},
-            "spec": {"selector": {"run": "kubia"}, "template": {"spec": {"containers":
+            "metadata": {"name": "board", "namespace": "default", "labels": {"run": "board"}},
+            "spec": {"selector": {"run": "board"}, "template": {"spec": {"containers":
                 [{"name": "c", "image": "x", "ports": [{"containerPort": 8080}]}]}}}})
     }
 
@@ -201,12 +201,12 @@ mod tests {
     async fn a_service_finds_the_pods_of_what_it_exposes() {
         let server = FakeServer::with(&[controller()]);
         let outcome =
-            server.run("expose rc kubia --type=LoadBalancer --name kubia-http --dry-run=client -o json").await;
+            server.run("expose rc board --type=LoadBalancer --name board-http --dry-run=client -o json").await;
         let service: Value = serde_json::from_str(&outcome.out).unwrap_or_else(|e| panic!("{e}: {}", outcome.err));
-        assert_eq!(service["metadata"], json!({"name": "kubia-http", "labels": {"run": "kubia"}}));
+        assert_eq!(service["metadata"], json!({"name": "board-http", "labels": {"run": "board"}}));
         let port = json!({"port": 8080, "protocol": "TCP", "targetPort": 8080});
-        assert_eq!(service["spec"], json!({"ports": [port], "selector": {"run": "kubia"}, "type": "LoadBalancer"}));
-        let outcome = server.run("expose rc kubia --type=LoadBalancer --name kubia-http").await;
-        assert_eq!(outcome.out, "service/kubia-http exposed\n");
+        assert_eq!(service["spec"], json!({"ports": [port], "selector": {"run": "board"}, "type": "LoadBalancer"}));
+        let outcome = server.run("expose rc board --type=LoadBalancer --name board-http").await;
+        assert_eq!(outcome.out, "service/board-http exposed\n");
     }
 }

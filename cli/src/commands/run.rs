@@ -184,10 +184,10 @@ mod tests {
                     "restartPolicy": "Never", "dnsPolicy": "ClusterFirst"}),
             ),
             (
-                "run kubia --image=ximage/kubia --port=8080 --generator=run/v1 --dry-run=client -o json",
+                "run board --image=example/board --port=8080 --generator=run/v1 --dry-run=client -o json",
                 "ReplicationController",
-                json!({"replicas": 1, "selector": {"run": "kubia"}, "template": {"metadata": {"labels": {"run": "kubia"}},
-                    "spec": {"containers": [{"name": "kubia", "image": "ximage/kubia",
+                json!({"replicas": 1, "selector": {"run": "board"}, "template": {"metadata": {"labels": {"run": "board"}},
+                    "spec": {"containers": [{"name": "board", "image": "example/board",
                         "ports": [{"containerPort": 8080}], "resources": {}}],
                         "restartPolicy": "Always", "dnsPolicy": "ClusterFirst"}}}),
             ),

@@ -13,7 +13,7 @@ const NGINX: &str = "\
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: nginx-deployment
+  name: notice-board-web
   labels:
     app: nginx
 spec:
@@ -56,7 +56,7 @@ fn said(outcome: &Outcome) -> (&str, &str, i32) {
 }
 
 #[tokio::test]
-async fn a_deployment_goes_the_way_of_the_document() {
+async fn a_deployment_is_applied_changed_and_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("nginx.yml");
     std::fs::write(&file, NGINX).expect("file");
@@ -64,28 +64,28 @@ async fn a_deployment_goes_the_way_of_the_document() {
     let server = FakeServer::with(&[]);
     let apply = ["apply", "-f", &file_name];
     for (text, expected) in [
-        (NGINX.to_owned(), "deployment.apps/nginx-deployment created\n"),
-        (NGINX.to_owned(), "deployment.apps/nginx-deployment unchanged\n"),
-        (NGINX.replace("replicas: 3", "replicas: 5"), "deployment.apps/nginx-deployment configured\n"),
+        (NGINX.to_owned(), "deployment.apps/notice-board-web created\n"),
+        (NGINX.to_owned(), "deployment.apps/notice-board-web unchanged\n"),
+        (NGINX.replace("replicas: 3", "replicas: 5"), "deployment.apps/notice-board-web configured\n"),
     ] {
         std::fs::write(&file, text).expect("file");
         assert_eq!(said(&server.run_with_input(&apply, "").await), (expected, "", 0));
     }
     for (line, expected) in [
-        ("scale deployment/nginx-deployment --replicas=10", "deployment.apps/nginx-deployment scaled\n"),
+        ("scale deployment/notice-board-web --replicas=10", "deployment.apps/notice-board-web scaled\n"),
         (
-            "set image deployment/nginx-deployment nginx=nginx:1.16.1",
-            "deployment.apps/nginx-deployment image updated\n",
+            "set image deployment/notice-board-web nginx=nginx:1.16.1",
+            "deployment.apps/notice-board-web image updated\n",
         ),
-        ("set image deployment/nginx-deployment *=nginx:1.16.2", "deployment.apps/nginx-deployment image updated\n"),
+        ("set image deployment/notice-board-web *=nginx:1.16.2", "deployment.apps/notice-board-web image updated\n"),
         (
-            "get deployment nginx-deployment -o jsonpath={.spec.template.spec.containers}",
+            "get deployment notice-board-web -o jsonpath={.spec.template.spec.containers}",
             "{\"image\":\"nginx:1.16.2\"}",
         ),
-        ("rollout pause deployment/nginx-deployment", "deployment.apps/nginx-deployment paused\n"),
-        ("rollout resume deployment nginx-deployment", "deployment.apps/nginx-deployment resumed\n"),
-        ("rollout restart deployment nginx-deployment", "deployment.apps/nginx-deployment restarted\n"),
-        ("delete deployment nginx-deployment", "deployment.apps \"nginx-deployment\" deleted from default namespace\n"),
+        ("rollout pause deployment/notice-board-web", "deployment.apps/notice-board-web paused\n"),
+        ("rollout resume deployment notice-board-web", "deployment.apps/notice-board-web resumed\n"),
+        ("rollout restart deployment notice-board-web", "deployment.apps/notice-board-web restarted\n"),
+        ("delete deployment notice-board-web", "deployment.apps \"notice-board-web\" deleted from default namespace\n"),
     ] {
         let outcome = server.run(line).await;
         if line.contains("jsonpath") {
@@ -96,7 +96,7 @@ async fn a_deployment_goes_the_way_of_the_document() {
     }
     let requests = server.requests();
     let sent = |part: &str| assert!(requests.iter().any(|r| r.contains(part)), "{part} in {requests:#?}");
-    sent("deployments/nginx-deployment/scale?fieldManager=kubectl {\"spec\":{\"replicas\":10}}");
+    sent("deployments/notice-board-web/scale?fieldManager=kubectl {\"spec\":{\"replicas\":10}}");
     sent("\"propagationPolicy\":\"Background\"");
     sent("\"$setElementOrder/containers\":[{\"name\":\"nginx\"}]");
     sent("fieldValidation=Strict");
@@ -106,10 +106,10 @@ async fn a_deployment_goes_the_way_of_the_document() {
 #[tokio::test]
 async fn create_deployment_by_command() {
     let server = FakeServer::with(&[]);
-    let line = "create deployment nginx-deployment --image=nginx --replicas=2";
-    assert_eq!(said(&server.run(line).await), ("deployment.apps/nginx-deployment created\n", "", 0));
+    let line = "create deployment notice-board-web --image=nginx --replicas=2";
+    assert_eq!(said(&server.run(line).await), ("deployment.apps/notice-board-web created\n", "", 0));
     let again = server.run(line).await;
-    let expected = "Error from server (AlreadyExists): deployments.apps \"nginx-deployment\" already exists\n";
+    let expected = "Error from server (AlreadyExists): deployments.apps \"notice-board-web\" already exists\n";
     assert_eq!(said(&again), ("", expected, 1));
     let dry = server.run("create deployment web --image=a/b:1 --port=80 --dry-run=client -o yaml -- sh -c ls").await;
     let expected = "\
@@ -157,48 +157,48 @@ status: {}
 #[tokio::test]
 async fn tables_are_the_servers() {
     let server = FakeServer::with(&[
-        pod("kubia-m9zfv", json!({"run": "kubia"})),
-        pod("kubia-manual", json!({"creation_method": "manual", "env": "prod"})),
+        pod("board-m2xqc", json!({"run": "board"})),
+        pod("board-single", json!({"deployment_tool": "manual", "env": "prod"})),
         deployment(),
-        node("minikube"),
+        node("worker-1"),
     ]);
     for (line, expected) in [
         (
             "get po",
             "NAME           READY   STATUS    RESTARTS   AGE\n\
-             kubia-m9zfv    1/1     Running   0          24h\n\
-             kubia-manual   1/1     Running   0          24h\n",
+             board-m2xqc    1/1     Running   0          24h\n\
+             board-single   1/1     Running   0          24h\n",
         ),
-        ("get po kubia-manual --no-headers", "kubia-manual   1/1   Running   0     24h\n"),
+        ("get po board-single --no-headers", "board-single   1/1   Running   0     24h\n"),
         (
-            "get po -l creation_method=manual -L creation_method,env",
-            "NAME           READY   STATUS    RESTARTS   AGE   CREATION_METHOD   ENV\n\
-             kubia-manual   1/1     Running   0          24h   manual            prod\n",
+            "get po -l deployment_tool=manual -L deployment_tool,env",
+            "NAME           READY   STATUS    RESTARTS   AGE   DEPLOYMENT_TOOL   ENV\n\
+             board-single   1/1     Running   0          24h   manual            prod\n",
         ),
         (
             "get po -l !env --show-labels",
             "NAME          READY   STATUS    RESTARTS   AGE   LABELS\n\
-             kubia-m9zfv   1/1     Running   0          24h   run=kubia\n",
+             board-m2xqc   1/1     Running   0          24h   run=board\n",
         ),
         (
-            "get deploy,po kubia-manual",
-            "NAME               READY   STATUS    RESTARTS   AGE\npod/kubia-manual   1/1     Running   0          24h\n",
+            "get deploy,po board-single",
+            "NAME               READY   STATUS    RESTARTS   AGE\npod/board-single   1/1     Running   0          24h\n",
         ),
         (
             "get all -A",
             "NAMESPACE   NAME               READY   STATUS    RESTARTS   AGE\n\
-             default     pod/kubia-m9zfv    1/1     Running   0          24h\n\
-             default     pod/kubia-manual   1/1     Running   0          24h\n\
+             default     pod/board-m2xqc    1/1     Running   0          24h\n\
+             default     pod/board-single   1/1     Running   0          24h\n\
              \n\
              NAMESPACE   NAME                               READY   UP-TO-DATE   AVAILABLE   AGE\n\
-             default     deployment.apps/nginx-deployment   0/3     0            0           <unknown>\n",
+             default     deployment.apps/notice-board-web   0/3     0            0           <unknown>\n",
         ),
-        ("get po -o name", "pod/kubia-m9zfv\npod/kubia-manual\n"),
-        ("get pod/kubia-m9zfv node/minikube -o name", "pod/kubia-m9zfv\nnode/minikube\n"),
-        ("get po --sort-by=.metadata.name -o jsonpath={.items[*].metadata.name}", "kubia-m9zfv kubia-manual"),
+        ("get po -o name", "pod/board-m2xqc\npod/board-single\n"),
+        ("get pod/board-m2xqc node/worker-1 -o name", "pod/board-m2xqc\nnode/worker-1\n"),
+        ("get po --sort-by=.metadata.name -o jsonpath={.items[*].metadata.name}", "board-m2xqc board-single"),
         (
-            "get po -o custom-columns=NAME:.metadata.name --field-selector metadata.name=kubia-manual",
-            "NAME\nkubia-manual\n",
+            "get po -o custom-columns=NAME:.metadata.name --field-selector metadata.name=board-single",
+            "NAME\nboard-single\n",
         ),
     ] {
         let outcome = server.run(line).await;
@@ -231,27 +231,27 @@ async fn a_watch_prints_rows_as_they_change() {
 
 #[tokio::test]
 async fn labels_and_annotations_change() {
-    let server = FakeServer::with(&[node("minikube-m02"), pod("p", json!({"env": "prod"}))]);
+    let server = FakeServer::with(&[node("worker-2"), pod("p", json!({"env": "prod"}))]);
     for (line, out, err) in [
-        ("label node minikube-m02 disktype=ssd", "node/minikube-m02 labeled\n", ""),
-        ("label node minikube-m02 disktype-", "node/minikube-m02 unlabeled\n", ""),
-        ("label node minikube-m02 disktype-", "label \"disktype\" not found.\nnode/minikube-m02 not labeled\n", ""),
+        ("label node worker-2 disktype=ssd", "node/worker-2 labeled\n", ""),
+        ("label node worker-2 disktype-", "node/worker-2 unlabeled\n", ""),
+        ("label node worker-2 disktype-", "label \"disktype\" not found.\nnode/worker-2 not labeled\n", ""),
         ("label po p env=debug", "", "error: 'env' already has a value (prod), and --overwrite is false\n"),
         ("label po p env=debug --overwrite", "pod/p labeled\n", ""),
         ("label po p old=1", "pod/p labeled\n", ""),
         ("label po p old- tier=y", "pod/p modified\n", ""),
         ("label po --all tier=x --overwrite", "pod/p labeled\n", ""),
         ("label po p --list", "env=debug\ntier=x\n", ""),
-        ("annotate pod p mycompany.com/note=foo", "pod/p annotated\n", ""),
+        ("annotate pod p example.com/note=foo", "pod/p annotated\n", ""),
         (
-            "annotate pod p mycompany.com/note=bar",
+            "annotate pod p example.com/note=bar",
             "",
-            "error: --overwrite is false but found the following declared annotation(s): 'mycompany.com/note' already has a value (foo)\n",
+            "error: --overwrite is false but found the following declared annotation(s): 'example.com/note' already has a value (foo)\n",
         ),
-        ("annotate pod p mycompany.com/note-", "pod/p annotated\n", ""),
-        ("cordon minikube-m02", "node/minikube-m02 cordoned\n", ""),
-        ("cordon minikube-m02", "node/minikube-m02 already cordoned\n", ""),
-        ("uncordon minikube-m02", "node/minikube-m02 uncordoned\n", ""),
+        ("annotate pod p example.com/note-", "pod/p annotated\n", ""),
+        ("cordon worker-2", "node/worker-2 cordoned\n", ""),
+        ("cordon worker-2", "node/worker-2 already cordoned\n", ""),
+        ("uncordon worker-2", "node/worker-2 uncordoned\n", ""),
     ] {
         let outcome = server.run(line).await;
         assert_eq!((outcome.out.as_str(), outcome.err.as_str()), (out, err), "{line}");
@@ -279,7 +279,7 @@ async fn deleting_says_what_kubectl_says() {
         ),
         (
             "delete all --all --cascade=orphan",
-            "deployment.apps \"nginx-deployment\" deleted from default namespace\n",
+            "deployment.apps \"notice-board-web\" deleted from default namespace\n",
             "",
             0,
         ),
@@ -290,7 +290,7 @@ async fn deleting_says_what_kubectl_says() {
     assert!(requests.iter().any(|r| r.contains("\"gracePeriodSeconds\":0")), "{requests:#?}");
     assert!(requests.iter().any(|r| r.contains("\"propagationPolicy\":\"Orphan\"")), "{requests:#?}");
     let outcome = server.run_with_input(&["delete", "-f", "-"], NGINX).await;
-    let expected = "Error from server (NotFound): error when deleting \"STDIN\": deployments.apps \"nginx-deployment\" not found\n";
+    let expected = "Error from server (NotFound): error when deleting \"STDIN\": deployments.apps \"notice-board-web\" not found\n";
     assert_eq!(said(&outcome), ("", expected, 1));
 }
 
@@ -348,12 +348,12 @@ async fn refusals_of_the_server_read_as_kubectls() {
     let error = ApiError::invalid(
         "apps",
         "Deployment",
-        "nginx-deployment",
+        "notice-board-web",
         vec![cause("spec.template.metadata.labels", "Invalid value: {}"), cause("spec.replicas", "Invalid value: -1")],
     );
     let path = "/apis/apps/v1/namespaces/default/deployments".to_owned();
     server.errors.lock().expect("errors").insert(("POST", path.clone()), error);
-    let expected = "The Deployment \"nginx-deployment\" is invalid: \n\
+    let expected = "The Deployment \"notice-board-web\" is invalid: \n\
                     * spec.template.metadata.labels: Invalid value: {}\n* spec.replicas: Invalid value: -1\n";
     assert_eq!(said(&server.run_with_input(&["apply", "-f", "-"], NGINX).await), ("", expected, 1));
     let error = ApiError::new(Reason::BadRequest, "strict decoding error: unknown field \"spec.foo\"");
@@ -366,10 +366,10 @@ async fn refusals_of_the_server_read_as_kubectls() {
 fn revision(number: i64, image: &str) -> Value {
     let hash = format!("h{number}");
     json!({"apiVersion": "apps/v1", "kind": "ReplicaSet",
-        "metadata": {"name": format!("nginx-deployment-{hash}"), "namespace": "default", "uid": hash,
+        "metadata": {"name": format!("notice-board-web-{hash}"), "namespace": "default", "uid": hash,
             "labels": {"app": "nginx", "pod-template-hash": hash},
             "annotations": {"deployment.kubernetes.io/revision": number.to_string(), "note": "of the revision"},
-            "ownerReferences": [{"kind": "Deployment", "name": "nginx-deployment", "uid": "d1", "controller": true}]},
+            "ownerReferences": [{"kind": "Deployment", "name": "notice-board-web", "uid": "d1", "controller": true}]},
         "spec": {"replicas": 0, "template": {
             "metadata": {"labels": {"app": "nginx", "pod-template-hash": hash}},
             "spec": {"containers": [{"name": "nginx", "image": image}]}}}})
@@ -378,26 +378,26 @@ fn revision(number: i64, image: &str) -> Value {
 #[tokio::test]
 async fn revisions_are_listed_and_put_back() {
     let server = FakeServer::with(&[deployment(), revision(1, "nginx:1.16.1"), revision(2, "nginx:1.14.2")]);
-    let outcome = server.run("rollout history deployment/nginx-deployment").await;
-    let expected = "deployment.apps/nginx-deployment \nREVISION  CHANGE-CAUSE\n1         <none>\n2         <none>\n\n";
+    let outcome = server.run("rollout history deployment/notice-board-web").await;
+    let expected = "deployment.apps/notice-board-web \nREVISION  CHANGE-CAUSE\n1         <none>\n2         <none>\n\n";
     assert_eq!(said(&outcome), (expected, "", 0));
-    let outcome = server.run("rollout history deployment/nginx-deployment --revision=1").await;
+    let outcome = server.run("rollout history deployment/notice-board-web --revision=1").await;
     assert!(
-        outcome.out.starts_with("deployment.apps/nginx-deployment with revision #1\nPod Template:\n"),
+        outcome.out.starts_with("deployment.apps/notice-board-web with revision #1\nPod Template:\n"),
         "{outcome:?}"
     );
     assert!(outcome.out.contains("    Image:         nginx:1.16.1\n"), "{}", outcome.out);
-    let outcome = server.run("rollout history deployment/nginx-deployment --revision=1 -o name").await;
-    assert_eq!(said(&outcome), ("replicaset.apps/nginx-deployment-h1\n", "", 0));
+    let outcome = server.run("rollout history deployment/notice-board-web --revision=1 -o name").await;
+    assert_eq!(said(&outcome), ("replicaset.apps/notice-board-web-h1\n", "", 0));
     for (line, out, err) in [
-        ("rollout undo deployment/nginx-deployment", "deployment.apps/nginx-deployment rolled back\n", ""),
+        ("rollout undo deployment/notice-board-web", "deployment.apps/notice-board-web rolled back\n", ""),
         (
-            "rollout undo deployment/nginx-deployment --to-revision=2",
-            "deployment.apps/nginx-deployment skipped rollback (current template already matches revision 2)\n",
+            "rollout undo deployment/notice-board-web --to-revision=2",
+            "deployment.apps/notice-board-web skipped rollback (current template already matches revision 2)\n",
             "",
         ),
         (
-            "rollout undo deployment/nginx-deployment --to-revision=9",
+            "rollout undo deployment/notice-board-web --to-revision=9",
             "",
             "error: unable to find specified revision 9 in history\n",
         ),
@@ -422,11 +422,11 @@ async fn a_rollout_is_followed_to_its_end() {
         changes.push(WatchedChange { change: ChangeType::Modified, object: object.clone() });
     }
     *server.changes.lock().expect("changes") = changes;
-    let outcome = server.run("rollout status deployment/nginx-deployment").await;
+    let outcome = server.run("rollout status deployment/notice-board-web").await;
     let expected = "\
-Waiting for deployment \"nginx-deployment\" rollout to finish: 1 out of 3 new replicas have been updated...
-Waiting for deployment \"nginx-deployment\" rollout to finish: 2 of 3 updated replicas are available...
-deployment \"nginx-deployment\" successfully rolled out
+Waiting for deployment \"notice-board-web\" rollout to finish: 1 out of 3 new replicas have been updated...
+Waiting for deployment \"notice-board-web\" rollout to finish: 2 of 3 updated replicas are available...
+deployment \"notice-board-web\" successfully rolled out
 ";
     assert_eq!(said(&outcome), (expected, "", 0));
 }
@@ -461,18 +461,18 @@ async fn logs_and_exec_go_through_streams() {
     workload["spec"]["selector"] = json!({"matchLabels": {"app": "x"}});
     let server = FakeServer::with(&[pod("one", json!({})), two, workload]);
     let data = |channel: u8, text: &'static str| Received::Data { channel, data: text.into() };
-    let log = || vec![data(channel::STDOUT, "hello k8s job!\n"), Received::End { exit_code: None }];
+    let log = || vec![data(channel::STDOUT, "done\n"), Received::End { exit_code: None }];
     let exec = || {
         let end = Received::End { exit_code: Some(7) };
         vec![data(channel::STDOUT, "out\n"), data(channel::STDERR, "err\n"), end]
     };
     let defaulted = "Defaulted container \"a\" out of: a, b\n";
     for (line, said_before, out, err, code) in [
-        ("logs one --tail=5 --since=1m", log(), "hello k8s job!\n", "", 0),
-        ("logs two", log(), "hello k8s job!\n", defaulted, 0),
-        ("logs two -c b --prefix", log(), "[pod/two/b] hello k8s job!\n", "", 0),
-        ("logs deployment/nginx-deployment b", log(), "hello k8s job!\n", "", 0),
-        ("logs deployment/nginx-deployment --all-pods -c b", log(), "[pod/two/b] hello k8s job!\n", "", 0),
+        ("logs one --tail=5 --since=1m", log(), "done\n", "", 0),
+        ("logs two", log(), "done\n", defaulted, 0),
+        ("logs two -c b --prefix", log(), "[pod/two/b] done\n", "", 0),
+        ("logs deployment/notice-board-web b", log(), "done\n", "", 0),
+        ("logs deployment/notice-board-web --all-pods -c b", log(), "[pod/two/b] done\n", "", 0),
         ("logs one -c z", log(), "", "error: container z is not valid for pod one (it has c)\n", 1),
         ("exec one -- sh -c ls", exec(), "out\n", "err\ncommand terminated with exit code 7\n", 7),
         ("exec one env", exec(), "out\n", "err\ncommand terminated with exit code 7\n", 7),
@@ -520,11 +520,11 @@ async fn an_edit_goes_through_the_editor() {
     );
     for (name, text, expected) in [
         ("same", "true", "Edit cancelled, no changes made.\n"),
-        ("twice", twice.as_str(), "deployment.apps/nginx-deployment edited\n"),
+        ("twice", twice.as_str(), "deployment.apps/notice-board-web edited\n"),
         ("empty", "echo > \"$1\"", "Edit cancelled, saved file was empty.\n"),
     ] {
         let editor = script(name, text);
-        let outcome = crate::commands::edit::with_editor(&editor, server.run("edit deployment/nginx-deployment")).await;
+        let outcome = crate::commands::edit::with_editor(&editor, server.run("edit deployment/notice-board-web")).await;
         // What was cancelled is no result, so it is told on stderr.
         let (out, err) = if name == "twice" { (expected, "") } else { ("", expected) };
         assert_eq!(said(&outcome), (out, err, 0), "{name}");
@@ -534,7 +534,7 @@ async fn an_edit_goes_through_the_editor() {
     assert!(server.requests().iter().any(|r| r.starts_with("PATCH") && r.contains("{\"spec\":{\"replicas\":5}}")));
 
     // What the server refuses is opened again with its reasons; what came too late stays in its file.
-    let path = "/apis/apps/v1/namespaces/default/deployments/nginx-deployment".to_owned();
+    let path = "/apis/apps/v1/namespaces/default/deployments/notice-board-web".to_owned();
     let grow = script(
         "grow",
         &format!("cp \"$1\" {}/seen; sed -i 's/replicas: 5/replicas: -1/' \"$1\"", directory.path().display()),
@@ -544,26 +544,26 @@ async fn an_edit_goes_through_the_editor() {
         message: "Invalid value: -1".into(),
         field: "spec.replicas".into(),
     };
-    let invalid = ApiError::invalid("apps", "Deployment", "nginx-deployment", vec![cause]);
+    let invalid = ApiError::invalid("apps", "Deployment", "notice-board-web", vec![cause]);
     let late = ApiError::new(Reason::Conflict, "the object has been modified");
     for (refusal, parts) in [
         (
             invalid,
             vec![
-                "error: deployments.apps \"nginx-deployment\" is invalid\n",
+                "error: deployments.apps \"notice-board-web\" is invalid\n",
                 "error: Edit cancelled, no valid changes were saved.\n",
             ],
         ),
         (
             late,
             vec![
-                "\"nginx-deployment\" could not be patched: Error from server (Conflict): ",
+                "\"notice-board-web\" could not be patched: Error from server (Conflict): ",
                 "You can run `kubus replace -f /",
             ],
         ),
     ] {
         server.errors.lock().expect("errors").insert(("PATCH", path.clone()), refusal);
-        let outcome = crate::commands::edit::with_editor(&grow, server.run("edit deployment/nginx-deployment")).await;
+        let outcome = crate::commands::edit::with_editor(&grow, server.run("edit deployment/notice-board-web")).await;
         assert_eq!(outcome.code, 1, "{outcome:?}");
         assert!(parts.iter().all(|part| outcome.err.contains(part)), "{outcome:?}");
         let file =

@@ -1,9 +1,9 @@
-//! Descriptions of the objects behind the first user document's dumps.
+//! `kubus describe` against the fake cluster.
 
 use crate::fake::FakeServer;
 use serde_json::{Value, json};
 
-/// Blanks at the ends of lines are lost in the document.
+/// Removes the blanks at the ends of lines.
 fn trimmed(text: &str) -> String {
     text.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
@@ -16,13 +16,13 @@ fn template(labels: Value) -> Value {
 fn deployment() -> Value {
     json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": "nginx-deployment", "namespace": "default", "uid": "d1",
-            "creationTimestamp": "2022-09-27T09:17:09Z", "labels": {"app": "nginx-deployment"},
+        "metadata": {"name": "notice-board-web", "namespace": "default", "uid": "d1",
+            "creationTimestamp": "2022-09-27T09:17:09Z", "labels": {"app": "notice-board-web"},
             "annotations": {"deployment.kubernetes.io/revision": "1",
                 "kubectl.kubernetes.io/last-applied-configuration": "{}\n"}},
-        "spec": {"replicas": 2, "selector": {"matchLabels": {"app": "nginx-deployment"}},
+        "spec": {"replicas": 2, "selector": {"matchLabels": {"app": "notice-board-web"}},
             "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "25%", "maxSurge": "25%"}},
-            "template": template(json!({"app": "nginx-deployment"}))},
+            "template": template(json!({"app": "notice-board-web"}))},
         "status": {"replicas": 2, "updatedReplicas": 2, "availableReplicas": 2, "readyReplicas": 2, "conditions": [
             {"type": "Available", "status": "True", "reason": "MinimumReplicasAvailable"},
             {"type": "Progressing", "status": "True", "reason": "NewReplicaSetAvailable"}]},
@@ -30,13 +30,13 @@ fn deployment() -> Value {
 }
 
 fn replica_set() -> Value {
-    let labels = json!({"app": "nginx-deployment", "pod-template-hash": "84cd76b964"});
+    let labels = json!({"app": "notice-board-web", "pod-template-hash": "6f7b9c5d48"});
     json!({
         "apiVersion": "apps/v1", "kind": "ReplicaSet",
-        "metadata": {"name": "nginx-deployment-84cd76b964", "namespace": "default", "uid": "r1", "labels": labels,
+        "metadata": {"name": "notice-board-web-6f7b9c5d48", "namespace": "default", "uid": "r1", "labels": labels,
             "annotations": {"deployment.kubernetes.io/desired-replicas": "2",
                 "deployment.kubernetes.io/max-replicas": "3", "deployment.kubernetes.io/revision": "1"},
-            "ownerReferences": [{"kind": "Deployment", "name": "nginx-deployment", "uid": "d1", "controller": true}]},
+            "ownerReferences": [{"kind": "Deployment", "name": "notice-board-web", "uid": "d1", "controller": true}]},
         "spec": {"replicas": 2, "selector": {"matchLabels": labels}, "template": template(labels.clone())},
         "status": {"replicas": 2, "readyReplicas": 2},
     })
@@ -46,29 +46,29 @@ fn pod(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "uid": name, "creationTimestamp": "2022-09-27T09:17:10Z",
-            "labels": {"app": "nginx-deployment", "pod-template-hash": "84cd76b964"},
+            "labels": {"app": "notice-board-web", "pod-template-hash": "6f7b9c5d48"},
             "ownerReferences": [
-                {"kind": "ReplicaSet", "name": "nginx-deployment-84cd76b964", "uid": "r1", "controller": true}]},
-        "spec": {"priority": 0, "nodeName": "minikube", "serviceAccountName": "default",
+                {"kind": "ReplicaSet", "name": "notice-board-web-6f7b9c5d48", "uid": "r1", "controller": true}]},
+        "spec": {"priority": 0, "nodeName": "worker-1", "serviceAccountName": "default",
             "containers": [{"name": "nginx", "image": "nginx", "resources": {}, "volumeMounts": [
-                {"name": "kube-api-access-5pnkt", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount",
+                {"name": "kube-api-access-b7kqm", "mountPath": "/var/run/secrets/kubernetes.io/serviceaccount",
                     "readOnly": true}]}],
             "tolerations": [
                 {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute",
                     "tolerationSeconds": 300},
                 {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
                     "tolerationSeconds": 300}],
-            "volumes": [{"name": "kube-api-access-5pnkt", "projected": {"sources": [
+            "volumes": [{"name": "kube-api-access-b7kqm", "projected": {"sources": [
                 {"serviceAccountToken": {"expirationSeconds": 3607, "path": "token"}},
                 {"configMap": {"name": "kube-root-ca.crt"}},
                 {"downwardAPI": {"items": []}}]}}]},
-        "status": {"phase": "Running", "startTime": "2022-09-27T09:17:10Z", "hostIP": "192.168.49.2",
-            "podIP": "172.17.0.12", "podIPs": [{"ip": "172.17.0.12"}], "qosClass": "BestEffort",
+        "status": {"phase": "Running", "startTime": "2022-09-27T09:17:10Z", "hostIP": "192.0.2.10",
+            "podIP": "10.244.0.5", "podIPs": [{"ip": "10.244.0.5"}], "qosClass": "BestEffort",
             "conditions": [{"type": "Initialized", "status": "True"}, {"type": "Ready", "status": "True"},
                 {"type": "ContainersReady", "status": "True"}, {"type": "PodScheduled", "status": "True"}],
             "containerStatuses": [{"name": "nginx", "image": "nginx", "ready": true, "restartCount": 0,
-                "containerID": "docker://8d8a1e810890ac25163e30ae9aa853576f7b2c9a54c2b2506d9f066b8559e469",
-                "imageID": "docker-pullable://nginx@sha256:0b970013351304af46f322da1263516b188318682b2ab1091862497591189ff1",
+                "containerID": "docker://c0ffee",
+                "imageID": "docker-pullable://nginx@sha256:0123abcd",
                 "state": {"running": {"startedAt": "2022-09-27T09:18:34Z"}}}]},
     })
 }
@@ -80,20 +80,20 @@ async fn described(objects: &[Value], line: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_deployment_is_described_as_in_the_document() {
+async fn a_deployment_is_described_as_by_kubectl() {
     let expected = "\
-Name:                   nginx-deployment
+Name:                   notice-board-web
 Namespace:              default
 CreationTimestamp:      Tue, 27 Sep 2022 17:17:09 +0800
-Labels:                 app=nginx-deployment
+Labels:                 app=notice-board-web
 Annotations:            deployment.kubernetes.io/revision: 1
-Selector:               app=nginx-deployment
+Selector:               app=notice-board-web
 Replicas:               2 desired | 2 updated | 2 total | 2 available | 0 unavailable
 StrategyType:           RollingUpdate
 MinReadySeconds:        0
 RollingUpdateStrategy:  25% max unavailable, 25% max surge
 Pod Template:
-  Labels:  app=nginx-deployment
+  Labels:  app=notice-board-web
   Containers:
    nginx:
     Image:         nginx
@@ -110,30 +110,29 @@ Conditions:
   Available      True    MinimumReplicasAvailable
   Progressing    True    NewReplicaSetAvailable
 OldReplicaSets:  <none>
-NewReplicaSet:   nginx-deployment-84cd76b964 (2/2 replicas created)
+NewReplicaSet:   notice-board-web-6f7b9c5d48 (2/2 replicas created)
 Events:          <none>
 ";
-    // A deployment alone, since the document says `describe deployment` without a name.
     assert_eq!(described(&[deployment(), replica_set()], "describe deployment").await, expected);
 }
 
 #[tokio::test]
-async fn a_replica_set_is_described_as_in_the_document() {
+async fn a_replica_set_is_described_as_by_kubectl() {
     let expected = "\
-Name:           nginx-deployment-84cd76b964
+Name:           notice-board-web-6f7b9c5d48
 Namespace:      default
-Selector:       app=nginx-deployment,pod-template-hash=84cd76b964
-Labels:         app=nginx-deployment
-                pod-template-hash=84cd76b964
+Selector:       app=notice-board-web,pod-template-hash=6f7b9c5d48
+Labels:         app=notice-board-web
+                pod-template-hash=6f7b9c5d48
 Annotations:    deployment.kubernetes.io/desired-replicas: 2
                 deployment.kubernetes.io/max-replicas: 3
                 deployment.kubernetes.io/revision: 1
-Controlled By:  Deployment/nginx-deployment
+Controlled By:  Deployment/notice-board-web
 Replicas:       2 current / 2 desired
 Pods Status:    2 Running / 0 Waiting / 0 Succeeded / 0 Failed
 Pod Template:
-  Labels:  app=nginx-deployment
-           pod-template-hash=84cd76b964
+  Labels:  app=notice-board-web
+           pod-template-hash=6f7b9c5d48
   Containers:
    nginx:
     Image:         nginx
@@ -147,32 +146,32 @@ Pod Template:
 Events:            <none>
 ";
     let objects = [deployment(), replica_set(), pod("a"), pod("b")];
-    let line = "describe replicaset nginx-deployment-84cd76b964";
+    let line = "describe replicaset notice-board-web-6f7b9c5d48";
     assert_eq!(described(&objects, line).await, expected);
 }
 
 #[tokio::test]
-async fn a_pod_is_described_as_in_the_document() {
+async fn a_pod_is_described_as_by_kubectl() {
     let expected = "\
-Name:             nginx-deployment-84cd76b964-rp4vh
+Name:             notice-board-web-6f7b9c5d48-t2xwn
 Namespace:        default
 Priority:         0
 Service Account:  default
-Node:             minikube/192.168.49.2
+Node:             worker-1/192.0.2.10
 Start Time:       Tue, 27 Sep 2022 17:17:10 +0800
-Labels:           app=nginx-deployment
-                  pod-template-hash=84cd76b964
+Labels:           app=notice-board-web
+                  pod-template-hash=6f7b9c5d48
 Annotations:      <none>
 Status:           Running
-IP:               172.17.0.12
+IP:               10.244.0.5
 IPs:
-  IP:           172.17.0.12
-Controlled By:  ReplicaSet/nginx-deployment-84cd76b964
+  IP:           10.244.0.5
+Controlled By:  ReplicaSet/notice-board-web-6f7b9c5d48
 Containers:
   nginx:
-    Container ID:   docker://8d8a1e810890ac25163e30ae9aa853576f7b2c9a54c2b2506d9f066b8559e469
+    Container ID:   docker://c0ffee
     Image:          nginx
-    Image ID:       docker-pullable://nginx@sha256:0b970013351304af46f322da1263516b188318682b2ab1091862497591189ff1
+    Image ID:       docker-pullable://nginx@sha256:0123abcd
     Port:           <none>
     Host Port:      <none>
     State:          Running
@@ -181,7 +180,7 @@ Containers:
     Restart Count:  0
     Environment:    <none>
     Mounts:
-      /var/run/secrets/kubernetes.io/serviceaccount from kube-api-access-5pnkt (ro)
+      /var/run/secrets/kubernetes.io/serviceaccount from kube-api-access-b7kqm (ro)
 Conditions:
   Type              Status
   Initialized       True
@@ -189,7 +188,7 @@ Conditions:
   ContainersReady   True
   PodScheduled      True
 Volumes:
-  kube-api-access-5pnkt:
+  kube-api-access-b7kqm:
     Type:                    Projected (a volume that contains injected data from multiple sources)
     TokenExpirationSeconds:  3607
     ConfigMapName:           kube-root-ca.crt
@@ -201,10 +200,10 @@ Tolerations:                 node.kubernetes.io/not-ready:NoExecute op=Exists fo
                              node.kubernetes.io/unreachable:NoExecute op=Exists for 300s
 Events:                      <none>
 ";
-    let name = "nginx-deployment-84cd76b964-rp4vh";
+    let name = "notice-board-web-6f7b9c5d48-t2xwn";
     assert_eq!(described(&[pod(name)], &format!("describe pod {name}")).await, expected);
     // A name may be cut short.
-    assert_eq!(described(&[pod(name)], "describe pod nginx-deployment-84cd").await, expected);
+    assert_eq!(described(&[pod(name)], "describe pod notice-board-web-6f7b").await, expected);
 }
 
 fn event(name: &str, reason: &str, message: &str, seconds_ago: i64, count: i64) -> Value {
@@ -212,7 +211,7 @@ fn event(name: &str, reason: &str, message: &str, seconds_ago: i64, count: i64) 
     let time = |ago: i64| (now - jiff::SignedDuration::from_secs(ago)).to_string();
     json!({
         "apiVersion": "v1", "kind": "Event", "metadata": {"name": name, "namespace": "default"},
-        "involvedObject": {"kind": "Pod", "name": "myjob", "namespace": "default", "uid": "myjob"},
+        "involvedObject": {"kind": "Pod", "name": "count", "namespace": "default", "uid": "count"},
         "type": if reason == "Failed" { "Warning" } else { "Normal" }, "reason": reason, "message": message,
         "source": {"component": if reason == "Scheduled" { "default-scheduler" } else { "kubelet" }},
         "firstTimestamp": time(seconds_ago), "lastTimestamp": time(seconds_ago / count), "count": count,
@@ -225,19 +224,19 @@ async fn events_are_in_order_with_their_counts() {
 Events:
   Type     Reason     Age                From               Message
   ----     ------     ----               ----               -------
-  Normal   Scheduled  3m47s              default-scheduler  Successfully assigned default/myjob to minikube-m02
-  Normal   Pulled     3m43s              kubelet            Successfully pulled image \"busybox\" in 3.61558054s
-  Warning  Failed     100s (x3 over 5m)  kubelet            Error: failed to start container \"hellow\"
+  Normal   Scheduled  3m47s              default-scheduler  Successfully assigned default/count to worker-2
+  Normal   Pulled     3m43s              kubelet            Successfully pulled image \"busybox\" in 1.2s
+  Warning  Failed     100s (x3 over 5m)  kubelet            Error: failed to start container \"task\"
 ";
-    let mut pod = pod("myjob");
-    pod["metadata"]["name"] = json!("myjob");
+    let mut pod = pod("count");
+    pod["metadata"]["name"] = json!("count");
     let objects = [
         pod,
-        event("c", "Failed", "Error: failed to start container \"hellow\"\n", 300, 3),
-        event("b", "Pulled", "Successfully pulled image \"busybox\" in 3.61558054s", 223, 1),
-        event("a", "Scheduled", "Successfully assigned default/myjob to minikube-m02", 227, 1),
+        event("c", "Failed", "Error: failed to start container \"task\"\n", 300, 3),
+        event("b", "Pulled", "Successfully pulled image \"busybox\" in 1.2s", 223, 1),
+        event("a", "Scheduled", "Successfully assigned default/count to worker-2", 227, 1),
     ];
-    let text = described(&objects, "describe pod myjob").await;
+    let text = described(&objects, "describe pod count").await;
     assert_eq!(&text[text.find("Events:").expect("events")..], expected);
 }
 
@@ -245,13 +244,13 @@ Events:
 async fn a_node_is_described_with_its_pods() {
     let node = json!({
         "apiVersion": "v1", "kind": "Node",
-        "metadata": {"name": "minikube", "creationTimestamp": "2022-09-27T09:17:09Z",
+        "metadata": {"name": "worker-1", "creationTimestamp": "2022-09-27T09:17:09Z",
             "labels": {"node-role.kubernetes.io/control-plane": ""}},
         "spec": {"podCIDR": "10.244.0.0/24", "podCIDRs": ["10.244.0.0/24"],
             "taints": [{"key": "k", "value": "v", "effect": "NoSchedule"}, {"key": "a", "effect": "NoExecute"}]},
         "status": {"capacity": {"cpu": "2", "memory": "4Gi", "pods": "110"},
             "allocatable": {"cpu": "2", "memory": "4Gi", "pods": "110"},
-            "addresses": [{"type": "InternalIP", "address": "192.168.49.2"}],
+            "addresses": [{"type": "InternalIP", "address": "192.0.2.10"}],
             "conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "ready",
                 "lastHeartbeatTime": "2022-09-28T09:17:00Z", "lastTransitionTime": "2022-09-27T09:17:19Z"}],
             "nodeInfo": {"kubeletVersion": "v1.36.0", "osImage": "Debian GNU/Linux 13"}},
@@ -262,9 +261,9 @@ async fn a_node_is_described_with_its_pods() {
     busy["spec"]["initContainers"] = json!([{"name": "i", "resources": {"requests": {"cpu": "1"}}}]);
     let mut finished = pod("finished");
     finished["status"]["phase"] = json!("Succeeded");
-    let text = described(&[node, busy, finished, pod("idle")], "describe node minikube").await;
+    let text = described(&[node, busy, finished, pod("idle")], "describe node worker-1").await;
     for part in [
-        "Name:               minikube\nRoles:              control-plane\n",
+        "Name:               worker-1\nRoles:              control-plane\n",
         "Taints:             a:NoExecute\n                    k=v:NoSchedule\nUnschedulable:      false\n",
         "  Type    Status  LastHeartbeatTime                 LastTransitionTime                Reason         Message\n",
         "  Ready   True    Wed, 28 Sep 2022 17:17:00 +0800   Tue, 27 Sep 2022 17:17:19 +0800   KubeletReady   ready\n",

@@ -145,8 +145,8 @@ mod tests {
         table(
             columns,
             vec![
-                (cells("kubia-m9zfv", "1/1"), object("kubia-m9zfv", json!({"run": "kubia"}))),
-                (cells("kubia-manual", "0/1"), object("kubia-manual", json!(null))),
+                (cells("board-m2xqc", "1/1"), object("board-m2xqc", json!({"run": "board"}))),
+                (cells("board-single", "0/1"), object("board-single", json!(null))),
             ],
             "1",
             json!({}),
@@ -166,24 +166,24 @@ mod tests {
             (
                 plain.clone(),
                 "NAME           READY   STATUS    RESTARTS   AGE\n\
-                 kubia-m9zfv    1/1     Running   0          17h\n\
-                 kubia-manual   0/1     Running   0          17h\n",
+                 board-m2xqc    1/1     Running   0          17h\n\
+                 board-single   0/1     Running   0          17h\n",
             ),
             (
                 TableOptions { labels: true, no_headers: true, ..plain.clone() },
-                "kubia-m9zfv    1/1   Running   0     17h   run=kubia\n\
-                 kubia-manual   0/1   Running   0     17h   <none>\n",
+                "board-m2xqc    1/1   Running   0     17h   run=board\n\
+                 board-single   0/1   Running   0     17h   <none>\n",
             ),
             (
                 TableOptions { label_columns: vec!["run".into(), "x/env".into()], ..plain.clone() },
                 "NAME           READY   STATUS    RESTARTS   AGE   RUN     ENV\n\
-                 kubia-m9zfv    1/1     Running   0          17h   kubia   \n\
-                 kubia-manual   0/1     Running   0          17h           \n",
+                 board-m2xqc    1/1     Running   0          17h   board   \n\
+                 board-single   0/1     Running   0          17h           \n",
             ),
             (
                 TableOptions { wide: true, namespace: true, kind: true, no_headers: true, ..plain.clone() },
-                "default   pod/kubia-m9zfv    1/1   Running   0     17h   10.1.0.8   n1    <none>   <none>\n\
-                 default   pod/kubia-manual   0/1   Running   0     17h   10.1.0.8   n1    <none>   <none>\n",
+                "default   pod/board-m2xqc    1/1   Running   0     17h   10.1.0.8   n1    <none>   <none>\n\
+                 default   pod/board-single   0/1   Running   0     17h   10.1.0.8   n1    <none>   <none>\n",
             ),
         ] {
             assert_eq!(printed(options.clone()), expected, "{options:?}");
@@ -195,13 +195,13 @@ mod tests {
         let mut printer = TablePrinter::new(&deployment::ROW, TableOptions::default());
         let now = "2022-09-28T09:17:09Z".parse().expect("time");
         let object = json!({
-            "metadata": {"name": "nginx-deployment", "creationTimestamp": "2022-09-27T09:17:09Z"},
+            "metadata": {"name": "notice-board-web", "creationTimestamp": "2022-09-27T09:17:09Z"},
             "spec": {"replicas": 2},
             "status": {"readyReplicas": 2, "updatedReplicas": 2, "availableReplicas": 2},
         });
         printer.add(&table_of(&deployment::ROW, &[object], now));
         let expected = "NAME               READY   UP-TO-DATE   AVAILABLE   AGE\n\
-                        nginx-deployment   2/2     2            2           24h\n";
+                        notice-board-web   2/2     2            2           24h\n";
         assert_eq!(printer.flush(), expected);
     }
 }

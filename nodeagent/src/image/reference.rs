@@ -74,7 +74,7 @@ mod tests {
         for (name, text, registry) in [
             ("nginx", "nginx:latest", "docker.io"),
             ("nginx:1.25", "nginx:1.25", "docker.io"),
-            ("ximage/kubia", "ximage/kubia:latest", "docker.io"),
+            ("example/board", "example/board:latest", "docker.io"),
             ("localhost:5000/a/b", "localhost:5000/a/b:latest", "localhost:5000"),
             ("quay.io/x/y_z:v1", "quay.io/x/y_z:v1", "quay.io"),
             (&format!("a@sha256:{digest}"), &format!("a@sha256:{digest}"), "docker.io"),

@@ -20,7 +20,7 @@ const AFFINITY_DEFAULT_S: u32 = 10_800;
 /// One port of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontend {
-    /// A unique name, such as `default/kubia/tcp-http`.
+    /// A unique name, such as `default/board/tcp-http`.
     pub name: String,
     /// Protocol of the port.
     pub protocol: Protocol,

@@ -76,7 +76,7 @@ mod tests {
             ("nginx", "nginx"),
             ("nginx:1.14.2", "nginx"),
             ("registry.cn-hangzhou.aliyuncs.com:5000/google_containers/kube-proxy:v1.22.1", "kube-proxy"),
-            ("ximage/kubia@sha256:11b8", "kubia"),
+            ("example/board@sha256:11b8", "board"),
             ("a/My_App", "my-app"),
         ] {
             assert_eq!(container_name(image), name, "{image}");

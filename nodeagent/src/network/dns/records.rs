@@ -212,7 +212,7 @@ mod tests {
     fn names() -> Records {
         let service = |value| serde_json::from_value::<Service>(value).expect("a service");
         let services = [
-            service(json!({"metadata": {"name": "kubia", "namespace": "default"},
+            service(json!({"metadata": {"name": "board", "namespace": "default"},
                 "spec": {"clusterIP": "10.96.0.7", "clusterIPs": ["10.96.0.7", "fd00::7"],
                     "ports": [{"name": "http", "port": 80}]}})),
             service(json!({"metadata": {"name": "mongo", "namespace": "default"},
@@ -232,11 +232,11 @@ mod tests {
             serde_json::from_value(json!({"metadata": {"name": "mongo-2"}, "addressType": "IPv6",
             "endpoints": [{"addresses": ["fd00::1"], "hostname": "mongo-0"}, {"addresses": ["fd00::2"]}]}))
             .expect("a slice");
-        let own: EndpointSlice = serde_json::from_value(json!({"metadata": {"name": "kubia-1"}, "addressType": "IPv4",
-            "endpoints": [{"addresses": ["10.0.0.4"], "hostname": "kubia-0"}, {"addresses": ["10.0.0.5"]}]}))
+        let own: EndpointSlice = serde_json::from_value(json!({"metadata": {"name": "board-1"}, "addressType": "IPv4",
+            "endpoints": [{"addresses": ["10.0.0.4"], "hostname": "board-0"}, {"addresses": ["10.0.0.5"]}]}))
         .expect("a slice");
         let key = |name: &str| ("default".to_owned(), name.to_owned());
-        Records::new(&services, &[(key("mongo"), vec![&slice, &ipv6]), (key("kubia"), vec![&own])].into())
+        Records::new(&services, &[(key("mongo"), vec![&slice, &ipv6]), (key("board"), vec![&own])].into())
     }
 
     #[test]
@@ -244,20 +244,20 @@ mod tests {
         use RecordData::{Address, Alias, Name, Port};
         let ip = |text: &str| Address(text.parse().expect(text));
         let [one, two] = ["10.0.0.1", "10.0.0.2"].map(ip);
-        let kubia = || Name("kubia.default.svc.cluster.local".into());
+        let board = || Name("board.default.svc.cluster.local".into());
         let rows = [
-            ("kubia.default.svc.cluster.local", QueryType::Address, vec![ip("10.96.0.7")]),
-            ("KUBIA.default.svc.cluster.local.", QueryType::Other, vec![]),
-            ("kubia-0.kubia.default.svc.cluster.local", QueryType::Address, vec![ip("10.0.0.4")]),
+            ("board.default.svc.cluster.local", QueryType::Address, vec![ip("10.96.0.7")]),
+            ("BOARD.default.svc.cluster.local.", QueryType::Other, vec![]),
+            ("board-0.board.default.svc.cluster.local", QueryType::Address, vec![ip("10.0.0.4")]),
             (
-                "_http._tcp.kubia.default.svc.cluster.local",
+                "_http._tcp.board.default.svc.cluster.local",
                 QueryType::Port,
-                vec![Port(80, "kubia.default.svc.cluster.local".into())],
+                vec![Port(80, "board.default.svc.cluster.local".into())],
             ),
             (
-                "kubia.default.svc.cluster.local",
+                "board.default.svc.cluster.local",
                 QueryType::Port,
-                vec![Port(80, "kubia.default.svc.cluster.local".into())],
+                vec![Port(80, "board.default.svc.cluster.local".into())],
             ),
             (
                 "mongo.default.svc.cluster.local",
@@ -266,12 +266,12 @@ mod tests {
                     .map(|pod| Port(27_017, format!("{pod}.mongo.default.svc.cluster.local")))
                     .into(),
             ),
-            ("kubia.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::7")]),
-            ("7.0.96.10.in-addr.arpa", QueryType::Name, vec![kubia()]),
+            ("board.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::7")]),
+            ("7.0.96.10.in-addr.arpa", QueryType::Name, vec![board()]),
             (
                 "7.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa",
                 QueryType::Name,
-                vec![kubia()],
+                vec![board()],
             ),
             ("mongo.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::1"), ip("fd00::2")]),
             ("mongo-0.mongo.default.svc.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::1")]),
@@ -297,7 +297,7 @@ mod tests {
         ] {
             assert_eq!(names().lookup(unknown, QueryType::Address), Lookup::Unknown, "{unknown}");
         }
-        for foreign in ["example.com", "1.1.1.1.in-addr.arpa", "kubia", "my-cluster.local", "www.mycluster.local"] {
+        for foreign in ["example.com", "1.1.1.1.in-addr.arpa", "board", "my-cluster.local", "www.mycluster.local"] {
             assert_eq!(names().lookup(foreign, QueryType::Address), Lookup::Foreign, "{foreign}");
         }
     }

@@ -280,14 +280,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_service_is_found_by_udp_and_tcp() {
-        let service: Service = serde_json::from_value(json!({"metadata": {"name": "kubia", "namespace": "default"},
+        let service: Service = serde_json::from_value(json!({"metadata": {"name": "board", "namespace": "default"},
             "spec": {"clusterIP": "10.96.0.7", "ports": [{"port": 80}]}}))
         .expect("a service");
         let names = Arc::new(DnsState::default());
-        names.set(("default".into(), "kubia".into()), Some(Records::new([&service], &BTreeMap::new())));
+        names.set(("default".into(), "board".into()), Some(Records::new([&service], &BTreeMap::new())));
         let port = start(names).await.expect("a port");
         for (name, code, answers) in [
-            ("kubia.default.svc.cluster.local.", ResponseCode::NoError, 1),
+            ("board.default.svc.cluster.local.", ResponseCode::NoError, 1),
             ("a.b.cluster.local.", ResponseCode::NXDomain, 0),
         ] {
             let mut request = Message::query();
