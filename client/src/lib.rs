@@ -26,7 +26,7 @@ pub mod kube_service;
 pub mod log_file;
 pub mod metrics;
 pub mod open_files;
-pub mod panics;
+mod panics;
 pub mod process;
 pub mod secondary_connection;
 pub mod stored;
@@ -42,6 +42,10 @@ pub use credentials::Credentials;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
+
+    pub mod panics {
+        pub use crate::panics::{contain, fatal, fatal_in_threads};
+    }
 }
 
 #[doc(hidden)]

@@ -15,7 +15,7 @@ use crate::queue::WorkQueue;
 use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use futures::{Stream, StreamExt};
-use kubus_client::panics;
+use kubus_client::internal::panics;
 use kubus_proto::clock;
 use kubus_proto::heartbeat::Heartbeat;
 use kubus_proto::rng::{self, HashMap};

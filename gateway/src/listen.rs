@@ -4,7 +4,7 @@ use crate::credentials::Peer;
 use crate::tls::Tls;
 use crate::{Gateway, response};
 use futures::FutureExt;
-use kubus_client::panics;
+use kubus_client::internal::panics;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WRITE_TIMEOUT_MS, WriteTimeout, serve_connection, tls_handshake,
 };

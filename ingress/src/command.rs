@@ -58,7 +58,7 @@ struct Arguments {
 
 /// Runs `kubus-ingress` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::panics::fatal_in_threads(&["access-log"]);
+    kubus_client::internal::panics::fatal_in_threads(&["access-log"]);
     kubus_client::process::run_server("info", Box::pin(run()))
 }
 

@@ -55,8 +55,9 @@ impl Ports {
         let listener = Listener { address: SocketAddr::new(base.address.ip(), port), ..base.clone() };
         let (socket, serves_ingresses) =
             (bind(listener.address).map_err(|error| error.to_string())?, port == base.address.port());
-        let task =
-            tokio::spawn(kubus_client::panics::fatal(async move { listener.accept(&socket, serves_ingresses).await }));
+        let task = tokio::spawn(kubus_client::internal::panics::fatal(async move {
+            listener.accept(&socket, serves_ingresses).await
+        }));
         self.open.insert(port, (is_tls, task));
         Ok(())
     }

@@ -114,8 +114,12 @@ pub(crate) async fn follow_into(
         });
         for key in now {
             let follow = |key: &Key| {
-                tokio::spawn(kubus_client::panics::fatal(follow_one(bus.clone(), key.clone(), stores.clone())))
-                    .abort_handle()
+                tokio::spawn(kubus_client::internal::panics::fatal(follow_one(
+                    bus.clone(),
+                    key.clone(),
+                    stores.clone(),
+                )))
+                .abort_handle()
             };
             followed.entry(key).or_insert_with_key(follow);
         }

@@ -67,7 +67,7 @@ use crate::webhook::Webhooks;
 use call::{Call, Parsed};
 use futures::future::{BoxFuture, FutureExt};
 use kubus_client::election::LEASE_LOST;
-use kubus_client::panics::contain;
+use kubus_client::internal::panics::contain;
 use kubus_proto::kinds::review;
 use kubus_proto::request::FencingToken;
 use kubus_proto::status::Cause;

@@ -105,7 +105,9 @@ impl Dispatcher {
             match (ApiRequest::decode(&payload), subscription) {
                 (Err(error), _) => refuse(Reason::BadRequest, format!("the request cannot be read: {error}")).into(),
                 (Ok(request), Subscription::Pulls) => {
-                    let pull = kubus_client::panics::contain(dispatcher.api.handle_pull(request.method, &request.path));
+                    let pull = kubus_client::internal::panics::contain(
+                        dispatcher.api.handle_pull(request.method, &request.path),
+                    );
                     within_timeout(async { pull.await.unwrap_or_else(crate::pipeline::panicked) }).await.into()
                 }
                 (Ok(request), Subscription::Requests(Route::Read)) if request.method.is_write() => {

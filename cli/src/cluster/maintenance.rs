@@ -3,7 +3,8 @@
 use super::spec::ClusterSpec;
 use super::{Home, credentials, hosts, logs, process, up};
 use jiff::Timestamp;
-use kubus_client::{Bus, Credentials, panics};
+use kubus_client::internal::panics;
+use kubus_client::{Bus, Credentials};
 use std::time::Duration;
 
 /// Also bounds how long a revocation takes to reach this host.

@@ -130,7 +130,9 @@ pub(crate) fn spawn_with(
     };
     tokio::spawn(async move {
         // One pod must not end the agent of every node that it is sent to. Its containers are left as they are.
-        let Some(()) = kubus_client::panics::contain(task.run(pod, observed, reception)).await else { return };
+        let Some(()) = kubus_client::internal::panics::contain(task.run(pod, observed, reception)).await else {
+            return;
+        };
         // There is no receiver once the agent stops.
         let _ = done.send(uid);
     });

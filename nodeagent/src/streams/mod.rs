@@ -146,7 +146,7 @@ impl Server {
                     let slot = server.slots.clone().try_acquire_owned().ok();
                     drop(opening);
                     OPEN.inc();
-                    kubus_client::panics::contain(server.session(open, halves, slot.is_some())).await;
+                    kubus_client::internal::panics::contain(server.session(open, halves, slot.is_some())).await;
                     OPEN.dec();
                 }
                 Err(error) => tracing::debug!(%error, pod = %open.pod, "the client did not accept the stream"),

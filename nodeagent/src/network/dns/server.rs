@@ -5,7 +5,7 @@ use super::records::{Lookup, QueryType, RecordData};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use kubus_client::panics::contain;
+use kubus_client::internal::panics::contain;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
