@@ -15,7 +15,7 @@ const RESOURCE_CHANGES_LIMIT: usize = 1_024;
 /// Changes buffered for one scope (a node). Scopes are many and quiet.
 const SCOPE_CHANGES_LIMIT: usize = 64;
 /// Size of the buffered changes of one subject, in bytes of MessagePack. Their JSON may take as much again.
-const BUFFER_BYTES: usize = 8 << 20;
+const BUFFER_BYTES: usize = 4 << 20;
 
 /// A change, with its object lazily converted to JSON.
 #[derive(Debug)]
