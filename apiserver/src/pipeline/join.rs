@@ -102,7 +102,7 @@ impl Api {
         if let Some(address) = request.control_plane {
             joined.files =
                 join_handler.files().map_err(|error| internal("the cluster's keys cannot be read", &error))?;
-            joined.id = Some(self.add_control_plane(address).await?);
+            joined.id = Some(self.add_control_plane(address, call.id).await?);
         }
         joined.control_planes = self.control_planes().await?;
         tracing::info!(identity, id = joined.id, node = request.node.map(|node| node.name), "host joined");

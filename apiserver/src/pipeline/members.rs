@@ -18,6 +18,8 @@ pub(super) const ATTEMPTS: u32 = 8;
 const LIST_BARRIER: std::time::Duration = std::time::Duration::from_millis(300);
 /// The identity of the API server's own requests.
 const IDENTITY: &str = "admin";
+/// The ConfigMap's key for the id of the request that took the last control plane id.
+const LAST_JOIN: &str = "last-join";
 
 impl Api {
     /// `GET` lists the members. `PUT` adds one and `DELETE` removes it. `POST` takes one out of Raft for a repair, and keeps its
@@ -57,15 +59,10 @@ impl Api {
         response::value(200, &self.store.status())
     }
 
-    /// Records a control plane's address under a new id that was never used before.
-    pub(super) async fn add_control_plane(&self, address: IpAddr) -> Result<u64, ApiError> {
+    /// Records the address of a control plane that joins with this request, and returns its id.
+    pub(super) async fn add_control_plane(&self, address: IpAddr, request: uuid::Uuid) -> Result<u64, ApiError> {
         let mut id = 0;
-        self.change_control_planes(|data| {
-            id = data.get(NEXT_ID).and_then(|next| next.parse().ok()).unwrap_or(0);
-            data.insert(id.to_string(), address.to_string());
-            data.insert(NEXT_ID.to_owned(), (id + 1).to_string());
-        })
-        .await?;
+        self.change_control_planes(|data| id = assign_id(data, address, request)).await?;
         Ok(id)
     }
 
@@ -144,8 +141,34 @@ fn list_path() -> String {
     format!("/api/v1/namespaces/kube-system/configmaps/{CONTROL_PLANES}")
 }
 
+/// Records `address` under an id that was never used before. A retry of the last request gets the same id.
+fn assign_id(data: &mut BTreeMap<String, String>, address: IpAddr, request: uuid::Uuid) -> u64 {
+    let next: u64 = data.get(NEXT_ID).and_then(|next| next.parse().ok()).unwrap_or(0);
+    let (last, address) = (next.saturating_sub(1), address.to_string());
+    let is_retry = data.insert(LAST_JOIN.to_owned(), request.to_string()) == Some(request.to_string());
+    if is_retry && data.get(&last.to_string()) == Some(&address) {
+        return last;
+    }
+    data.insert(next.to_string(), address);
+    data.insert(NEXT_ID.to_owned(), (next + 1).to_string());
+    next
+}
+
 pub(super) fn read(response: &ApiResponse) -> Result<Value, ApiError> {
     let value =
         codec::decode(&response.body).map_err(|error| super::internal("a response cannot be decoded", &error))?;
     if response.code >= 300 { Err(ApiError::from_status(&value)) } else { Ok(value) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retried_join_takes_no_second_id() {
+        let mut data = BTreeMap::from([(NEXT_ID.to_owned(), "2".to_owned())]);
+        let ids = [(7, 1), (7, 1), (8, 1), (8, 2)]
+            .map(|(host, request)| assign_id(&mut data, [192, 0, 2, host].into(), uuid::Uuid::from_u128(request)));
+        assert_eq!(ids, [2, 2, 3, 4]);
+    }
 }
