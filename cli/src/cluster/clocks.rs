@@ -1,7 +1,7 @@
 //! The part of `kubus status` that finds wrong clocks.
 
-use super::{Home, up};
 use jiff::Timestamp;
+use kubus_client::Bus;
 use kubus_proto::duration::human;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{CLOCKS_PATH, ClockJump, Clocks};
@@ -15,8 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const REMEDY: &str = "correct the clock of the host that is wrong, for example with: timedatectl set-ntp true";
 
 /// Prints the last jump, and returns the clocks that disagree. Release 0.2.0 reports neither.
-pub async fn check(home: &Home) -> Vec<String> {
-    let Ok((clocks, here)) = read(home).await else { return Vec::new() };
+pub async fn check(bus: &Bus) -> Vec<String> {
+    let Ok((clocks, here)) = read(bus).await else { return Vec::new() };
     if let Some(jump) = &clocks.jump {
         println!("\n{}", describe(jump));
     }
@@ -24,8 +24,8 @@ pub async fn check(home: &Home) -> Vec<String> {
 }
 
 /// The cluster's clocks, and the earliest and latest that this host's clock can have been when they were read.
-async fn read(home: &Home) -> anyhow::Result<(Clocks, (i64, i64))> {
-    let bus = up::connect(home).await?.with_deadline(TIMEOUT);
+async fn read(bus: &Bus) -> anyhow::Result<(Clocks, (i64, i64))> {
+    let bus = bus.with_deadline(TIMEOUT);
     let before = Timestamp::now().as_millisecond();
     let clocks = codec::decode(&bus.request_ok(ApiRequest::new(Method::Get, CLOCKS_PATH)).await?)?;
     Ok((clocks, (before, Timestamp::now().as_millisecond())))

@@ -25,10 +25,12 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
             anyhow::Ok((members::print(&bus).await?, bus))
         };
         match connected.await {
-            Ok((members, bus)) => problems.extend(member_problems(&members).chain(quota::status(&bus, &members).await)),
+            Ok((members, bus)) => {
+                problems.extend(member_problems(&members).chain(quota::status(&bus, &members).await));
+                problems.extend(super::clocks::check(&bus).await);
+            }
             Err(error) => problems.push(format!("no API server responds: {error:#}")),
         }
-        problems.extend(super::clocks::check(home).await);
         storage(&spec, home, &mut problems);
     }
     expiries(&spec, home, &mut problems)?;
