@@ -34,6 +34,7 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
         "decode_applied",
         "reads a row of the store, which `damage_tests` corrupts",
     ),
+    ("apiserver/storage/src/store/records.rs", "decode", "reads the operator's backups and other members' snapshots"),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
     ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),

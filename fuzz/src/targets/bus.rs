@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kubus_client::transcode;
 use kubus_proto::chunk::{self, Joiner};
 use kubus_proto::event::{Change, Changes};
+use kubus_proto::internal::parts::{self, Whole};
 use kubus_proto::stream::{Frame, OpenStream, StreamTicket};
 use kubus_proto::{ApiRequest, ApiResponse, codec};
 use serde::Serialize;
@@ -67,18 +68,22 @@ pub static CHANGES: Target = Target {
 pub static CHUNKS: Target = Target {
     name: "bus-chunks",
     form: Form::Bytes,
-    parsers: &[("proto/src/chunk.rs", "push")],
+    parsers: &[("proto/src/chunk.rs", "push"), ("proto/src/parts.rs", "push"), ("proto/src/parts.rs", "parse_path")],
     words: &["index", "count", "data"],
     memory_multiple: 100,
     run: |input| {
-        // Treat the input as length-prefixed chunks of one payload.
+        // Treat the input as length-prefixed chunks of one payload, and as parts of one response.
         let (mut joiner, mut rest) = (Joiner::default(), input);
+        let mut response = Whole::new(Some("data".to_owned()), input.len());
         while let Some((length, more)) = rest.split_first() {
             let (message, more) = more.split_at(usize::from(*length).min(more.len()));
             // A chunk that does not fit the others is rejected, and reassembly continues.
             drop(joiner.push(&Bytes::copy_from_slice(message)));
+            drop(response.push(message));
+            _ = parts::parse_path(&String::from_utf8_lossy(message));
             rest = more;
         }
+        drop(response.finish());
         let payload = Bytes::copy_from_slice(input);
         let mut joiner = Joiner::default();
         let whole = chunk::split(&payload).expect("split").iter().find_map(|m| joiner.push(m).expect("a chunk"));
