@@ -10,7 +10,7 @@ use selection::Selection;
 use std::time::Instant;
 
 /// How long the steps of the full suite take on 2 cores; see `docs/benchmarks.md`.
-const FIRST_BUILD: &str = "the first build takes about 10 minutes on 2 cores";
+const FIRST_BUILD: &str = "the first build takes about 14 minutes on 2 cores";
 const ALL_TESTS: &str = "all of them take about 35 minutes on 2 cores";
 
 /// Runs the checks and the tests that `arguments` select.
