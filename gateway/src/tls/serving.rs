@@ -46,8 +46,18 @@ pub struct ServingCertificate {
 struct Current {
     key: Arc<CertifiedKey>,
     validity: Validity,
+    /// Whether the cluster CA issued it. One from another CA is the operator's.
+    is_own: bool,
     /// The files' modification times when they were loaded.
     stamp: Stamp,
+}
+
+impl Current {
+    /// The lifetime of its replacement in seconds, if one is due.
+    fn renewal(&self, life_s: u64, now_s: i64) -> Option<u64> {
+        let postdated = self.validity.postdated_life_s(now_s).filter(|_| self.is_own);
+        postdated.map(|rest_s| rest_s.max(life_s)).or(self.validity.is_due(now_s).then_some(life_s))
+    }
 }
 
 /// Modification times of the certificate and the key.
@@ -65,16 +75,22 @@ impl Validity {
     fn is_due(self, now_s: i64) -> bool {
         (self.until_s - now_s).saturating_mul(3) < self.until_s - self.from_s
     }
+
+    /// The time until it ends, if it has not begun. Either the clock was ahead when it was issued, and clients reject
+    /// it, or the clock is behind now. A replacement that lasts as long is valid in both cases.
+    fn postdated_life_s(self, now_s: i64) -> Option<u64> {
+        (now_s < self.from_s).then(|| self.until_s.abs_diff(now_s))
+    }
 }
 
 impl ServingCertificate {
     /// Loads the certificate. Issues a new one if it is missing, incomplete or due for renewal.
     pub fn start(files: ServingFiles) -> Result<Self, TlsError> {
-        let usable =
-            load(&files).ok().filter(|current| !current.validity.is_due(now_s()) && !needs_reissue(current, &files));
-        let current = match usable {
-            Some(current) => current,
-            None => renew(&files)?,
+        let current = match load(&files).ok().filter(|current| !needs_reissue(current, &files)) {
+            Some(current) => {
+                current.renewal(files.life_s, now_s()).map_or(Ok(current), |life_s| renew(&files, life_s))?
+            }
+            None => renew(&files, files.life_s)?,
         };
         Ok(Self { files, current: RwLock::new(current) })
     }
@@ -114,9 +130,9 @@ impl ServingCertificate {
         let next = if stamp(&self.files) != current.stamp {
             tracing::info!("the serving certificate has changed; reloading");
             load(&self.files)?
-        } else if current.validity.is_due(now_s()) {
+        } else if let Some(life_s) = current.renewal(self.files.life_s, now_s()) {
             tracing::info!("renewing the serving certificate");
-            renew(&self.files)?
+            renew(&self.files, life_s)?
         } else {
             return Ok(());
         };
@@ -138,9 +154,7 @@ fn needs_reissue(current: &Current, files: &ServingFiles) -> bool {
     if missing.is_empty() {
         return false;
     }
-    let authorities = read_certificates(&files.authority).unwrap_or_default();
-    let reissue =
-        authorities.iter().any(|der| X509Certificate::from_der(der).is_ok_and(|(_, ca)| ca.subject() == own.issuer()));
+    let reissue = current.is_own;
     tracing::warn!(?missing, reissue, "the serving certificate is incomplete");
     reissue
 }
@@ -159,17 +173,20 @@ fn load(files: &ServingFiles) -> Result<Current, TlsError> {
     let (_, own) = X509Certificate::from_der(&chain[0]).map_err(|e| TlsError::Damaged(e.to_string()))?;
     let validity =
         Validity { from_s: own.validity().not_before.timestamp(), until_s: own.validity().not_after.timestamp() };
+    let authorities = read_certificates(&files.authority).unwrap_or_default();
+    let is_own =
+        authorities.iter().any(|der| X509Certificate::from_der(der).is_ok_and(|(_, ca)| ca.subject() == own.issuer()));
     let key = CertifiedKey::from_der(chain, read_key(&files.key)?, &provider())?;
-    Ok(Current { key: Arc::new(key), validity, stamp })
+    Ok(Current { key: Arc::new(key), validity, is_own, stamp })
 }
 
 /// Issues a certificate, writes it and its key to disk, and loads them.
-fn renew(files: &ServingFiles) -> Result<Current, TlsError> {
+fn renew(files: &ServingFiles, life_s: u64) -> Result<Current, TlsError> {
     let read = |path: &Path| {
         std::fs::read_to_string(path)
             .map_err(|e| TlsError::Read { path: path.display().to_string(), reason: e.to_string() })
     };
-    let issued = issue::serving(&read(&files.authority)?, &read(&files.authority_key)?, &files.names, files.life_s)?;
+    let issued = issue::serving(&read(&files.authority)?, &read(&files.authority_key)?, &files.names, life_s)?;
     // The two files cannot be replaced atomically. A reader that sees a mismatched pair keeps its old one and retries.
     // Write both before renaming either: a disk that fills up in between would leave a mismatched pair, and renewal
     // does not run while the files fail to load.
@@ -201,6 +218,12 @@ fn write_temporary(path: &Path, content: &[u8]) -> Result<PathBuf, TlsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replacement_of_a_certificate_from_the_future_lasts_as_long() {
+        let validity = Validity { from_s: 200, until_s: 300 };
+        assert_eq!([-50, 199, 200].map(|now| validity.postdated_life_s(now)), [Some(350), Some(101), None]);
+    }
 
     #[test]
     fn renewal_is_due_in_the_last_third() {
