@@ -2,6 +2,7 @@
 //! API server's authorizer share.
 //! <https://gateway-api.sigs.k8s.io/api-types/referencegrant/>
 
+use crate::json::items;
 use serde_json::Value;
 
 /// The API group.
@@ -47,8 +48,4 @@ pub fn names_secret(gateway: &Value, namespace: &str, name: &str) -> bool {
     all.any(|one| {
         one["name"] == name && *one.get("namespace").unwrap_or(&gateway["metadata"]["namespace"]) == namespace
     })
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }

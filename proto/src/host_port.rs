@@ -1,6 +1,6 @@
 //! Host ports (`hostPort`) and their conflicts.
 
-use crate::pod_resources::is_sidecar;
+use crate::pod;
 use k8s_openapi::api::core::v1::PodSpec;
 
 /// The wildcard address.
@@ -20,12 +20,10 @@ pub struct HostPort {
 impl HostPort {
     /// The host ports of a pod's app containers and sidecars.
     pub fn of(spec: &PodSpec) -> Vec<Self> {
-        let sidecars = spec.init_containers.iter().flatten().filter(|c| is_sidecar(c));
-        let ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
         let text = |given: &Option<String>, default: &str| -> Box<str> {
             given.as_deref().filter(|t| !t.is_empty()).unwrap_or(default).into()
         };
-        ports
+        pod::ports(spec)
             .filter_map(|p| p.host_port.filter(|port| *port > 0).map(|port| (p, port)))
             .map(|(p, port)| Self { address: text(&p.host_ip, ANY_ADDRESS), protocol: text(&p.protocol, "TCP"), port })
             .collect()

@@ -23,6 +23,7 @@ pub mod host_port;
 pub mod ingress;
 pub mod ingress_annotations;
 pub mod join;
+mod json;
 pub mod jsonpath;
 pub mod kinds;
 pub mod list_cache;
@@ -34,6 +35,7 @@ pub mod network_policy;
 pub mod node_affinity;
 mod parts;
 pub mod path;
+mod pod;
 pub mod pod_defaults;
 pub mod pod_references;
 pub mod pod_resources;
@@ -63,6 +65,12 @@ pub use status::{ApiError, Reason};
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub mod json {
+        pub use crate::json::*;
+    }
+    pub mod pod {
+        pub use crate::pod::*;
+    }
     pub mod parts {
         pub use crate::parts::*;
     }

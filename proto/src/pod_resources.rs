@@ -1,11 +1,14 @@
 //! A pod's resource totals and its QoS class, for quotas, scheduling, node admission and `describe`.
 //! <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>
 
+use crate::json::{entries, items};
+use crate::pod::{self, quantities};
 use crate::quantity::Quantity;
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use k8s_openapi::api::core::v1::{Pod, PodSpec, ResourceRequirements};
 use serde_json::Value;
 use std::collections::BTreeMap;
+
+pub use crate::pod::is_sidecar;
 
 /// Quantities by resource name.
 pub type Amounts = BTreeMap<String, Quantity>;
@@ -63,11 +66,7 @@ pub fn amounts(list: &Value) -> Amounts {
         Value::Number(number) => Quantity::parse(&number.to_string()).ok(),
         _ => None,
     };
-    list.as_object().into_iter().flatten().filter_map(|(name, value)| Some((name.clone(), parse(value)?))).collect()
-}
-
-fn typed(list: Option<&BTreeMap<String, ApiQuantity>>) -> Amounts {
-    list.into_iter().flatten().filter_map(|(name, text)| Some((name.clone(), Quantity::parse(&text.0).ok()?))).collect()
+    entries(list).filter_map(|(name, value)| Some((name.clone(), parse(value)?))).collect()
 }
 
 /// Adds `more` to `total`.
@@ -85,11 +84,6 @@ fn raise(total: &mut Amounts, least: &Amounts) {
     }
 }
 
-/// Whether an init container keeps running beside the app containers.
-pub fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
-}
-
 impl PodResources {
     /// From a pod spec in JSON.
     pub fn from_json(spec: &Value) -> Self {
@@ -97,25 +91,24 @@ impl PodResources {
             let resources = &holder["resources"];
             Requirements { requests: amounts(&resources["requests"]), limits: amounts(&resources["limits"]), runs_once }
         };
-        let list = |name: &str| spec[name].as_array().into_iter().flatten();
-        let inits = list("initContainers").map(|container| read(container, container["restartPolicy"] != "Always"));
-        let containers = inits.chain(list("containers").map(|container| read(container, false))).collect();
+        let inits = items(&spec["initContainers"]).map(|container| read(container, !pod::json::is_sidecar(container)));
+        let containers = inits.chain(items(&spec["containers"]).map(|container| read(container, false))).collect();
         Self::new(containers, read(spec, false), amounts(&spec["overhead"]))
     }
 
     /// From a typed pod spec.
     pub fn from_spec(spec: &PodSpec) -> Self {
         let read = |resources: &Option<ResourceRequirements>, runs_once| Requirements {
-            requests: typed(resources.as_ref().and_then(|r| r.requests.as_ref())),
-            limits: typed(resources.as_ref().and_then(|r| r.limits.as_ref())),
+            requests: quantities(resources.as_ref().and_then(|r| r.requests.as_ref())),
+            limits: quantities(resources.as_ref().and_then(|r| r.limits.as_ref())),
             runs_once,
         };
         let inits = spec.init_containers.iter().flatten().map(|c| read(&c.resources, !is_sidecar(c)));
         let containers = inits.chain(spec.containers.iter().map(|c| read(&c.resources, false))).collect();
-        Self::new(containers, read(&spec.resources, false), typed(spec.overhead.as_ref()))
+        Self::new(containers, read(&spec.resources, false), quantities(spec.overhead.as_ref()))
     }
 
-    /// What a pod occupies on its node. During a resize a container counts with the larger of its old and new requests, and
+    /// What a pod occupies on its node. During a resize a container counts with the larger of its old and new amounts, and
     /// with the old ones if the resize is infeasible.
     pub fn in_use(pod: &Pod) -> Self {
         let Some(spec) = &pod.spec else { return Self::new(Vec::new(), Requirements::default(), Amounts::new()) };
@@ -124,15 +117,17 @@ impl PodResources {
         let Some(status) = pod.status.as_ref().filter(|_| pod.metadata.generation > Some(1)) else { return resources };
         let mut conditions = status.conditions.iter().flatten();
         let is_infeasible = conditions.any(|c| c.type_ == RESIZE_PENDING && c.reason.as_deref() == Some(INFEASIBLE));
-        let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-        for (container, own) in containers.zip(&mut resources.containers) {
-            let mut statuses = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
-            let Some(actual) = statuses.find(|s| s.name == container.name && s.resources.is_some()) else { continue };
+        for (container, own) in pod::containers(spec).zip(&mut resources.containers) {
+            let Some(actual) = pod::statuses(pod).find(|s| s.name == container.name && s.resources.is_some()) else {
+                continue;
+            };
             if is_infeasible {
                 own.requests.clear();
+                own.limits.clear();
             }
-            raise(&mut own.requests, &typed(actual.resources.as_ref().and_then(|r| r.requests.as_ref())));
-            raise(&mut own.requests, &typed(actual.allocated_resources.as_ref()));
+            raise(&mut own.requests, &quantities(actual.resources.as_ref().and_then(|r| r.requests.as_ref())));
+            raise(&mut own.requests, &quantities(actual.allocated_resources.as_ref()));
+            raise(&mut own.limits, &quantities(actual.resources.as_ref().and_then(|r| r.limits.as_ref())));
         }
         resources
     }

@@ -1,6 +1,7 @@
 //! APIService: registers the server of an API group version.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ fn service_cells(api: &Value, now: Timestamp) -> Vec<Value> {
         Value::Null => "Local".to_owned(),
         some => format!("{}/{}", cells::string(&some["namespace"]), cells::string(&some["name"])),
     };
-    let available = cells::list(&api["status"]["conditions"]).find(|condition| condition["type"] == "Available");
+    let available = items(&api["status"]["conditions"]).find(|condition| condition["type"] == "Available");
     let available =
         match available.map(|condition| (cells::string(&condition["status"]), cells::string(&condition["reason"]))) {
             None => "Unknown".to_owned(),

@@ -1,5 +1,6 @@
 //! Small readers that the cells of several kinds share.
 
+use crate::json::{entries, items};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ pub(super) fn string(value: &Value) -> String {
 }
 
 pub(super) fn string_map(value: &Value) -> BTreeMap<String, String> {
-    value.as_object().into_iter().flatten().map(|(k, v)| (k.clone(), string(v))).collect()
+    entries(value).map(|(k, v)| (k.clone(), string(v))).collect()
 }
 
 pub(super) fn name(object: &Value) -> Value {
@@ -29,13 +30,9 @@ pub(super) fn created(object: &Value) -> Value {
     object["metadata"]["creationTimestamp"].clone()
 }
 
-pub(super) fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or(0)
-}
-
 /// `a,b` of one field of each container of a pod template's spec.
 pub(super) fn containers(pod_spec: &Value, field: &str) -> Value {
-    let all: Vec<String> = pod_spec["containers"].as_array().into_iter().flatten().map(|c| string(&c[field])).collect();
+    let all: Vec<String> = items(&pod_spec["containers"]).map(|c| string(&c[field])).collect();
     json!(all.join(","))
 }
 
@@ -45,11 +42,6 @@ pub(super) fn selector(value: &Value) -> Value {
         .ok()
         .and_then(|s| crate::selector::Selector::from_label_selector(&s).ok());
     or_none(parsed.map(|s| s.to_string()).unwrap_or_default())
-}
-
-/// The items of a list that may not be there.
-pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
 }
 
 /// `a=b,c=d`, `<none>` for no labels.
@@ -72,7 +64,7 @@ pub(super) fn or_none(text: String) -> Value {
 pub(super) fn binding_cells(binding: &Value, now: Timestamp) -> Vec<Value> {
     let role = &binding["roleRef"];
     let named = |kind: &str| {
-        let all = binding["subjects"].as_array().into_iter().flatten().filter(|s| s["kind"] == kind);
+        let all = items(&binding["subjects"]).filter(|s| s["kind"] == kind);
         let texts: Vec<String> = all
             .map(|s| match kind {
                 "ServiceAccount" => format!("{}/{}", string(&s["namespace"]), string(&s["name"])),
@@ -93,7 +85,7 @@ pub(super) fn binding_cells(binding: &Value, now: Timestamp) -> Vec<Value> {
 
 /// The texts of a list.
 pub(super) fn joined(list: &Value, between: &str) -> String {
-    self::list(list).map(string).collect::<Vec<_>>().join(between)
+    items(list).map(string).collect::<Vec<_>>().join(between)
 }
 
 /// The kind of an admission policy's parameters.

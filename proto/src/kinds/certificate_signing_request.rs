@@ -1,6 +1,7 @@
 //! CertificateSigningRequest: a request for a signed certificate.
 
 use super::{KindRow, PLAIN, Subresource, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ fn request_cells(request: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 fn condition(status: &Value) -> String {
-    let has = |kind: &str| cells::list(&status["conditions"]).any(|condition| condition["type"] == kind);
+    let has = |kind: &str| items(&status["conditions"]).any(|condition| condition["type"] == kind);
     let decision = if has("Denied") {
         "Denied"
     } else if has("Approved") {

@@ -1,6 +1,7 @@
 //! ControllerRevision: what a controller's template was at one time.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ pub static ROW: KindRow = KindRow {
 };
 
 fn revision_cells(revision: &Value, now: Timestamp) -> Vec<Value> {
-    let owner = cells::list(&revision["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true);
+    let owner = items(&revision["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true);
     let controller = owner.map(|owner| {
         let (version, kind) = (cells::string(&owner["apiVersion"]), cells::string(&owner["kind"]));
         let group = version.split_once('/').map_or("", |(group, _)| group);
@@ -26,7 +27,7 @@ fn revision_cells(revision: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         cells::name(revision),
         cells::or_none(controller.unwrap_or_default()),
-        json!(cells::number(&revision["revision"])),
+        json!(number(&revision["revision"])),
         cells::age(revision, now),
     ]
 }

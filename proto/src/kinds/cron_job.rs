@@ -1,6 +1,7 @@
 //! CronJob: a Job at each moment of a schedule.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, boolean, integer, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ fn cron_cells(job: &Value, now: Timestamp) -> Vec<Value> {
         json!(cells::string(&spec["schedule"])),
         cells::or_none(cells::string(&spec["timeZone"])),
         json!(suspend),
-        json!(cells::list(&status["active"]).count()),
+        json!(items(&status["active"]).count()),
         cells::or_none(last.unwrap_or_default()),
         cells::age(job, now),
         cells::containers(pods, "name"),

@@ -1,6 +1,7 @@
 //! CSIDriver: what a storage driver can do.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::items;
 use crate::table::{AGE, NAME, boolean, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ fn driver_cells(driver: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &driver["spec"];
     let tokens = match &spec["tokenRequests"] {
         Value::Null => "<unset>".to_owned(),
-        some => cells::list(some).map(|token| cells::string(&token["audience"])).collect::<Vec<_>>().join(","),
+        some => items(some).map(|token| cells::string(&token["audience"])).collect::<Vec<_>>().join(","),
     };
     vec![
         cells::name(driver),

@@ -1,6 +1,7 @@
 //! CSINode: the storage drivers of a node.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::items;
 use crate::table::{AGE, NAME, integer};
 use serde_json::json;
 
@@ -12,6 +13,6 @@ pub static ROW: KindRow = KindRow {
     singular: "csinode",
     namespaced: false,
     columns: &[NAME, integer("Drivers"), AGE],
-    cells: |o, now| vec![cells::name(o), json!(cells::list(&o["spec"]["drivers"]).count()), cells::age(o, now)],
+    cells: |o, now| vec![cells::name(o), json!(items(&o["spec"]["drivers"]).count()), cells::age(o, now)],
     ..PLAIN
 };

@@ -1,6 +1,7 @@
 //! DaemonSet: one pod of a template on every node.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::number;
 use crate::table::{AGE, NAME, integer, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ pub static ROW: KindRow = KindRow {
 fn daemon_cells(set: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&set["spec"], &set["status"]);
     let pods = &spec["template"]["spec"];
-    let count = |key: &str| json!(cells::number(&status[key]));
+    let count = |key: &str| json!(number(&status[key]));
     vec![
         cells::name(set),
         count("desiredNumberScheduled"),

@@ -1,6 +1,7 @@
 //! Deployment: declarative updates of replicated pods.
 
 use super::{ALL_VERBS, KindRow, SCALE, cells, no_fields, no_scope, status};
+use crate::json::number;
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -35,10 +36,10 @@ pub static ROW: KindRow = KindRow {
 
 fn deployment_cells(o: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&o["spec"], &o["status"]);
-    let count = |key: &str| cells::number(&status[key]);
+    let count = |key: &str| number(&status[key]);
     vec![
         cells::name(o),
-        json!(format!("{}/{}", count("readyReplicas"), cells::number(&spec["replicas"]))),
+        json!(format!("{}/{}", count("readyReplicas"), number(&spec["replicas"]))),
         json!(count("updatedReplicas").to_string()),
         json!(count("availableReplicas").to_string()),
         cells::age(o, now),

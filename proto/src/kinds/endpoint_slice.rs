@@ -1,6 +1,7 @@
 //! EndpointSlice: a part of the addresses behind a service.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -20,12 +21,12 @@ pub static ROW: KindRow = KindRow {
 const SHOWN_LIMIT: usize = 3;
 
 fn slice_cells(slice: &Value, now: Timestamp) -> Vec<Value> {
-    let ports = cells::list(&slice["ports"]).map(|port| match (&port["port"], &port["name"]) {
+    let ports = items(&slice["ports"]).map(|port| match (&port["port"], &port["name"]) {
         (Value::Null, Value::Null) => "*".to_owned(),
         (Value::Null, name) => cells::string(name),
         (number, _) => cells::string(number),
     });
-    let addresses = cells::list(&slice["endpoints"]).flat_map(|end| cells::list(&end["addresses"])).map(cells::string);
+    let addresses = items(&slice["endpoints"]).flat_map(|end| items(&end["addresses"])).map(cells::string);
     vec![
         cells::name(slice),
         slice["addressType"].clone(),

@@ -1,6 +1,7 @@
 //! Endpoints: the addresses behind a service, in the older form.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text};
 use serde_json::{Value, json};
 
@@ -25,8 +26,8 @@ fn addresses(endpoints: &Value) -> String {
     };
     let mut all = Vec::new();
     for subset in subsets {
-        let addresses = || cells::list(&subset["addresses"]).map(|a| cells::string(&a["ip"]));
-        let ports: Vec<i64> = cells::list(&subset["ports"]).map(|p| cells::number(&p["port"])).collect();
+        let addresses = || items(&subset["addresses"]).map(|a| cells::string(&a["ip"]));
+        let ports: Vec<i64> = items(&subset["ports"]).map(|p| number(&p["port"])).collect();
         if ports.is_empty() {
             all.extend(addresses());
         }

@@ -1,6 +1,7 @@
 //! FlowSchema: which requests are of which priority level.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -27,11 +28,11 @@ pub static ROW: KindRow = KindRow {
 
 fn flow_cells(flow: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &flow["spec"];
-    let dangling = cells::list(&flow["status"]["conditions"]).find(|condition| condition["type"] == "Dangling");
+    let dangling = items(&flow["status"]["conditions"]).find(|condition| condition["type"] == "Dangling");
     vec![
         cells::name(flow),
         json!(cells::string(&spec["priorityLevelConfiguration"]["name"])),
-        json!(cells::number(&spec["matchingPrecedence"])),
+        json!(number(&spec["matchingPrecedence"])),
         cells::or_none(cells::string(&spec["distinguisherMethod"]["type"])),
         cells::age(flow, now),
         json!(dangling.map_or_else(|| "?".to_owned(), |condition| cells::string(&condition["status"]))),

@@ -1,6 +1,7 @@
 //! HorizontalPodAutoscaler: scales a workload by metrics.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -32,8 +33,8 @@ fn autoscaler_cells(scaler: &Value, now: Timestamp) -> Vec<Value> {
         json!(format!("{}/{}", cells::string(&target["kind"]), cells::string(&target["name"]))),
         json!(metrics(spec, status)),
         json!(least),
-        json!(cells::number(&spec["maxReplicas"])),
-        json!(cells::number(&status["currentReplicas"])),
+        json!(number(&spec["maxReplicas"])),
+        json!(number(&status["currentReplicas"])),
         cells::age(scaler, now),
     ]
 }
@@ -41,7 +42,7 @@ fn autoscaler_cells(scaler: &Value, now: Timestamp) -> Vec<Value> {
 /// `cpu: 10%/80%, 5/10 (avg) + 1 more...`
 pub fn metrics(spec: &Value, status: &Value) -> String {
     let texts: Vec<String> =
-        cells::list(&spec["metrics"]).enumerate().map(|(i, m)| metric(m, &status["currentMetrics"][i])).collect();
+        items(&spec["metrics"]).enumerate().map(|(i, m)| metric(m, &status["currentMetrics"][i])).collect();
     match texts.len() {
         0 => "<none>".to_owned(),
         count if count > METRICS_LIMIT => {

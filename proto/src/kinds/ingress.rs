@@ -1,6 +1,7 @@
 //! Ingress: HTTP routes into the cluster by host and path.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -23,10 +24,10 @@ const HOSTS_LIMIT: usize = 3;
 
 fn ingress_cells(ingress: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &ingress["spec"];
-    let addresses: std::collections::BTreeSet<String> = cells::list(&ingress["status"]["loadBalancer"]["ingress"])
+    let addresses: std::collections::BTreeSet<String> = items(&ingress["status"]["loadBalancer"]["ingress"])
         .filter_map(|own| [&own["ip"], &own["hostname"]].map(cells::string).into_iter().find(|text| !text.is_empty()))
         .collect();
-    let ports = if cells::list(&spec["tls"]).next().is_some() { "80, 443" } else { "80" };
+    let ports = if items(&spec["tls"]).next().is_some() { "80, 443" } else { "80" };
     vec![
         cells::name(ingress),
         cells::or_none(cells::string(&spec["ingressClassName"])),
@@ -38,7 +39,7 @@ fn ingress_cells(ingress: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 fn hosts(rules: &Value) -> String {
-    let all: Vec<String> = cells::list(rules).map(|rule| cells::string(&rule["host"])).collect();
+    let all: Vec<String> = items(rules).map(|rule| cells::string(&rule["host"])).collect();
     let named: Vec<&str> = all.iter().map(String::as_str).filter(|host| !host.is_empty()).take(HOSTS_LIMIT).collect();
     if named.is_empty() {
         return "*".to_owned();

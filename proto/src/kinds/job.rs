@@ -1,6 +1,7 @@
 //! Job: pods that run to completion.
 
 use super::{Fields, KindRow, PLAIN, cells, status};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ pub static ROW: KindRow = KindRow {
         wide("Selector"),
     ],
     cells: job_cells,
-    fields: |o| -> Fields { vec![("status.successful", cells::number(&o["status"]["succeeded"]).to_string())] },
+    fields: |o| -> Fields { vec![("status.successful", number(&o["status"]["succeeded"]).to_string())] },
     ..PLAIN
 };
 
@@ -39,8 +40,7 @@ const STATES: [(&str, &str); 5] = [
 
 /// What the STATUS column says.
 pub fn display_status(job: &Value) -> &'static str {
-    let has =
-        |kind: &str| cells::list(&job["status"]["conditions"]).any(|c| c["type"] == kind && c["status"] == "True");
+    let has = |kind: &str| items(&job["status"]["conditions"]).any(|c| c["type"] == kind && c["status"] == "True");
     let ended = has("Complete") || has("Failed");
     if !ended && !job["metadata"]["deletionTimestamp"].is_null() {
         return "Terminating";
@@ -50,8 +50,8 @@ pub fn display_status(job: &Value) -> &'static str {
 
 fn job_cells(job: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&job["spec"], &job["status"]);
-    let done = cells::number(&status["succeeded"]);
-    let completions = match (spec["completions"].as_i64(), cells::number(&spec["parallelism"])) {
+    let done = number(&status["succeeded"]);
+    let completions = match (spec["completions"].as_i64(), number(&spec["parallelism"])) {
         (Some(wanted), _) => format!("{done}/{wanted}"),
         (None, parallelism) if parallelism > 1 => format!("{done}/1 of {parallelism}"),
         (None, _) => format!("{done}/1"),

@@ -1,6 +1,7 @@
 //! MutatingAdmissionPolicy: expressions that change objects.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::items;
 use crate::table::{AGE, NAME, integer, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -22,7 +23,7 @@ fn policy_cells(policy: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &policy["spec"];
     vec![
         cells::name(policy),
-        json!(cells::list(&spec["mutations"]).count()),
+        json!(items(&spec["mutations"]).count()),
         cells::param_kind(&spec["paramKind"]),
         cells::age(policy, now),
     ]

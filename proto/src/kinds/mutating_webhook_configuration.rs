@@ -1,6 +1,7 @@
 //! MutatingWebhookConfiguration: webhooks that may change objects.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::items;
 use crate::table::{AGE, NAME, integer};
 use serde_json::json;
 
@@ -13,6 +14,6 @@ pub static ROW: KindRow = KindRow {
     namespaced: false,
     categories: &["api-extensions"],
     columns: &[NAME, integer("Webhooks"), AGE],
-    cells: |o, now| vec![cells::name(o), json!(cells::list(&o["webhooks"]).count()), cells::age(o, now)],
+    cells: |o, now| vec![cells::name(o), json!(items(&o["webhooks"]).count()), cells::age(o, now)],
     ..PLAIN
 };

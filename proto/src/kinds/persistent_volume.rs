@@ -1,6 +1,7 @@
 //! PersistentVolume: a piece of storage of the cluster.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::storage::{CLASS_ANNOTATION, HOSTNAME};
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
@@ -86,6 +87,6 @@ pub(super) fn storage_class(object: &Value) -> String {
 pub(super) fn access_modes(modes: &Value) -> Value {
     let short =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
-    let given = short.iter().filter(|(mode, _)| cells::list(modes).any(|m| m == mode)).map(|(_, short)| *short);
+    let given = short.iter().filter(|(mode, _)| items(modes).any(|m| m == mode)).map(|(_, short)| *short);
     json!(given.collect::<Vec<_>>().join(","))
 }

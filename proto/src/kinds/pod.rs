@@ -1,6 +1,8 @@
 //! Pod: containers that are scheduled together and share a network namespace.
 
 use super::{ALL_VERBS, Fields, KindRow, Subresource, VIEW_VERBS, Verb, cells, status};
+use crate::json::{items, number};
+use crate::pod::json::{is_finished, is_ready, is_sidecar};
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -63,25 +65,19 @@ fn pod_fields(pod: &Value) -> Fields {
     ]
 }
 
-fn list<'a>(value: &'a Value) -> impl DoubleEndedIterator<Item = &'a Value> + use<'a> {
-    value.as_array().map(Vec::as_slice).unwrap_or_default().iter()
-}
-
 fn pod_cells(pod: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&pod["spec"], &pod["status"]);
     let restarts = Restarts::of(pod);
-    let sidecars: Vec<&str> = list(&spec["initContainers"])
-        .filter(|c| c["restartPolicy"] == "Always")
-        .filter_map(|c| c["name"].as_str())
-        .collect();
-    let total = list(&spec["containers"]).count() + sidecars.len();
-    let ready = list(&status["containerStatuses"]).filter(|c| c["ready"] == true).count()
-        + list(&status["initContainerStatuses"])
+    let sidecars: Vec<&str> =
+        items(&spec["initContainers"]).filter(|c| is_sidecar(c)).filter_map(|c| c["name"].as_str()).collect();
+    let total = items(&spec["containers"]).count() + sidecars.len();
+    let ready = items(&status["containerStatuses"]).filter(|c| c["ready"] == true).count()
+        + items(&status["initContainerStatuses"])
             .filter(|c| c["ready"] == true && c["name"].as_str().is_some_and(|n| sidecars.contains(&n)))
             .count();
-    let gates = list(&spec["readinessGates"]).count();
-    let gates_true = list(&spec["readinessGates"])
-        .filter(|g| list(&status["conditions"]).any(|c| c["type"] == g["conditionType"] && c["status"] == "True"))
+    let gates = items(&spec["readinessGates"]).count();
+    let gates_true = items(&spec["readinessGates"])
+        .filter(|g| items(&status["conditions"]).any(|c| c["type"] == g["conditionType"] && c["status"] == "True"))
         .count();
     vec![
         cells::name(pod),
@@ -106,8 +102,8 @@ impl Restarts {
     fn of(pod: &Value) -> Self {
         let mut all = Restarts { count: 0, last: None };
         let statuses = &pod["status"];
-        for container in list(&statuses["containerStatuses"]).chain(list(&statuses["initContainerStatuses"])) {
-            all.count += cells::number(&container["restartCount"]);
+        for container in items(&statuses["containerStatuses"]).chain(items(&statuses["initContainerStatuses"])) {
+            all.count += number(&container["restartCount"]);
             let finished = container["lastState"]["terminated"]["finishedAt"].as_str().and_then(|t| t.parse().ok());
             all.last = all.last.max(finished);
         }
@@ -132,15 +128,14 @@ pub fn display_status(pod: &Value) -> String {
         .filter(|r| !r.is_empty())
         .unwrap_or(status["phase"].as_str().unwrap_or(""))
         .to_owned();
-    if list(&status["conditions"]).any(|c| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated") {
+    if items(&status["conditions"]).any(|c| c["type"] == "PodScheduled" && c["reason"] == "SchedulingGated") {
         reason = "SchedulingGated".to_owned();
     }
     let mut initializing = false;
-    let init_total = list(&spec["initContainers"]).count();
-    for (i, container) in list(&status["initContainerStatuses"]).enumerate() {
+    let init_total = items(&spec["initContainers"]).count();
+    for (i, container) in items(&status["initContainerStatuses"]).enumerate() {
         let state = &container["state"];
-        let sidecar =
-            list(&spec["initContainers"]).any(|c| c["name"] == container["name"] && c["restartPolicy"] == "Always");
+        let sidecar = items(&spec["initContainers"]).any(|c| c["name"] == container["name"] && is_sidecar(c));
         let terminated = &state["terminated"];
         let waiting = state["waiting"]["reason"].as_str().unwrap_or("");
         if terminated.is_object() && terminated["exitCode"] == 0 || sidecar && container["started"] == true {
@@ -158,7 +153,7 @@ pub fn display_status(pod: &Value) -> String {
     }
     if !initializing {
         let mut running = false;
-        for container in list(&status["containerStatuses"]).rev() {
+        for container in items(&status["containerStatuses"]).rev() {
             let state = &container["state"];
             if let Some(waiting) = state["waiting"]["reason"].as_str().filter(|r| !r.is_empty()) {
                 reason = waiting.to_owned();
@@ -169,15 +164,13 @@ pub fn display_status(pod: &Value) -> String {
             }
         }
         if reason == "Completed" && running {
-            let ready = list(&status["conditions"]).any(|c| c["type"] == "Ready" && c["status"] == "True");
-            reason = if ready { "Running" } else { "NotReady" }.to_owned();
+            reason = if is_ready(pod) { "Running" } else { "NotReady" }.to_owned();
         }
     }
     if !pod["metadata"]["deletionTimestamp"].is_null() {
-        let finished = matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"));
         if status["reason"] == "NodeLost" {
             reason = "Unknown".to_owned();
-        } else if !finished {
+        } else if !is_finished(pod) {
             reason = "Terminating".to_owned();
         }
     }
@@ -188,8 +181,8 @@ fn terminated_reason(terminated: &Value) -> String {
     if let Some(reason) = terminated["reason"].as_str().filter(|r| !r.is_empty()) {
         return reason.to_owned();
     }
-    match cells::number(&terminated["signal"]) {
-        0 => format!("ExitCode:{}", cells::number(&terminated["exitCode"])),
+    match number(&terminated["signal"]) {
+        0 => format!("ExitCode:{}", number(&terminated["exitCode"])),
         signal => format!("Signal:{signal}"),
     }
 }

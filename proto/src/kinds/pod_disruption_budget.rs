@@ -1,6 +1,7 @@
 //! PodDisruptionBudget: how many pods of a set may be evicted at a time.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::number;
 use crate::table::{AGE, NAME, integer, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -27,7 +28,7 @@ fn budget_cells(budget: &Value, now: Timestamp) -> Vec<Value> {
         cells::name(budget),
         amount("minAvailable"),
         amount("maxUnavailable"),
-        json!(cells::number(&budget["status"]["disruptionsAllowed"])),
+        json!(number(&budget["status"]["disruptionsAllowed"])),
         cells::age(budget, now),
     ]
 }

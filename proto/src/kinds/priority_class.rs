@@ -1,6 +1,7 @@
 //! PriorityClass: how important pods are that name it.
 
 use super::{KindRow, PLAIN, cells};
+use crate::json::number;
 use crate::table::{AGE, NAME, boolean, integer, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ pub static ROW: KindRow = KindRow {
 fn class_cells(class: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         cells::name(class),
-        json!(cells::number(&class["value"])),
+        json!(number(&class["value"])),
         json!(class["globalDefault"] == true),
         cells::age(class, now),
         json!(class["preemptionPolicy"].as_str().unwrap_or("PreemptLowerPriority")),

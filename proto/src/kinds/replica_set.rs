@@ -1,6 +1,7 @@
 //! ReplicaSet: keeps a number of pods of one template running.
 
 use super::{ALL_VERBS, KindRow, SCALE, cells, no_scope, status};
+use crate::json::number;
 use crate::table::{AGE, NAME, integer, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -29,7 +30,7 @@ pub static ROW: KindRow = KindRow {
         wide("Selector"),
     ],
     cells: replica_cells,
-    fields: |o| vec![("status.replicas", cells::number(&o["status"]["replicas"]).to_string())],
+    fields: |o| vec![("status.replicas", number(&o["status"]["replicas"]).to_string())],
     scope: no_scope,
 };
 
@@ -37,9 +38,9 @@ fn replica_cells(o: &Value, now: Timestamp) -> Vec<Value> {
     let (spec, status) = (&o["spec"], &o["status"]);
     vec![
         cells::name(o),
-        json!(cells::number(&spec["replicas"])),
-        json!(cells::number(&status["replicas"])),
-        json!(cells::number(&status["readyReplicas"])),
+        json!(number(&spec["replicas"])),
+        json!(number(&status["replicas"])),
+        json!(number(&status["readyReplicas"])),
         cells::age(o, now),
         cells::containers(&spec["template"]["spec"], "name"),
         cells::containers(&spec["template"]["spec"], "image"),

@@ -1,6 +1,7 @@
 //! ResourceClaim: devices that pods ask for.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, text};
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ pub static ROW: KindRow = KindRow {
 fn state(claim: &Value) -> String {
     let (status, deleted) = (&claim["status"], !claim["metadata"]["deletionTimestamp"].is_null());
     let allocated = !status["allocation"].is_null();
-    let reserved = allocated && cells::list(&status["reservedFor"]).next().is_some();
+    let reserved = allocated && items(&status["reservedFor"]).next().is_some();
     let states =
         [(deleted, "deleted"), (!allocated && !deleted, "pending"), (allocated, "allocated"), (reserved, "reserved")];
     states.into_iter().filter(|(is, _)| *is).map(|(_, name)| name).collect::<Vec<_>>().join(",")

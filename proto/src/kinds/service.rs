@@ -2,6 +2,7 @@
 
 use super::pod::PROXY;
 use super::{KindRow, PLAIN, Subresource, cells, status};
+use crate::json::{items, number};
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -43,11 +44,11 @@ fn service_cells(service: &Value, now: Timestamp) -> Vec<Value> {
 
 /// `80/TCP,443:30443/TCP`
 fn ports(ports: &Value) -> String {
-    let texts = cells::list(ports).map(|port| {
-        let (number, protocol) = (cells::number(&port["port"]), cells::string(&port["protocol"]));
-        match cells::number(&port["nodePort"]) {
-            0 => format!("{number}/{protocol}"),
-            node => format!("{number}:{node}/{protocol}"),
+    let texts = items(ports).map(|port| {
+        let (own, protocol) = (number(&port["port"]), cells::string(&port["protocol"]));
+        match number(&port["nodePort"]) {
+            0 => format!("{own}/{protocol}"),
+            node => format!("{own}:{node}/{protocol}"),
         }
     });
     texts.collect::<Vec<_>>().join(",")
@@ -56,10 +57,10 @@ fn ports(ports: &Value) -> String {
 /// Where the service is reached from outside.
 fn external(service: &Value) -> String {
     let spec = &service["spec"];
-    let mut own: Vec<String> = cells::list(&spec["externalIPs"]).map(cells::string).collect();
+    let mut own: Vec<String> = items(&spec["externalIPs"]).map(cells::string).collect();
     let kind = spec["type"].as_str().unwrap_or_default();
     if kind == "LoadBalancer" {
-        let given = cells::list(&service["status"]["loadBalancer"]["ingress"]).map(|ingress| {
+        let given = items(&service["status"]["loadBalancer"]["ingress"]).map(|ingress| {
             let ip = cells::string(&ingress["ip"]);
             if ip.is_empty() { cells::string(&ingress["hostname"]) } else { ip }
         });

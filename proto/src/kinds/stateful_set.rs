@@ -1,6 +1,7 @@
 //! StatefulSet: pods of a template with names and storage of their own.
 
 use super::{KindRow, PLAIN, SCALE, cells, status};
+use crate::json::number;
 use crate::table::{AGE, NAME, text, wide};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ fn stateful_cells(set: &Value, now: Timestamp) -> Vec<Value> {
     let pods = &spec["template"]["spec"];
     vec![
         cells::name(set),
-        json!(format!("{}/{}", cells::number(&status["readyReplicas"]), cells::number(&spec["replicas"]))),
+        json!(format!("{}/{}", number(&status["readyReplicas"]), number(&spec["replicas"]))),
         cells::age(set, now),
         cells::containers(pods, "name"),
         cells::containers(pods, "image"),

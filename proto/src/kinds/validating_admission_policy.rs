@@ -1,6 +1,7 @@
 //! ValidatingAdmissionPolicy: expressions that objects must satisfy.
 
 use super::{KindRow, PLAIN, cells, status};
+use crate::json::items;
 use crate::table::{AGE, NAME, integer, text};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ fn policy_cells(policy: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &policy["spec"];
     vec![
         cells::name(policy),
-        json!(cells::list(&spec["validations"]).count()),
+        json!(items(&spec["validations"]).count()),
         cells::param_kind(&spec["paramKind"]),
         cells::age(policy, now),
     ]
