@@ -1,8 +1,9 @@
 //! What one run has read from the cluster, and the needs that name what it has not.
 
-use crate::json::{list, name, namespace, text};
+use crate::object::Object;
 use crate::report::{ObjectRef, group_of};
 use kubus_proto::KIND_TABLE;
+use kubus_proto::internal::json::{entries, items, text};
 use kubus_proto::path::encode;
 use kubus_scheduler::why::{Cluster, NodeVerdict};
 use serde_json::Value;
@@ -92,32 +93,33 @@ pub enum Need {
 /// The objects of one response, indexed by every filter.
 #[derive(Default)]
 pub struct Collection {
-    items: Vec<Arc<Value>>,
+    items: Vec<Arc<Object>>,
     index: HashMap<(String, Filter), Vec<usize>>,
 }
 
 impl Collection {
-    pub fn new(items: Vec<Value>) -> Self {
+    pub fn new(objects: Vec<Value>) -> Self {
+        let objects: Vec<Arc<Object>> = objects.into_iter().map(Object::new).map(Arc::new).collect();
         let mut index: HashMap<(String, Filter), Vec<usize>> = HashMap::new();
-        for (position, item) in items.iter().enumerate() {
-            let metadata = &item["metadata"];
-            let labels = metadata["labels"].as_object().into_iter().flatten();
-            let mut filters = vec![Filter::All, Filter::Name(name(item).to_owned())];
+        for (position, item) in objects.iter().enumerate() {
+            let metadata = &item.json["metadata"];
+            let labels = entries(&metadata["labels"]);
+            let mut filters = vec![Filter::All, Filter::Name(item.name().to_owned())];
             filters.extend(labels.map(|(key, value)| Filter::Label(format!("{key}={}", text(value)))));
-            filters.extend(list(&metadata["ownerReferences"]).iter().map(|o| Filter::Owner(text(&o["uid"]).into())));
-            filters.extend(item["involvedObject"]["name"].as_str().map(|about| Filter::About(about.to_owned())));
+            filters.extend(items(&metadata["ownerReferences"]).map(|o| Filter::Owner(text(&o["uid"]).into())));
+            filters.extend(item.json["involvedObject"]["name"].as_str().map(|about| Filter::About(about.to_owned())));
             for filter in filters {
                 // Cluster-scoped objects have events and dependents in any namespace.
-                if !namespace(item).is_empty() && matches!(filter, Filter::All | Filter::About(_) | Filter::Owner(_)) {
+                if !item.namespace().is_empty() && matches!(filter, Filter::All | Filter::About(_) | Filter::Owner(_)) {
                     index.entry((String::new(), filter.clone())).or_default().push(position);
                 }
-                index.entry((namespace(item).to_owned(), filter)).or_default().push(position);
+                index.entry((item.namespace().to_owned(), filter)).or_default().push(position);
             }
         }
-        Self { items: items.into_iter().map(Arc::new).collect(), index }
+        Self { items: objects, index }
     }
 
-    fn select(&self, query: &Query) -> Vec<&Arc<Value>> {
+    fn select(&self, query: &Query) -> Vec<&Arc<Object>> {
         let filter = if query.filter == Filter::Metadata { Filter::All } else { query.filter.clone() };
         let positions = self.index.get(&(query.namespace.clone(), filter));
         positions.into_iter().flatten().map(|position| &self.items[*position]).collect()
@@ -138,7 +140,7 @@ pub struct Cache {
 
 impl Cache {
     /// Serves a query from its own response or from a list that contains it; `None` if it must be fetched.
-    pub fn select(&self, query: &Query) -> Option<Result<Vec<&Arc<Value>>, &str>> {
+    pub fn select(&self, query: &Query) -> Option<Result<Vec<&Arc<Object>>, &str>> {
         let lists = [query.all_in(""), query.all_in(&query.namespace)];
         if let Some(list) = lists.iter().find_map(|list| self.objects.get(list)?.as_ref().ok()) {
             return Some(Ok(list.select(query)));

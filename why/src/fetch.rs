@@ -2,7 +2,7 @@
 
 use crate::cache::{Cache, Collection, Connection, Filter, Need, Port, Query, Resource};
 use crate::finding::{Finding, Log};
-use crate::json::text;
+use crate::object::Object;
 use crate::report::{Health, ObjectRef, Report, group_of};
 use crate::source::Source;
 use crate::view::View;
@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use kubus_proto::history::{Change, HISTORY_PATH, History};
+use kubus_proto::internal::json::text;
 use kubus_proto::kinds::custom::{DEFINITIONS_PATH, Definition};
 use kubus_proto::kinds::pod;
 use kubus_proto::path::{ResourcePath, encode};
@@ -84,7 +85,7 @@ impl<'a> Fetcher<'a> {
         results.into_values().collect()
     }
 
-    pub async fn diagnose(&mut self, objects: &[&Value]) -> Vec<Finding> {
+    pub async fn diagnose(&mut self, objects: &[&Object]) -> Vec<Finding> {
         let results = self.settle(objects.len(), &|view, index| rules::diagnose(view, objects[index])).await;
         results.into_iter().map(|(finding, unchecked)| finding.with_unchecked(unchecked)).collect()
     }

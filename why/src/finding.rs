@@ -1,7 +1,7 @@
 //! What a rule returns, and how the findings of related objects combine.
 
-use crate::json::one_line;
 use crate::report::{Cause, Health, ObjectRef, Report};
+use crate::text::{one_line, quoted};
 use jiff::Timestamp;
 
 /// The container log that supports a finding.
@@ -58,7 +58,7 @@ impl Finding {
 
     /// The symptom of a reference to an object that does not exist.
     pub fn missing(summary: impl Into<String>, object: ObjectRef) -> Self {
-        let next = object.command_in_namespace(&format!("get {}", crate::json::quoted(&object.kind.to_lowercase())));
+        let next = object.command_in_namespace(&format!("get {}", quoted(&object.kind.to_lowercase())));
         Self::unhealthy(&format!("{}NotFound", object.kind), summary).caused_by(object, "does not exist").next(next)
     }
 

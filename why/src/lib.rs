@@ -8,18 +8,22 @@ mod cache;
 mod change;
 mod fetch;
 mod finding;
-mod json;
+mod object;
 mod plan;
 mod problems;
 mod report;
 mod rules;
 mod source;
+mod text;
+mod typed;
 mod view;
+mod workload;
 
 pub use report::{Cause, Health, ObjectRef, Problems, Report};
 pub use source::{Source, read_stream};
 
 use fetch::Fetcher;
+use object::Object;
 use serde_json::Value;
 
 /// Explains one object, which must have its `apiVersion` and `kind`.
@@ -30,7 +34,8 @@ pub async fn explain(source: &dyn Source, object: &Value) -> Report {
 /// Explains each object, in order. The objects share their requests.
 pub async fn explain_all(source: &dyn Source, objects: &[&Value]) -> Vec<Report> {
     let mut fetcher = Fetcher::new(source);
-    let findings = fetcher.diagnose(objects).await;
+    let objects: Vec<Object> = objects.iter().map(|json| Object::new((*json).clone())).collect();
+    let findings = fetcher.diagnose(&Vec::from_iter(&objects)).await;
     fetcher.report(findings).await
 }
 
@@ -39,7 +44,7 @@ pub async fn problems(source: &dyn Source, namespace: Option<&str>) -> Problems 
     let mut fetcher = Fetcher::new(source);
     let listed = fetcher.settle(1, &|view, _| problems::subjects(view, namespace.unwrap_or_default())).await;
     let (subjects, unlisted) = listed.into_iter().next().unwrap_or_default();
-    let subjects: Vec<&Value> = subjects.iter().map(AsRef::as_ref).collect();
+    let subjects: Vec<&Object> = subjects.iter().map(AsRef::as_ref).collect();
     let (findings, unchecked) = problems::group(fetcher.diagnose(&subjects).await, unlisted);
     Problems { items: fetcher.report(findings).await, unchecked }
 }

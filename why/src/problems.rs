@@ -2,10 +2,10 @@
 
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::{controller, enumerate, is_deleting, one_line, text, uid};
+use crate::object::Object;
 use crate::report::ObjectRef;
+use crate::text::{enumerate, one_line};
 use crate::view::*;
-use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const OTHERS: [Kind; 17] = [
 const DATA: [Kind; 3] = [CONFIG_MAP, SECRET, SERVICE_ACCOUNT];
 
 /// The objects to diagnose in a namespace, or with an empty one in the cluster.
-pub fn subjects(view: &View, namespace: &str) -> Vec<Arc<Value>> {
+pub fn subjects(view: &View, namespace: &str) -> Vec<Arc<Object>> {
     let list = |kind: Kind, filter: Filter| {
         let is_cluster_scoped = view.cache.resource(kind.0, kind.1).is_some_and(|resource| !resource.namespaced);
         if is_cluster_scoped && !namespace.is_empty() {
@@ -48,13 +48,13 @@ pub fn subjects(view: &View, namespace: &str) -> Vec<Arc<Value>> {
         view.shared(kind, namespace, filter).unwrap_or_default()
     };
     let custom = view.custom_kinds().unwrap_or_default().iter().map(|kind| (&*kind.api_version, &*kind.kind));
-    let mut all: Vec<&Arc<Value>> = WORKLOADS.into_iter().flat_map(|kind| list(kind, Filter::All)).collect();
-    let workloads: HashSet<&str> = all.iter().copied().map(|workload| uid(workload)).collect();
+    let mut all: Vec<&Arc<Object>> = WORKLOADS.into_iter().flat_map(|kind| list(kind, Filter::All)).collect();
+    let workloads: HashSet<&str> = all.iter().copied().map(|workload| workload.uid()).collect();
     all.extend(OTHERS.into_iter().chain(custom).flat_map(|kind| list(kind, Filter::All)));
     all.retain(|object| {
-        is_deleting(object) || !controller(object).is_some_and(|owner| workloads.contains(text(&owner["uid"])))
+        object.is_deleting() || !object.controller().is_some_and(|owner| workloads.contains(owner.uid))
     });
-    all.extend(DATA.into_iter().flat_map(|kind| list(kind, Filter::Metadata)).filter(|object| is_deleting(object)));
+    all.extend(DATA.into_iter().flat_map(|kind| list(kind, Filter::Metadata)).filter(|object| object.is_deleting()));
     if !namespace.is_empty() {
         // A user of one namespace often may not read the Namespace itself.
         match view.optional(|| view.shared(NAMESPACE, "", Filter::Name(namespace.to_owned()))) {

@@ -1,7 +1,8 @@
 //! The results of a diagnosis. Their JSON is the output of `kubus why -o json`.
 
-use crate::json::{quoted, text};
+use crate::text::quoted;
 use kubus_proto::history::Change;
+use kubus_proto::internal::json::text;
 use kubus_proto::kinds;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

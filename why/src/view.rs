@@ -2,11 +2,12 @@
 
 use crate::cache::{Cache, Connection, Filter, Need, Query, Resource};
 use crate::finding::Finding;
-use crate::json::{last_seen, name, namespace, text, time, uid};
+use crate::object::Object;
 use crate::report::{Health, ObjectRef, group_of};
+use crate::typed::{Event, OrEmpty, Parts, Pod, Typed};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1;
 use kubus_proto::static_pod::MIRROR;
-use serde_json::Value;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -40,15 +41,15 @@ pub const VOLUME: Kind = ("v1", "PersistentVolume");
 const NOT_FETCHED: &str = "the chain of causes is too long";
 
 /// The result of reading one object.
-pub enum Lookup<'a> {
-    Found(&'a Value),
+pub enum Lookup<T> {
+    Found(T),
     Missing(ObjectRef),
     /// The read failed, or has not happened yet.
     Unknown,
 }
 
-impl<'a> Lookup<'a> {
-    pub fn found(self) -> Option<&'a Value> {
+impl<T> Lookup<T> {
+    pub fn found(self) -> Option<T> {
         if let Self::Found(object) = self { Some(object) } else { None }
     }
 }
@@ -73,12 +74,12 @@ impl<'a> View<'a> {
     }
 
     /// The seconds since a timestamp. A missing one is long ago.
-    pub fn age(&self, timestamp: &Value) -> i64 {
-        time(timestamp).map_or(i64::MAX, |time| self.now.as_second() - time.as_second())
+    pub fn age(&self, timestamp: Option<Timestamp>) -> i64 {
+        timestamp.map_or(i64::MAX, |time| self.now.as_second() - time.as_second())
     }
 
     /// Progressing for the first `seconds` after a timestamp, then unhealthy.
-    pub fn overdue(&self, timestamp: &Value, seconds: i64) -> Health {
+    pub fn overdue(&self, timestamp: Option<Timestamp>, seconds: i64) -> Health {
         if self.age(timestamp) < seconds { Health::Progressing } else { Health::Unhealthy }
     }
 
@@ -112,7 +113,7 @@ impl<'a> View<'a> {
     }
 
     /// Like [`Self::list`], for objects that outlive the view.
-    pub fn shared(&self, (api_version, kind): Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Arc<Value>>> {
+    pub fn shared(&self, (api_version, kind): Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Arc<Object>>> {
         let Some(resource) = self.cache.resource(api_version, kind) else {
             // A kind that is not installed has no objects.
             return self.custom_kinds().map(|_| Vec::new());
@@ -133,37 +134,52 @@ impl<'a> View<'a> {
     }
 
     /// The matching objects; `None` if they could not be read.
-    pub fn list(&self, kind: Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Value>> {
+    pub fn list(&self, kind: Kind, namespace: &str, filter: Filter) -> Option<Vec<&'a Object>> {
         Some(self.shared(kind, namespace, filter)?.into_iter().map(AsRef::as_ref).collect())
     }
 
-    pub fn get(&self, kind: Kind, namespace: &str, name: &str) -> Lookup<'a> {
+    pub fn get(&self, kind: Kind, namespace: &str, name: &str) -> Lookup<&'a Object> {
         let found =
             if name.is_empty() { Some(Vec::new()) } else { self.list(kind, namespace, Filter::Name(name.into())) };
         match found.as_deref() {
-            Some([object, ..]) => Lookup::Found(object),
+            Some([object, ..]) => Lookup::Found(*object),
             Some([]) => Lookup::Missing(ObjectRef::new(kind, namespace, name)),
             None => Lookup::Unknown,
         }
     }
 
+    /// [`Self::list`] for a kind that has a type.
+    pub fn list_of<K: Parts>(&self, namespace: &str, filter: Filter) -> Option<Vec<Typed<'a, K>>> {
+        Some(self.list((K::API_VERSION, K::KIND), namespace, filter)?.into_iter().filter_map(Typed::of).collect())
+    }
+
+    /// [`Self::get`] for a kind that has a type.
+    pub fn get_of<K: Parts>(&self, namespace: &str, name: &str) -> Lookup<Typed<'a, K>> {
+        match self.get((K::API_VERSION, K::KIND), namespace, name) {
+            Lookup::Found(object) => Typed::of(object).map_or(Lookup::Unknown, Lookup::Found),
+            Lookup::Missing(object) => Lookup::Missing(object),
+            Lookup::Unknown => Lookup::Unknown,
+        }
+    }
+
     /// The events of an object, oldest first.
-    pub fn events(&self, object: &Value) -> Vec<&'a Value> {
-        let mut events = self.list(EVENT, namespace(object), Filter::About(name(object).into())).unwrap_or_default();
+    pub fn events(&self, object: &Object) -> Vec<Event<'a>> {
+        let all = self.list(EVENT, object.namespace(), Filter::About(object.name().into())).unwrap_or_default();
+        let mut events: Vec<&v1::Event> = all.into_iter().filter_map(Object::decoded).collect();
         // A node's events have its name as their uid, and a static pod's the uid that its node gave it.
-        let uids = ["", uid(object), name(object), text(&object["metadata"]["annotations"][MIRROR])];
+        let uids = ["", object.uid(), object.name(), object.annotation(MIRROR).unwrap_or_default()];
         events.retain(|event| {
-            let about = &event["involvedObject"];
-            about["kind"] == object["kind"] && uids.contains(&text(&about["uid"]))
+            let about = &event.involved_object;
+            about.kind.or_empty() == object.kind() && uids.contains(&about.uid.or_empty())
         });
-        let revision = |event: &Value| text(&event["metadata"]["resourceVersion"]).parse::<u64>().ok();
-        events.sort_by_cached_key(|event| (time(last_seen(event)), revision(event)));
-        events
+        let revision = |event: &v1::Event| event.metadata.resource_version.or_empty().parse::<u64>().ok();
+        events.sort_by_cached_key(|event| (Event::of(event).last_seen, revision(event)));
+        events.into_iter().map(Event::of).collect()
     }
 
     /// Whether a pod accepts a TCP connection on this port.
-    pub fn connect(&self, pod: &Value, port: u16) -> Connection {
-        let port = (ObjectRef::of(pod), port);
+    pub fn connect(&self, pod: Pod, port: u16) -> Connection {
+        let port = (pod.reference(), port);
         self.cache.connections.get(&port).cloned().unwrap_or_else(|| {
             self.needs.borrow_mut().insert(Need::Connection(port));
             Connection::Unknown(NOT_FETCHED.to_owned())

@@ -3,23 +3,28 @@
 use super::{conditions, follow, service};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::Object;
 use crate::report::ObjectRef;
+use crate::text::{quoted, word_after};
+use crate::typed::{Event, Quota};
 use crate::view::*;
+use k8s_openapi::api::core::v1::LimitRange;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::quantity::Quantity;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The port of a webhook or aggregated API that names none.
-const HTTPS_PORT: u16 = 443;
+const HTTPS_PORT: i32 = 443;
 
 /// A controller's last attempt to create something for `owner`, if it failed.
-pub fn last_refusal<'a>(view: &View<'a>, owner: &Value) -> Option<&'a Value> {
-    last_event(&view.events(owner), &["FailedCreate", "SuccessfulCreate"]).filter(|e| e["reason"] == "FailedCreate")
+pub fn last_refusal<'a>(view: &View<'a>, owner: &Object) -> Option<Event<'a>> {
+    Event::last(&view.events(owner), &["FailedCreate", "SuccessfulCreate"]).filter(|e| e.reason == "FailedCreate")
 }
 
 /// Explains the message with which the API server refused an object of `owner`.
-pub fn blame(view: &View, owner: &Value, message: &str, summary: &str) -> Finding {
-    let own = ObjectRef::of(owner);
+pub fn blame(view: &View, owner: &Object, message: &str, summary: &str) -> Finding {
+    let own = owner.reference();
     let mut finding = cause(view, &own.namespace, message, summary)
         .unwrap_or_else(|| Finding::unhealthy("FailedCreate", format!("{summary}: creating more is refused")));
     finding.evidence.insert(0, message.to_owned());
@@ -63,21 +68,21 @@ fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<F
     }
     if message.contains(" usage per ") || message.contains(" ratio per ") {
         let ranges = view.list(("v1", "LimitRange"), namespace, Filter::All)?;
-        let mentions = |range: &&&Value| {
-            let bounds = list(&range["spec"]["limits"]).iter();
-            let bounds = bounds.flat_map(|limit| ["min", "max", "maxLimitRequestRatio"].map(|bound| &limit[bound]));
-            let mut amounts = bounds.flat_map(|bound| bound.as_object().into_iter().flatten());
-            amounts.any(|(_, amount)| message.contains(&format!(" is {}", text(amount))))
+        let mentions = |range: &&&Object| {
+            let limits =
+                range.decoded::<LimitRange>().into_iter().flat_map(|range| &range.spec).flat_map(|spec| &spec.limits);
+            let bounds = limits.flat_map(|limit| [&limit.min, &limit.max, &limit.max_limit_request_ratio]);
+            bounds.flatten().flatten().any(|(_, amount)| message.contains(&format!(" is {}", amount.0)))
         };
         let range = ranges.iter().find(mentions).or(ranges.first())?;
-        return refused_by("LimitRangeViolated", ObjectRef::of(range), "does not allow these requests or limits");
+        return refused_by("LimitRangeViolated", range.reference(), "does not allow these requests or limits");
     }
     let failed = word_after(message, "failed calling webhook ");
     let hook = failed.or(word_after(message, "admission webhook "))?;
     let all = [MUTATING_WEBHOOKS, VALIDATING_WEBHOOKS].map(|kind| view.list(kind, "", Filter::All));
     let mut all = all.into_iter().flatten().flatten();
-    let configuration = all.find(|found| list(&found["webhooks"]).iter().any(|own| own["name"] == hook))?;
-    let object = ObjectRef::of(configuration);
+    let configuration = all.find(|found| items(&found.json["webhooks"]).any(|own| own["name"] == hook))?;
+    let object = configuration.reference();
     match failed {
         Some(_) => follow(view, Lookup::Found(configuration), summary).or_else(|| {
             refused_by("WebhookFailed", object, &format!("has the webhook {hook}, which cannot be called"))
@@ -88,13 +93,13 @@ fn cause(view: &View, namespace: &str, message: &str, summary: &str) -> Option<F
 
 /// The problem of the Service that the API server calls, given as a ServiceReference.
 fn callee(view: &View, reference: &Value, summary: &str) -> Option<Finding> {
-    let port = reference.get("port").cloned().unwrap_or(json!(HTTPS_PORT));
-    service::backend(view, reference["namespace"].as_str()?, text(&reference["name"]), &port, summary)
+    let port = service::port_in(reference).unwrap_or(IntOrString::Int(HTTPS_PORT));
+    service::backend(view, reference["namespace"].as_str()?, text(&reference["name"]), Some(port), summary)
 }
 
-pub fn webhooks(view: &View, configuration: &Value) -> Finding {
+pub fn webhooks(view: &View, configuration: &Object) -> Finding {
     let mut problems = Vec::new();
-    for hook in list(&configuration["webhooks"]) {
+    for hook in items(&configuration.json["webhooks"]) {
         let (name, client) = (text(&hook["name"]), &hook["clientConfig"]);
         if let Some(url) = client["url"].as_str() {
             view.skip(format!("whether webhook {name} responds at {url}"));
@@ -107,8 +112,8 @@ pub fn webhooks(view: &View, configuration: &Value) -> Finding {
 }
 
 /// Diagnoses an APIService or a CRD.
-pub fn extension(view: &View, object: &Value) -> Finding {
-    let spec = &object["spec"];
+pub fn extension(view: &View, object: &Object) -> Finding {
+    let spec = &object.json["spec"];
     let conversion = &spec["conversion"]["webhook"]["clientConfig"]["service"];
     callee(view, &spec["service"], "is unavailable")
         .or_else(|| callee(view, conversion, "cannot convert between its versions"))
@@ -116,17 +121,15 @@ pub fn extension(view: &View, object: &Value) -> Finding {
 }
 
 /// A quota that is used up is a problem only while it refuses something.
-pub fn quota(view: &View, quota: &Value) -> Finding {
-    let status = &quota["status"];
-    let amount = |value: &Value| Quantity::parse(text(value)).ok().map(Quantity::milli_value);
-    let full = status["hard"].as_object().into_iter().flatten();
-    let full = full.filter(|(resource, hard)| amount(&status["used"][*resource]) >= amount(hard));
-    let full = full.map(|(resource, hard)| {
-        format!("{resource} is used up: {} of {}", text(&status["used"][resource]), text(hard))
+pub fn quota(view: &View, quota: Quota) -> Finding {
+    let amount = |text: &str| Quantity::parse(text).ok().map(Quantity::milli_value);
+    let full = quota.status.hard.iter().flatten().filter_map(|(resource, hard)| {
+        let used = &quota.status.used.as_ref()?.get(resource)?.0;
+        (amount(used) >= amount(&hard.0)).then(|| format!("{resource} is used up: {used} of {}", hard.0))
     });
-    let sets = view.list(REPLICA_SET, namespace(quota), Filter::All).unwrap_or_default();
-    let mut refusals = sets.iter().filter_map(|set| condition(set, "ReplicaFailure", "True")).map(message);
-    match refusals.find(|refusal| word_after(refusal, "exceeded quota: ") == Some(name(quota))) {
+    let sets = view.list(REPLICA_SET, quota.namespace(), Filter::All).unwrap_or_default();
+    let mut refusals = sets.iter().filter_map(|set| set.condition("ReplicaFailure", "True")).map(|found| found.message);
+    match refusals.find(|refusal| word_after(refusal, "exceeded quota: ") == Some(quota.name())) {
         Some(refusal) => Finding::unhealthy("QuotaExceeded", "is exceeded").evidence([refusal]).evidence(full),
         None => Finding::healthy("is not holding back any ReplicaSet").evidence(full),
     }

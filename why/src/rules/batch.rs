@@ -3,88 +3,90 @@
 use super::{CONTROLLER_TIMEOUT_S, admission, diagnose, pods};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
-use crate::report::ObjectRef;
+use crate::object::Object;
+use crate::typed::{CronJob, Event, Job, OrEmpty, time};
 use crate::view::{JOB, View};
-use serde_json::Value;
 
-fn suspended(object: &Value) -> Finding {
+fn suspended(object: &Object) -> Finding {
     let patch = r#"-p '{"spec":{"suspend":false}}'"#;
-    Finding::unhealthy("Suspended", "is suspended").next(format!("{} {patch}", ObjectRef::of(object).command("patch")))
+    Finding::unhealthy("Suspended", "is suspended").next(format!("{} {patch}", object.reference().command("patch")))
 }
 
-pub fn job(view: &View, job: &Value) -> Finding {
-    let (spec, status) = (&job["spec"], &job["status"]);
-    if condition(job, "Complete", "True").or(condition(job, "SuccessCriteriaMet", "True")).is_some() {
+pub fn job(view: &View, job: Job) -> Finding {
+    let (spec, status) = (job.spec, job.status);
+    let (succeeded, failed) = (status.succeeded.unwrap_or(0), status.failed.unwrap_or(0));
+    if job.has_condition("Complete") || job.has_condition("SuccessCriteriaMet") {
         return Finding::healthy("has completed");
     }
-    let failure = condition(job, "Failed", "True").or(condition(job, "FailureTarget", "True"));
-    if let Some(failure) = failure.filter(|failure| failure["reason"] == "DeadlineExceeded") {
-        let summary =
-            format!("has failed: it ran longer than activeDeadlineSeconds ({})", spec["activeDeadlineSeconds"]);
-        return Finding::unhealthy("DeadlineExceeded", summary).evidence([message(failure)]);
+    let failure = job.condition("Failed", "True").or(job.condition("FailureTarget", "True"));
+    if let Some(failure) = failure.filter(|failure| failure.reason == "DeadlineExceeded") {
+        let summary = format!(
+            "has failed: it ran longer than activeDeadlineSeconds ({})",
+            spec.active_deadline_seconds.unwrap_or(0)
+        );
+        return Finding::unhealthy("DeadlineExceeded", summary).evidence([failure.message]);
     }
-    if failure.is_none() && spec["suspend"] == true {
-        return suspended(job);
+    if failure.is_none() && spec.suspend == Some(true) {
+        return suspended(&job);
     }
-    let mut all = pods::selected(view, namespace(job), &spec["selector"]).unwrap_or_default();
-    all.retain(|pod| controller(pod).is_some_and(|owner| owner["uid"] == uid(job)));
+    let mut all = pods::selected(view, job.namespace(), spec.selector.as_ref()).unwrap_or_default();
+    all.retain(|pod| pod.is_controlled_by(&job));
     if let Some(failure) = failure {
-        let summary = format!("has failed: {}", message(failure));
-        all.retain(|pod| pod["status"]["phase"] == "Failed" && !is_deleting(pod));
+        let summary = format!("has failed: {}", failure.message);
+        all.retain(|pod| pod.status.phase.or_empty() == "Failed" && !pod.is_deleting());
         let gone = "its pods are gone; with restartPolicy Never, failed pods and their logs are kept";
         return pods::problem(view, &all, &summary)
-            .unwrap_or_else(|| Finding::unhealthy(text(&failure["reason"]), summary).evidence([gone]));
+            .unwrap_or_else(|| Finding::unhealthy(failure.reason, summary).evidence([gone]));
     }
-    let wanted = spec["completions"].as_i64().unwrap_or(1);
-    let summary = format!("has {} of {wanted} completions", number(&status["succeeded"]));
-    let is_running = all.iter().any(|pod| pods::is_ready(pod));
+    let wanted = spec.completions.unwrap_or(1);
+    let summary = format!("has {succeeded} of {wanted} completions");
+    let is_running = all.iter().any(|pod| pod.is_ready());
     // Retries are normal: a failure counts while the Job backs off, or once it repeats without any success.
-    let is_failing = number(&status["succeeded"]) == 0 && (!is_running || number(&status["failed"]) > 1);
-    all.retain(|pod| !is_deleting(pod) && (is_failing || !pods::is_finished(pod)));
+    let is_failing = succeeded == 0 && (!is_running || failed > 1);
+    all.retain(|pod| !pod.is_deleting() && (is_failing || !pod.is_finished()));
     let mut problems = Vec::from_iter(pods::problem(view, &all, &summary));
-    if number(&status["active"]) == 0 {
-        let refusal = admission::last_refusal(view, job);
-        problems.extend(refusal.map(|event| admission::blame(view, job, message(event), &summary)));
+    if status.active.unwrap_or(0) == 0 {
+        let refusal = admission::last_refusal(view, &job);
+        problems.extend(refusal.map(|event| admission::blame(view, &job, event.message, &summary)));
     }
     match Finding::worst(problems) {
         Some(finding) => finding,
         None if is_running => Finding::healthy(format!("is running, and {summary}")),
-        None if spec["parallelism"] == 0 => Finding::unhealthy("Suspended", "starts no pods: its parallelism is 0"),
-        None if status["startTime"].is_null() => {
+        None if spec.parallelism == Some(0) => Finding::unhealthy("Suspended", "starts no pods: its parallelism is 0"),
+        None if status.start_time.is_none() => {
             let summary = "has not been started by its controller";
-            Finding::new(view.overdue(created(job), CONTROLLER_TIMEOUT_S), "NotObserved", summary).next("kubus status")
+            Finding::new(view.overdue(job.created(), CONTROLLER_TIMEOUT_S), "NotObserved", summary).next("kubus status")
         }
         None => Finding::progressing("Starting", summary),
     }
 }
 
-pub fn cron_job(view: &View, cron_job: &Value) -> Finding {
-    let status = &cron_job["status"];
-    if cron_job["spec"]["suspend"] == true {
-        return suspended(cron_job);
+pub fn cron_job(view: &View, cron_job: CronJob) -> Finding {
+    let status = cron_job.status;
+    if cron_job.spec.suspend == Some(true) {
+        return suspended(&cron_job);
     }
-    let Some(mut jobs) = view.list(JOB, namespace(cron_job), Filter::Owner(uid(cron_job).into())) else {
+    let Some(mut jobs) = view.list(JOB, cron_job.namespace(), Filter::Owner(cron_job.uid().into())) else {
         return Finding::unknown("has Jobs that could not be read");
     };
-    jobs.sort_by_key(|job| std::cmp::Reverse((text(created(job)), name(job))));
-    let is_finished = |job: &&&Value| ["Complete", "Failed"].iter().any(|end| condition(job, end, "True").is_some());
+    jobs.sort_by_key(|job| std::cmp::Reverse((job.created(), job.name())));
+    let is_finished = |job: &&&Object| ["Complete", "Failed"].iter().any(|end| job.has_condition(end));
     // A run that has only just started says less than the last finished one.
     for (job, which) in [(jobs.first(), "latest"), (jobs.iter().find(is_finished), "last finished")] {
         if let Some(inner) = job.map(|job| diagnose(view, job)).filter(Finding::is_unhealthy) {
             let mut finding = Finding::through(format!("fails: its {which} Job does not succeed"), inner);
-            finding.suspects.push(ObjectRef::of(cron_job));
+            finding.suspects.push(cron_job.reference());
             finding.suspects.retain(|suspect| suspect.kind != "Job");
             return finding;
         }
     }
-    let mut events = view.events(cron_job);
-    events.retain(|event| time(last_seen(event)) > jobs.first().and_then(|job| time(created(job))));
+    let mut events = view.events(&cron_job);
+    events.retain(|event| event.last_seen > jobs.first().and_then(|job| job.created()));
     let reasons = ["FailedCreate", "UnknownTimeZone", "UnparseableSchedule", "JobAlreadyActive", "SuccessfulCreate"];
-    match last_event(&events, &reasons).map(|event| (text(&event["reason"]), message(event))) {
-        Some(("FailedCreate", message)) => return admission::blame(view, cron_job, message, "cannot create Jobs"),
+    match Event::last(&events, &reasons).map(|event| (event.reason, event.message)) {
+        Some(("FailedCreate", message)) => return admission::blame(view, &cron_job, message, "cannot create Jobs"),
         Some(("JobAlreadyActive", _)) => {
-            if let Some(job) = jobs.iter().find(|job| !is_finished(job)).map(|job| ObjectRef::of(job)) {
+            if let Some(job) = jobs.iter().find(|job| !is_finished(job)).map(|job| job.reference()) {
                 let next = job.command("logs");
                 return Finding::unhealthy("JobAlreadyActive", "skips runs: its concurrencyPolicy is Forbid")
                     .caused_by(job, "is still running")
@@ -94,9 +96,9 @@ pub fn cron_job(view: &View, cron_job: &Value) -> Finding {
         Some(("SuccessfulCreate", _)) | None => {}
         Some((reason, message)) => return Finding::unhealthy(reason, format!("cannot run: {message}")),
     }
-    let (scheduled, succeeded) = (time(&status["lastScheduleTime"]), time(&status["lastSuccessfulTime"]));
+    let (scheduled, succeeded) = (time(&status.last_schedule_time), time(&status.last_successful_time));
     match (scheduled, succeeded) {
-        _ if !list(&status["active"]).is_empty() => Finding::healthy("is running a Job"),
+        _ if !status.active.or_empty().is_empty() => Finding::healthy("is running a Job"),
         _ if !jobs.is_empty() => Finding::healthy("has no failure in its latest Job"),
         (None, _) => Finding::healthy("is waiting for its first run"),
         (_, Some(at)) if succeeded >= scheduled => Finding::healthy(format!("last succeeded at {at}")),

@@ -3,9 +3,12 @@
 use super::{CONTROLLER_TIMEOUT_S, diagnose as diagnose_any};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::{Condition, Object, conditions_in};
 use crate::report::Health;
+use crate::text::{enumerate, message};
+use crate::typed::Event;
 use crate::view::*;
+use kubus_proto::internal::json::text;
 use serde_json::Value;
 
 /// Endings of the types of conditions that should be True.
@@ -50,70 +53,68 @@ const WARNING_WINDOW_S: i64 = 600;
 pub const DEPENDENTS: [Kind; 7] = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB, REPLICA_SET, POD, CLAIM];
 
 /// The status that a condition of this type should have, if the type is conventional.
-fn expected(condition: &Value) -> Option<&'static str> {
-    let ends_with = |endings: &[&str]| endings.iter().any(|ending| text(&condition["type"]).ends_with(ending));
+fn expected(condition: &Condition) -> Option<&'static str> {
+    let ends_with = |endings: &[&str]| endings.iter().any(|ending| condition.kind.ends_with(ending));
     if ends_with(&NEGATIVE) { Some("False") } else { ends_with(&POSITIVE).then_some("True") }
 }
 
-/// The conditions that report a problem. Each summary starts with `subject`.
-pub fn problems(view: &View, conditions: &[Value], subject: &str) -> Vec<Finding> {
-    let problem = |condition: &Value| {
-        let (kind, status) = (text(&condition["type"]), text(&condition["status"]));
-        let health = match (expected(condition)?, status) {
+/// The conditions in `status` that report a problem. Each summary starts with `subject`.
+pub fn problems(view: &View, status: &Value, subject: &str) -> Vec<Finding> {
+    let problem = |condition: Condition| {
+        let Condition { kind, status, reason, message, since, .. } = condition;
+        let health = match (expected(&condition)?, status) {
             ("True", "False") | ("False", "True") => Health::Unhealthy,
-            ("True", "Unknown") if view.age(&condition["lastTransitionTime"]) < CONTROLLER_TIMEOUT_S => {
-                Health::Progressing
-            }
+            ("True", "Unknown") if view.age(since) < CONTROLLER_TIMEOUT_S => Health::Progressing,
             ("True", "Unknown") => Health::Unknown,
             _ => return None,
         };
-        let reason = condition["reason"].as_str().filter(|reason| !reason.is_empty()).unwrap_or(kind);
-        let detail =
-            Some(message(condition)).filter(|message| !message.is_empty()).map(|message| format!(": {message}"));
+        let reason = if reason.is_empty() { kind } else { reason };
+        let detail = Some(message).filter(|message| !message.is_empty()).map(|message| format!(": {message}"));
         Some(Finding::new(health, reason, format!("{subject}has {kind}={status}{}", detail.unwrap_or_default())))
     };
-    conditions.iter().filter_map(problem).collect()
+    conditions_in(status).filter_map(problem).collect()
 }
 
-pub fn diagnose(view: &View, object: &Value) -> Finding {
+pub fn diagnose(view: &View, object: &Object) -> Finding {
     let own = reported(view, object);
     if own.health == Health::Healthy {
         return own;
     }
-    let owned = Filter::Owner(uid(object).to_owned());
-    let dependents = view.optional(|| DEPENDENTS.map(|kind| view.list(kind, namespace(object), owned.clone())));
+    let owned = Filter::Owner(object.uid().to_owned());
+    let dependents = view.optional(|| DEPENDENTS.map(|kind| view.list(kind, object.namespace(), owned.clone())));
     let mut dependents = dependents.into_iter().flatten().flatten().map(|dependent| diagnose_any(view, dependent));
     if let Some(inner) = dependents.find(Finding::is_unhealthy) {
         return Finding::through(if own.is_problem() { own.summary } else { "owns an unhealthy object".into() }, inner);
     }
-    let is_recent_warning =
-        |event: &&Value| event["type"] == "Warning" && view.age(last_seen(event)) < WARNING_WINDOW_S;
+    let is_recent_warning = |event: &Event| event.is_warning && view.age(event.last_seen) < WARNING_WINDOW_S;
     match view.events(object).into_iter().rev().find(is_recent_warning) {
-        Some(event) if own.is_problem() => own.evidence([message(event)]),
-        Some(event) => Finding::unhealthy(text(&event["reason"]), format!("has a warning event: {}", message(event))),
+        Some(event) if own.is_problem() => own.evidence([event.message]),
+        Some(event) => Finding::unhealthy(event.reason, format!("has a warning event: {}", event.message)),
         None => own,
     }
 }
 
 /// What an object's status says about it.
-fn reported(view: &View, object: &Value) -> Finding {
-    let status = &object["status"];
-    let conditions = list(&status["conditions"]);
+fn reported(view: &View, object: &Object) -> Finding {
+    let status = &object.json["status"];
     let phase = status["phase"].as_str().unwrap_or(text(&status["state"]));
-    let mut problems = problems(view, conditions, "");
+    let mut problems = problems(view, status, "");
     if BAD_PHASES.contains(&&*phase.to_lowercase()) {
-        problems.push(Finding::unhealthy(phase, format!("is in the state {phase}")).evidence([message(status)]));
+        problems.push(
+            Finding::unhealthy(phase, format!("is in the state {phase}"))
+                .evidence([message(text(&status["message"]), text(&status["reason"]))]),
+        );
     }
-    let passed: Vec<&Value> =
-        conditions.iter().filter(|c| expected(c) == Some("True") && c["status"] == "True").collect();
-    let generations = passed.iter().copied().chain([status]).filter_map(|part| part["observedGeneration"].as_i64());
-    let (observed, current) = (generations.max(), number(&object["metadata"]["generation"]));
+    let passed: Vec<Condition> =
+        object.conditions().filter(|c| expected(c) == Some("True") && c.status == "True").collect();
+    let generations = passed.iter().filter_map(|c| c.observed_generation).chain(status["observedGeneration"].as_i64());
+    let (observed, current) = (generations.max(), object.generation());
     if let Some(observed) = observed.filter(|observed| *observed < current) {
         let summary = format!("is at generation {current}, but its controller last processed {observed}");
         problems.push(Finding::progressing("NotObserved", summary));
     }
     Finding::worst(problems).unwrap_or_else(|| {
-        let types: Vec<&str> = passed.iter().map(|condition| text(&condition["type"])).collect();
+        let types: Vec<&str> = passed.iter().map(|condition| condition.kind).collect();
         match types.is_empty() {
             false => Finding::healthy(format!("is {}", enumerate(&types))),
             true if GOOD_PHASES.contains(&&*phase.to_lowercase()) => Finding::healthy(format!("is {phase}")),

@@ -1,15 +1,18 @@
 //! Diagnoses objects that are being deleted: what they are waiting for.
 
 use super::conditions::DEPENDENTS;
-use super::{diagnose as diagnose_any, follow, pods, storage};
+use super::{diagnose as diagnose_any, follow, storage};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
-use crate::report::{ObjectRef, group_of};
+use crate::object::Object;
+use crate::report::group_of;
+use crate::text::{enumerate, quoted};
+use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
 use crate::view::*;
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::kinds;
 use kubus_proto::storage::VOLUME_PROTECTION;
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// How long a deletion may take beyond its grace period, in seconds.
 const DELETION_TIMEOUT_S: i64 = 10;
@@ -18,21 +21,25 @@ const REMAINING_LIMIT: usize = 4;
 /// The conditions with which the namespace controller reports its own failures.
 const NAMESPACE_FAILURES: [&str; 2] = ["NamespaceDeletionDiscoveryFailure", "NamespaceDeletionContentFailure"];
 
-pub fn active_namespace(_: &View, namespace: &Value) -> Finding {
-    Finding::healthy("is active").next(format!("kubus why -n {}    # checks its contents", quoted(name(namespace))))
+pub fn active_namespace(namespace: &Object) -> Finding {
+    Finding::healthy("is active").next(format!("kubus why -n {}    # checks its contents", quoted(namespace.name())))
 }
 
-pub fn diagnose(view: &View, object: &Value) -> Finding {
-    let (own, metadata) = (ObjectRef::of(object), &object["metadata"]);
-    let health = view.overdue(&metadata["deletionTimestamp"], DELETION_TIMEOUT_S);
-    let finalizers: Vec<&str> = list(&metadata["finalizers"]).iter().map(text).collect();
-    let is_in_grace = view.age(&metadata["deletionTimestamp"]) < 0;
-    if own.kind == "Pod" && (finalizers.is_empty() || is_in_grace && !pods::is_finished(object)) {
-        let (node, grace) = (text(&object["spec"]["nodeName"]), number(&metadata["deletionGracePeriodSeconds"]));
+pub fn diagnose(view: &View, object: &Object) -> Finding {
+    let (own, finalizers) = (object.reference(), object.finalizers());
+    let health = view.overdue(object.deleted(), DELETION_TIMEOUT_S);
+    let is_in_grace = view.age(object.deleted()) < 0;
+    if let Some(pod) = Pod::of(object)
+        && (finalizers.is_empty() || is_in_grace && !pod.is_finished())
+    {
+        let (node, grace) = (pod.node(), pod.whole.metadata.deletion_grace_period_seconds.unwrap_or(0));
         let summary = format!("is terminating: {node} must stop its containers (grace period {grace} s)");
         let events = view.events(object);
         return Finding::new(health, "Terminating", summary)
-            .evidence(last_event(&events, &["FailedPreStopHook", "FailedUnmount", "FailedKillPod"]).map(message))
+            .evidence(
+                Event::last(&events, &["FailedPreStopHook", "FailedUnmount", "FailedKillPod"])
+                    .map(|found| found.message),
+            )
             .evidence(
                 (!finalizers.is_empty()).then(|| format!("it also has the finalizers {}", enumerate(&finalizers))),
             );
@@ -43,11 +50,11 @@ pub fn diagnose(view: &View, object: &Value) -> Finding {
         return finding;
     }
     let Some((first, rest)) = finalizers.split_first() else {
-        let held: Vec<&str> = list(&object["spec"]["finalizers"]).iter().map(text).collect();
-        let conditions = list(&object["status"]["conditions"]).iter().filter(|condition| condition["status"] == "True");
+        let held: Vec<&str> = items(&object.json["spec"]["finalizers"]).map(text).collect();
+        let conditions = object.conditions().filter(|condition| condition.status == "True");
         return Finding::new(health, "Terminating", "is terminating")
             .evidence((!held.is_empty()).then(|| format!("its spec has the finalizers {}", enumerate(&held))))
-            .evidence(conditions.map(message));
+            .evidence(conditions.map(|found| found.message));
     };
     let patch = quoted(&json!({"metadata": {"finalizers": rest}}).to_string());
     let summary = format!("is terminating: no controller has removed its finalizer {}", finalizers.join(", "));
@@ -57,22 +64,22 @@ pub fn diagnose(view: &View, object: &Value) -> Finding {
 }
 
 /// What one of Kubernetes' own finalizers is waiting for.
-fn blocker(view: &View, object: &Value, finalizer: &str) -> Option<Finding> {
+fn blocker(view: &View, object: &Object, finalizer: &str) -> Option<Finding> {
     let summary = format!("is terminating: its finalizer {finalizer} is waiting");
-    let spec = &object["spec"];
     let user = match finalizer {
         "kubernetes.io/pvc-protection" => {
-            *storage::consumers(view, object)?.iter().find(|pod| pod["spec"]["nodeName"].is_string())?
+            storage::consumers(view, Claim::of(object)?)?.iter().find(|pod| !pod.node().is_empty())?.object
         }
         VOLUME_PROTECTION => {
-            let claim = &spec["claimRef"];
-            view.get(CLAIM, claim["namespace"].as_str()?, text(&claim["name"])).found()?
+            let claim = Volume::of(object)?.spec.claim_ref.as_ref()?;
+            view.get(CLAIM, claim.namespace.as_ref()?, claim.name.or_empty()).found()?
         }
         "foregroundDeletion" => {
-            let owned = DEPENDENTS.map(|kind| view.list(kind, namespace(object), Filter::Owner(uid(object).into())));
+            let owned = DEPENDENTS.map(|kind| view.list(kind, object.namespace(), Filter::Owner(object.uid().into())));
             return remaining(view, owned.into_iter().flatten().flatten().collect(), &summary);
         }
         "customresourcecleanup.apiextensions.k8s.io" => {
+            let spec = &object.json["spec"];
             let api_version = format!("{}/{}", text(&spec["group"]), text(&spec["versions"][0]["name"]));
             return remaining(
                 view,
@@ -82,24 +89,24 @@ fn blocker(view: &View, object: &Value, finalizer: &str) -> Option<Finding> {
         }
         _ => return None,
     };
-    if is_deleting(user) {
+    if user.is_deleting() {
         return follow(view, Lookup::Found(user), &summary);
     }
-    let next = if user["kind"] == "Pod" { pods::workload_of(user) } else { ObjectRef::of(user) }.command("describe");
-    Some(Finding::unhealthy("InUse", summary).caused_by(ObjectRef::of(user), "still uses it").next(next))
+    let next = Pod::of(user).map_or_else(|| user.reference(), Pod::workload).command("describe");
+    Some(Finding::unhealthy("InUse", summary).caused_by(user.reference(), "still uses it").next(next))
 }
 
 /// The worst of the objects that must go first.
-fn remaining(view: &View, objects: Vec<&Value>, summary: &str) -> Option<Finding> {
-    let deleting = objects.into_iter().filter(|object| is_deleting(object)).take(REMAINING_LIMIT);
+fn remaining(view: &View, objects: Vec<&Object>, summary: &str) -> Option<Finding> {
+    let deleting = objects.into_iter().filter(|object| object.is_deleting()).take(REMAINING_LIMIT);
     let worst = deleting.map(|object| diagnose_any(view, object)).min_by_key(|found| std::cmp::Reverse(found.health));
     worst.filter(Finding::is_problem).map(|inner| Finding::through(summary, inner))
 }
 
-fn namespace_contents(view: &View, namespace: &Value) -> Option<Finding> {
+fn namespace_contents(view: &View, namespace: &Object) -> Option<Finding> {
     let summary = "is terminating: it is not empty yet";
     // "Some resources are remaining: configmaps. has 1 resource instances, widgets.example.com has 2 …"
-    let left = condition(namespace, "NamespaceContentRemaining", "True").map(message);
+    let left = namespace.condition("NamespaceContentRemaining", "True").map(|found| found.message);
     let resources = left.and_then(|left| left.split_once(": ")).into_iter().flat_map(|(_, all)| all.split(", "));
     let mut findings = Vec::new();
     for (plural, group) in resources.filter_map(|entry| entry.split(' ').next()?.split_once('.')) {
@@ -109,14 +116,12 @@ fn namespace_contents(view: &View, namespace: &Value) -> Option<Finding> {
             Some((custom.api_version.clone(), custom.kind.clone()))
         });
         let objects =
-            kind.and_then(|(api_version, kind)| view.list((&api_version, &kind), name(namespace), Filter::All));
+            kind.and_then(|(api_version, kind)| view.list((&api_version, &kind), namespace.name(), Filter::All));
         findings.extend(remaining(view, objects.unwrap_or_default(), summary));
     }
-    let failures = NAMESPACE_FAILURES.iter().filter_map(|kind| condition(namespace, kind, "True"));
+    let failures = NAMESPACE_FAILURES.iter().filter_map(|kind| namespace.condition(kind, "True"));
     findings.extend(
-        failures.map(|failure| {
-            Finding::unhealthy(text(&failure["reason"]), format!("is terminating: {}", message(failure)))
-        }),
+        failures.map(|failure| Finding::unhealthy(failure.reason, format!("is terminating: {}", failure.message))),
     );
     Some(Finding::worst(findings)?.evidence(left))
 }

@@ -2,9 +2,9 @@
 
 use super::{CONTROLLER_TIMEOUT_S, conditions, diagnose, follow, service, tls};
 use crate::finding::Finding;
-use crate::json::*;
-use crate::report::ObjectRef;
+use crate::object::{Object, conditions_in};
 use crate::view::{Kind, Lookup, View};
+use kubus_proto::internal::json::{items, list, text};
 use serde_json::Value;
 
 pub const GROUP: &str = "gateway.networking.k8s.io";
@@ -12,8 +12,8 @@ const GATEWAY: Kind = ("gateway.networking.k8s.io/v1", "Gateway");
 const CLASS: Kind = ("gateway.networking.k8s.io/v1", "GatewayClass");
 
 /// The namespace that a reference of `holder` points to.
-fn namespace_of<'a>(reference: &'a Value, holder: &'a Value) -> &'a str {
-    reference["namespace"].as_str().unwrap_or(namespace(holder))
+fn namespace_of<'a>(reference: &'a Value, holder: &'a Object) -> &'a str {
+    reference["namespace"].as_str().unwrap_or(holder.namespace())
 }
 
 fn is_kind(reference: &Value, default: &str) -> bool {
@@ -21,14 +21,14 @@ fn is_kind(reference: &Value, default: &str) -> bool {
 }
 
 /// An object whose controller has not reported on its current generation.
-fn unprocessed(view: &View, object: &Value, summary: String) -> Finding {
-    Finding::new(view.overdue(created(object), CONTROLLER_TIMEOUT_S), "NotObserved", summary)
+fn unprocessed(view: &View, object: &Object, summary: String) -> Finding {
+    Finding::new(view.overdue(object.created(), CONTROLLER_TIMEOUT_S), "NotObserved", summary)
 }
 
-pub fn gateway(view: &View, gateway: &Value) -> Finding {
-    let class = view.get(CLASS, "", text(&gateway["spec"]["gatewayClassName"]));
+pub fn gateway(view: &View, gateway: &Object) -> Finding {
+    let class = view.get(CLASS, "", text(&gateway.json["spec"]["gatewayClassName"]));
     let mut problems = Vec::from_iter(follow(view, class, "is served by no controller"));
-    for listener in list(&gateway["spec"]["listeners"]) {
+    for listener in list(&gateway.json["spec"]["listeners"]) {
         let hosts = Vec::from_iter(listener["hostname"].as_str().filter(|host| !host.starts_with('*')));
         let references = list(&listener["tls"]["certificateRefs"]);
         // With several certificates, each covers some of the hosts.
@@ -37,23 +37,23 @@ pub fn gateway(view: &View, gateway: &Value) -> Finding {
             problems.extend(tls::problem(view, namespace_of(secret, gateway), text(&secret["name"]), hosts));
         }
     }
-    for listener in list(&gateway["status"]["listeners"]) {
+    for listener in list(&gateway.json["status"]["listeners"]) {
         let subject = format!("has the listener {}, which ", text(&listener["name"]));
-        problems.extend(conditions::problems(view, list(&listener["conditions"]), &subject));
+        problems.extend(conditions::problems(view, listener, &subject));
     }
-    problems.extend(conditions::problems(view, list(&gateway["status"]["conditions"]), ""));
-    Finding::worst(problems).unwrap_or_else(|| match condition(gateway, "Programmed", "True") {
+    problems.extend(conditions::problems(view, &gateway.json["status"], ""));
+    Finding::worst(problems).unwrap_or_else(|| match gateway.condition("Programmed", "True") {
         Some(_) => Finding::healthy("is accepted and programmed"),
         None => unprocessed(view, gateway, "has not been programmed by its controller".to_owned()),
     })
 }
 
-pub fn route(view: &View, route: &Value) -> Finding {
-    let parents = list(&route["spec"]["parentRefs"]);
+pub fn route(view: &View, route: &Object) -> Finding {
+    let parents = list(&route.json["spec"]["parentRefs"]);
     let mut problems = Vec::new();
     if parents.is_empty() {
         let finding = Finding::unhealthy("NoParent", "gets no traffic: it has no parentRefs");
-        problems.push(finding.next(ObjectRef::of(route).command("edit")));
+        problems.push(finding.next(route.reference().command("edit")));
     }
     let mut reported = Vec::new();
     for parent in parents {
@@ -62,24 +62,29 @@ pub fn route(view: &View, route: &Value) -> Finding {
             ["name", "sectionName", "port"].iter().all(|field| other[field] == parent[field])
                 && namespace_of(other, route) == namespace_of(parent, route)
         };
-        let status = list(&route["status"]["parents"]).iter().find(is_same);
-        let own = status.map_or(&[][..], |status| list(&status["conditions"]));
+        let status = items(&route.json["status"]["parents"]).find(is_same).unwrap_or(&Value::Null);
         if is_kind(parent, "Gateway") {
-            let is_accepted = own.iter().any(|found| found["type"] == "Accepted" && found["status"] == "True");
+            let is_accepted = conditions_in(status).any(|found| found.kind == "Accepted" && found.status == "True");
             problems.extend(parent_problem(view, route, parent, is_accepted));
         }
         let parent = text(&parent["name"]);
-        reported.extend(conditions::problems(view, own, &format!("is attached to {parent}, where it ")));
-        if own.is_empty() {
+        reported.extend(conditions::problems(view, status, &format!("is attached to {parent}, where it ")));
+        if conditions_in(status).next().is_none() {
             reported.push(unprocessed(view, route, format!("has not been accepted by the controller of {parent}")));
         }
     }
-    let backends = list(&route["spec"]["rules"]).iter().flat_map(|rule| list(&rule["backendRefs"]));
+    let backends = items(&route.json["spec"]["rules"]).flat_map(|rule| list(&rule["backendRefs"]));
     for backend in backends.filter(|backend| backend["weight"] != 0) {
         let name = text(&backend["name"]);
         if is_kind(backend, "Service") {
             let summary = format!("cannot reach its backend {name}");
-            problems.extend(service::backend(view, namespace_of(backend, route), name, &backend["port"], &summary));
+            problems.extend(service::backend(
+                view,
+                namespace_of(backend, route),
+                name,
+                service::port_in(backend),
+                &summary,
+            ));
         } else {
             view.skip(format!("the backend {name}, which is not a Service"));
         }
@@ -89,7 +94,7 @@ pub fn route(view: &View, route: &Value) -> Finding {
     Finding::worst(problems).unwrap_or_else(|| Finding::healthy("is accepted, and its backends are ready"))
 }
 
-fn parent_problem(view: &View, route: &Value, parent: &Value, is_accepted: bool) -> Option<Finding> {
+fn parent_problem(view: &View, route: &Object, parent: &Value, is_accepted: bool) -> Option<Finding> {
     let summary = format!("gets no traffic from gateway/{}", text(&parent["name"]));
     let gateway = match view.get(GATEWAY, namespace_of(parent, route), text(&parent["name"])) {
         Lookup::Found(gateway) => gateway,
@@ -98,10 +103,9 @@ fn parent_problem(view: &View, route: &Value, parent: &Value, is_accepted: bool)
     // A failure of another listener does not affect this route.
     let section = &parent["sectionName"];
     let mut listeners =
-        list(&gateway["status"]["listeners"]).iter().filter(|l| section.is_null() || l["name"] == *section);
-    let has_listener =
-        listeners.any(|listener| conditions::problems(view, list(&listener["conditions"]), "").is_empty());
-    if is_accepted && has_listener && condition(gateway, "Programmed", "True").is_some() {
+        items(&gateway.json["status"]["listeners"]).filter(|l| section.is_null() || l["name"] == *section);
+    let has_listener = listeners.any(|listener| conditions::problems(view, listener, "").is_empty());
+    if is_accepted && has_listener && gateway.has_condition("Programmed") {
         return None;
     }
     Some(diagnose(view, gateway)).filter(Finding::is_problem).map(|inner| Finding::through(summary, inner))

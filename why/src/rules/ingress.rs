@@ -3,29 +3,30 @@
 use super::{CONTROLLER_TIMEOUT_S, service, tls};
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::Object;
 use crate::report::ObjectRef;
-use crate::view::{INGRESS, Kind, View};
-use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kubus_client::stored::from_value;
+use crate::text::{enumerate, quoted};
+use crate::typed::{Ingress, OrEmpty};
+use crate::view::{Kind, View};
+use k8s_openapi::api::networking::v1::{self, HTTPIngressPath, IngressClass};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::ingress::{CLASS_ANNOTATION, is_served};
 use kubus_proto::ingress_annotations::{Effect, unsupported};
-use serde_json::Value;
 
 const CLASS: Kind = ("networking.k8s.io/v1", "IngressClass");
 
-pub fn diagnose(view: &View, ingress: &Value) -> Finding {
-    let (own, spec) = (ObjectRef::of(ingress), &ingress["spec"]);
-    let Ok(typed) = from_value::<Ingress>(ingress) else { return Finding::unknown("cannot be decoded") };
-    let addresses = list(&ingress["status"]["loadBalancer"]["ingress"]);
+pub fn diagnose(view: &View, ingress: Ingress) -> Finding {
+    let (own, spec) = (ingress.reference(), ingress.spec);
+    let addresses = ingress.status.load_balancer.as_ref().map_or(&[][..], |balancer| balancer.ingress.or_empty());
     // The address shows that a controller has taken it, which is enough for users who may not list classes.
     let list_classes = || view.list(CLASS, "", Filter::All);
     let classes = if addresses.is_empty() { list_classes() } else { view.optional(list_classes) };
     let (mut problems, mut notes) = (Vec::new(), Vec::new());
-    let typed_classes: Vec<IngressClass> = classes.iter().flatten().filter_map(|c| from_value(c).ok()).collect();
+    let typed_classes: Vec<IngressClass> =
+        classes.iter().flatten().copied().filter_map(Object::decoded).cloned().collect();
     let class = class_of(ingress);
-    if is_served(&typed, &typed_classes) || classes.is_none() && class == kubus_proto::ingress::OWN_CLASS {
-        for annotation in unsupported(&typed) {
+    if is_served(ingress.whole, &typed_classes) || classes.is_none() && class == kubus_proto::ingress::OWN_CLASS {
+        for annotation in unsupported(ingress.whole) {
             if annotation.effect == Effect::Ignored {
                 notes.push(annotation.to_string());
             } else {
@@ -34,76 +35,74 @@ pub fn diagnose(view: &View, ingress: &Value) -> Finding {
             }
         }
         problems.extend(conflict(view, ingress));
-    } else if !class.is_empty() && classes.is_some_and(|all| !all.iter().any(|other| name(other) == class)) {
+    } else if !class.is_empty() && classes.is_some_and(|all| !all.iter().any(|other| other.name() == class)) {
         let finding = Finding::missing("is served by no controller", ObjectRef::new(CLASS, "", class));
         // Some controllers match the legacy annotation without an IngressClass.
-        problems.extend((addresses.is_empty() || spec["ingressClassName"].is_string()).then_some(finding));
+        problems.extend((addresses.is_empty() || spec.ingress_class_name.is_some()).then_some(finding));
     }
-    let default = spec.get("defaultBackend").map(|backend| ("unmatched requests".to_owned(), backend));
+    let default = spec.default_backend.as_ref().map(|backend| ("unmatched requests".to_owned(), backend));
     let mut checked = Vec::new();
-    for (route, backend) in paths(ingress).map(|(route, path)| (route, &path["backend"])).chain(default) {
-        let Some(service) = backend.get("service") else {
+    for (route, backend) in paths(ingress).map(|(route, path)| (route, &path.backend)).chain(default) {
+        let Some(service) = &backend.service else {
             view.skip(format!("the resource backend of {route}"));
             continue;
         };
         if !checked.contains(&service) {
             checked.push(service);
-            let port = service["port"].get("number").unwrap_or(&service["port"]["name"]);
+            let port = service
+                .port
+                .as_ref()
+                .and_then(|port| port.number.map(IntOrString::Int).or(port.name.clone().map(IntOrString::String)));
             let summary = format!("cannot serve {route}");
-            problems.extend(service::backend(view, &own.namespace, text(&service["name"]), port, &summary));
+            problems.extend(service::backend(view, &own.namespace, &service.name, port, &summary));
         }
     }
-    for entry in list(&spec["tls"]) {
-        let hosts: Vec<&str> = list(&entry["hosts"]).iter().map(text).collect();
-        let secret = entry["secretName"].as_str();
+    for entry in spec.tls.or_empty() {
+        let hosts: Vec<&str> = entry.hosts.or_empty().iter().map(String::as_str).collect();
+        let secret = entry.secret_name.as_ref();
         problems.extend(secret.and_then(|secret| tls::problem(view, &own.namespace, secret, &hosts)));
     }
     if addresses.is_empty() {
-        let health = view.overdue(created(ingress), CONTROLLER_TIMEOUT_S);
+        let health = view.overdue(ingress.created(), CONTROLLER_TIMEOUT_S);
         let finding = Finding::new(health, "NoAddress", "has no address: no Ingress controller has published one");
         problems.push(finding.next("kubus get ingressclasses"));
     }
-    let shown: Vec<&str> = addresses.iter().filter_map(|at| at["ip"].as_str().or(at["hostname"].as_str())).collect();
+    let shown: Vec<&str> = addresses.iter().filter_map(|at| at.ip.as_deref().or(at.hostname.as_deref())).collect();
     let healthy = || Finding::healthy(format!("is served at {}, and its backends are ready", enumerate(&shown)));
     Finding::worst(problems).unwrap_or_else(healthy).evidence(notes)
 }
 
-fn class_of(ingress: &Value) -> &str {
-    ingress["spec"]["ingressClassName"].as_str().unwrap_or(text(&ingress["metadata"]["annotations"][CLASS_ANNOTATION]))
+fn class_of(ingress: Ingress<'_>) -> &str {
+    ingress.spec.ingress_class_name.as_deref().or(ingress.object.annotation(CLASS_ANNOTATION)).unwrap_or_default()
 }
 
 /// Each path with its host and path as text.
-fn paths(ingress: &Value) -> impl Iterator<Item = (String, &Value)> {
-    list(&ingress["spec"]["rules"]).iter().flat_map(|rule| {
-        let host = rule["host"].as_str().unwrap_or("*");
-        list(&rule["http"]["paths"]).iter().map(move |path| (format!("{host}{}", text(&path["path"])), path))
+fn paths(ingress: Ingress<'_>) -> impl Iterator<Item = (String, &HTTPIngressPath)> {
+    ingress.spec.rules.or_empty().iter().flat_map(|rule| {
+        let host = rule.host.as_deref().unwrap_or("*");
+        rule.http.iter().flat_map(|http| &http.paths).map(move |path| (format!("{host}{}", path.path.or_empty()), path))
     })
 }
 
 /// An older Ingress that has one of the same paths, and so gets its requests.
-fn conflict(view: &View, ingress: &Value) -> Option<Finding> {
-    let order = |ingress: &Value| (time(created(ingress)), ObjectRef::of(ingress));
-    let all = view.optional(|| {
-        view.list(INGRESS, "", Filter::All).or_else(|| view.list(INGRESS, namespace(ingress), Filter::All))
-    })?;
-    let hosts: Vec<&Value> = list(&ingress["spec"]["rules"]).iter().map(|rule| &rule["host"]).collect();
-    let shares_host = |other: &Value| list(&other["spec"]["rules"]).iter().any(|rule| hosts.contains(&&rule["host"]));
+fn conflict(view: &View, ingress: Ingress) -> Option<Finding> {
+    let order = |ingress: Ingress| (ingress.created(), ingress.reference());
+    let list = |namespace: &str| view.list_of::<v1::Ingress>(namespace, Filter::All);
+    let all = view.optional(|| list("").or_else(|| list(ingress.namespace())))?;
+    let hosts: Vec<_> = ingress.spec.rules.or_empty().iter().map(|rule| &rule.host).collect();
+    let shares_host = |other: Ingress| other.spec.rules.or_empty().iter().any(|rule| hosts.contains(&&rule.host));
     let is_rival =
-        |other: &&Value| shares_host(other) && class_of(other) == class_of(ingress) && order(other) < order(ingress);
-    all.into_iter().filter(is_rival).find_map(|other| {
-        let is_taken = |(route, path): &(String, &Value)| {
-            let is_same_target =
-                |theirs: &Value| namespace(other) == namespace(ingress) && theirs["backend"] == path["backend"];
+        |other: Ingress| shares_host(other) && class_of(other) == class_of(ingress) && order(other) < order(ingress);
+    all.into_iter().filter(|other| is_rival(*other)).find_map(|other| {
+        let is_taken = |(route, path): &(String, &HTTPIngressPath)| {
             paths(other).any(|(taken, theirs)| {
-                taken == *route && theirs["pathType"] == path["pathType"] && !is_same_target(theirs)
+                let is_same_target = other.namespace() == ingress.namespace() && theirs.backend == path.backend;
+                taken == *route && theirs.path_type == path.path_type && !is_same_target
             })
         };
         let (route, _) = paths(ingress).find(is_taken)?;
-        let summary = format!(
-            "does not get {route}: the older {} in {} has the same path",
-            ObjectRef::of(other),
-            namespace(other)
-        );
+        let summary =
+            format!("does not get {route}: the older {} in {} has the same path", other.reference(), other.namespace());
         Some(Finding::unhealthy("PathConflict", summary).next("kubus get ingresses -A"))
     })
 }

@@ -19,10 +19,13 @@ mod tls;
 mod workload;
 
 use crate::finding::Finding;
-use crate::json::{is_deleting, text};
-use crate::report::{ObjectRef, group_of};
+use crate::object::Object;
+use crate::report::group_of;
+use crate::text::enumerate;
+use crate::typed::{Parts, Typed};
 use crate::view::{Lookup, View};
-use serde_json::Value;
+use crate::workload::Workload;
+use std::ops::Deref;
 
 /// How long a controller may take to act on a new object, in seconds.
 const CONTROLLER_TIMEOUT_S: i64 = 15;
@@ -30,8 +33,8 @@ const CONTROLLER_TIMEOUT_S: i64 = 15;
 const VISITS_LIMIT: usize = 128;
 
 /// Diagnoses an object of any kind.
-pub fn diagnose(view: &View, object: &Value) -> Finding {
-    let own = ObjectRef::of(object);
+pub fn diagnose(view: &View, object: &Object) -> Finding {
+    let own = object.reference();
     if let Some(known) = view.findings.borrow().get(&own) {
         return known.clone();
     }
@@ -42,52 +45,64 @@ pub fn diagnose(view: &View, object: &Value) -> Finding {
     }
     view.findings.borrow_mut().insert(own.clone(), unknown);
     let finding = apply_rule(view, object).about(own.clone());
+    if let fields @ [_, ..] = object.undecodable_fields() {
+        view.skip(format!("fields of {own} that cannot be decoded: {}", enumerate(fields)));
+    }
     view.findings.borrow_mut().insert(own, finding.clone());
     finding
 }
 
-fn apply_rule(view: &View, object: &Value) -> Finding {
-    let rule: fn(&View, &Value) -> Finding = match (group_of(text(&object["apiVersion"])), text(&object["kind"])) {
-        ("", "Pod") => pod::diagnose,
-        _ if is_deleting(object) => deletion::diagnose,
-        ("", "Node") => node::diagnose,
-        ("", "Namespace") => deletion::active_namespace,
-        ("", "Service") => service::diagnose,
-        ("", "PersistentVolumeClaim") => storage::claim,
-        ("", "PersistentVolume") => storage::volume,
-        ("", "ResourceQuota") => admission::quota,
-        ("", "Secret") if object["type"] == "kubernetes.io/tls" => tls::secret,
+fn apply_rule(view: &View, object: &Object) -> Finding {
+    match (group_of(&object.reference().api_version), object.kind()) {
+        ("", "Pod") => typed(view, object, pod::diagnose),
+        _ if object.is_deleting() => deletion::diagnose(view, object),
+        ("", "Node") => typed(view, object, node::diagnose),
+        ("", "Namespace") => deletion::active_namespace(object),
+        ("", "Service") => typed(view, object, service::diagnose),
+        ("", "PersistentVolumeClaim") => typed(view, object, storage::claim),
+        ("", "PersistentVolume") => typed(view, object, storage::volume),
+        ("", "ResourceQuota") => typed(view, object, admission::quota),
+        ("", "Secret") if object.json["type"] == "kubernetes.io/tls" => tls::secret(view, object),
         ("", "ReplicationController") | ("apps", "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet") => {
-            workload::diagnose
+            Workload::of(object).map_or_else(undecodable, |workload| workload::diagnose(view, &workload))
         }
-        ("batch", "Job") => batch::job,
-        ("batch", "CronJob") => batch::cron_job,
-        ("autoscaling", "HorizontalPodAutoscaler") => autoscaler::diagnose,
-        ("policy", "PodDisruptionBudget") => disruption::diagnose,
-        ("networking.k8s.io", "Ingress") => ingress::diagnose,
-        ("networking.k8s.io", "NetworkPolicy") => network_policy::diagnose,
-        (gateway::GROUP, "Gateway") => gateway::gateway,
-        (gateway::GROUP, "HTTPRoute" | "GRPCRoute" | "TLSRoute" | "TCPRoute" | "UDPRoute") => gateway::route,
+        ("batch", "Job") => typed(view, object, batch::job),
+        ("batch", "CronJob") => typed(view, object, batch::cron_job),
+        ("autoscaling", "HorizontalPodAutoscaler") => typed(view, object, autoscaler::diagnose),
+        ("policy", "PodDisruptionBudget") => typed(view, object, disruption::diagnose),
+        ("networking.k8s.io", "Ingress") => typed(view, object, ingress::diagnose),
+        ("networking.k8s.io", "NetworkPolicy") => typed(view, object, network_policy::diagnose),
+        (gateway::GROUP, "Gateway") => gateway::gateway(view, object),
+        (gateway::GROUP, "HTTPRoute" | "GRPCRoute" | "TLSRoute" | "TCPRoute" | "UDPRoute") => {
+            gateway::route(view, object)
+        }
         ("admissionregistration.k8s.io", "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration") => {
-            admission::webhooks
+            admission::webhooks(view, object)
         }
         ("apiregistration.k8s.io", "APIService") | ("apiextensions.k8s.io", "CustomResourceDefinition") => {
-            admission::extension
+            admission::extension(view, object)
         }
-        ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => access::binding,
+        ("rbac.authorization.k8s.io", "RoleBinding" | "ClusterRoleBinding") => access::binding(view, object),
         ("", "ConfigMap" | "Secret" | "ServiceAccount" | "LimitRange" | "PodTemplate")
         | ("rbac.authorization.k8s.io", "Role" | "ClusterRole")
-        | ("scheduling.k8s.io", "PriorityClass") => |_, _| Finding::healthy("exists, and has no state that can fail"),
-        _ => conditions::diagnose,
-    };
-    rule(view, object)
+        | ("scheduling.k8s.io", "PriorityClass") => Finding::healthy("exists, and has no state that can fail"),
+        _ => conditions::diagnose(view, object),
+    }
+}
+
+fn typed<K: Parts>(view: &View, object: &Object, rule: fn(&View, Typed<K>) -> Finding) -> Finding {
+    Typed::of(object).map_or_else(undecodable, |object| rule(view, object))
+}
+
+fn undecodable() -> Finding {
+    Finding::unknown("cannot be decoded")
 }
 
 /// Follows a reference. Returns `summary` as the symptom if the object is missing or has a problem.
-fn follow(view: &View, lookup: Lookup, summary: &str) -> Option<Finding> {
+fn follow(view: &View, lookup: Lookup<impl Deref<Target = Object>>, summary: &str) -> Option<Finding> {
     match lookup {
         Lookup::Found(object) => {
-            Some(diagnose(view, object)).filter(Finding::is_problem).map(|inner| Finding::through(summary, inner))
+            Some(diagnose(view, &object)).filter(Finding::is_problem).map(|inner| Finding::through(summary, inner))
         }
         Lookup::Missing(object) => Some(Finding::missing(summary, object)),
         Lookup::Unknown => None,

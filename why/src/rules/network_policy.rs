@@ -1,17 +1,17 @@
 //! Finds the NetworkPolicy that blocks a connection, from the resolved rules that the nodes enforce.
 
 use super::pods;
-use super::service::{Target, target};
+use super::service::Target;
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
-use crate::report::ObjectRef;
-use crate::view::{NETWORK_POLICY, View};
+use crate::text::counted;
+use crate::typed::{OrEmpty, Pod, Policy};
+use crate::view::View;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_proto::network_policy::{Rules, protocol};
-use serde_json::{Value, json};
+use kubus_proto::internal::pod::{protocol, resolve_port};
+use kubus_proto::network_policy::Rules;
 use std::net::IpAddr;
 
 const INGRESS: &str = "Ingress";
@@ -20,81 +20,79 @@ const EGRESS: &str = "Egress";
 /// A connection to a pod.
 struct Flow<'a> {
     /// `None` stands for any client.
-    client: Option<&'a Value>,
-    server: &'a Value,
+    client: Option<Pod<'a>>,
+    server: Pod<'a>,
     port: Target<'a>,
 }
 
 /// The policy that lets no client at all reach a port of `server`.
-pub fn to(view: &View, server: &Value, port: Target, summary: &str) -> Option<Finding> {
+pub fn to(view: &View, server: Pod, port: Target, summary: &str) -> Option<Finding> {
     let flow = Flow { client: None, server, port };
     let predicate = format!("allows no existing pod or address to reach port {}", port.number);
     Some(blocked(blocking(view, server, INGRESS, &flow)?, &predicate, summary))
 }
 
 /// The policy that keeps `client` from reaching a port of `server`.
-pub fn between(view: &View, client: &Value, server: &Value, port: Target, summary: &str) -> Option<Finding> {
+pub fn between(view: &View, client: Pod, server: Pod, port: Target, summary: &str) -> Option<Finding> {
     let flow = Flow { client: Some(client), server, port };
     let policy = blocking(view, client, EGRESS, &flow).or_else(|| blocking(view, server, INGRESS, &flow))?;
-    let (from, to) = (ObjectRef::of(client), ObjectRef::of(server));
+    let (from, to) = (client.reference(), server.reference());
     Some(blocked(policy, &format!("does not allow {from} to reach port {} of {to}", port.number), summary))
 }
 
-fn blocked(policy: &Value, predicate: &str, summary: &str) -> Finding {
-    let policy = ObjectRef::of(policy);
+fn blocked(policy: Policy, predicate: &str, summary: &str) -> Finding {
+    let policy = policy.reference();
     let next = policy.command("describe");
     Finding::unhealthy("BlockedByNetworkPolicy", summary).caused_by(policy, predicate).next(next)
 }
 
 /// The directions in which policies allow a pod no traffic. That may be intended, so it is only evidence.
-pub fn isolation(view: &View, pod: &Value) -> Vec<String> {
+pub fn isolation(view: &View, pod: Pod) -> Vec<String> {
     let line = |direction: &str| {
         let policies = view.optional(|| applying(view, pod, direction))?;
-        let first = policies.first().filter(|_| policies.iter().all(|policy| !has_rules(policy, direction)))?;
-        Some(format!("{} blocks all of its {} traffic", ObjectRef::of(first), direction.to_lowercase()))
+        let first = policies.first().filter(|_| policies.iter().all(|policy| !has_rules(*policy, direction)))?;
+        Some(format!("{} blocks all of its {} traffic", first.reference(), direction.to_lowercase()))
     };
     [INGRESS, EGRESS].into_iter().filter_map(line).collect()
 }
 
 /// The policies that isolate `pod` in this direction.
-fn applying<'a>(view: &View<'a>, pod: &Value, direction: &str) -> Option<Vec<&'a Value>> {
-    if pod["spec"]["hostNetwork"] == true {
+fn applying<'a>(view: &View<'a>, pod: Pod, direction: &str) -> Option<Vec<Policy<'a>>> {
+    if pod.spec.host_network == Some(true) {
         return None;
     }
-    let mut policies = view.list(NETWORK_POLICY, namespace(pod), Filter::All)?;
+    let mut policies: Vec<Policy> = view.list_of(pod.namespace(), Filter::All)?;
     policies.retain(|policy| {
-        list(&policy["spec"]["policyTypes"]).iter().any(|kind| kind == direction)
-            && pods::matcher(&selector(policy))(&pod["metadata"]["labels"])
+        policy.spec.policy_types.or_empty().iter().any(|kind| kind == direction)
+            && pods::matcher(policy.spec.pod_selector.as_ref())(pod.labels())
     });
     Some(policies)
 }
 
-fn has_rules(policy: &Value, direction: &str) -> bool {
-    !list(&policy["spec"][direction.to_lowercase()]).is_empty()
+fn has_rules(policy: Policy, direction: &str) -> bool {
+    match direction {
+        INGRESS => !policy.spec.ingress.or_empty().is_empty(),
+        _ => !policy.spec.egress.or_empty().is_empty(),
+    }
 }
 
 /// A policy that isolates `pod` in this direction, if none allows the flow.
-fn blocking<'a>(view: &View<'a>, pod: &Value, direction: &str, flow: &Flow) -> Option<&'a Value> {
+fn blocking<'a>(view: &View<'a>, pod: Pod, direction: &str, flow: &Flow) -> Option<Policy<'a>> {
     let policies = applying(view, pod, direction)?;
-    if policies.iter().any(|policy| allows(policy, direction, flow)) {
+    if policies.iter().any(|policy| allows(*policy, direction, flow)) {
         return None;
     }
     // A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
-    policies.into_iter().min_by_key(|policy| !has_rules(policy, direction))
+    policies.into_iter().min_by_key(|policy| !has_rules(*policy, direction))
 }
 
-fn selector(policy: &Value) -> Value {
-    policy["spec"].get("podSelector").cloned().unwrap_or_else(|| json!({}))
-}
-
-fn allows(policy: &Value, direction: &str, flow: &Flow) -> bool {
-    let Ok(policy) = kubus_client::stored::from_value(policy) else { return true };
-    let Rules { ingress, egress } = Rules::of(&policy);
+fn allows(policy: Policy, direction: &str, flow: &Flow) -> bool {
+    let Rules { ingress, egress } = Rules::of(policy.whole);
     let (rules, peer): (Vec<_>, _) = match direction {
         INGRESS => (ingress.into_iter().map(|rule| (rule.from, rule.ports)).collect(), flow.client),
         _ => (egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(), Some(flow.server)),
     };
-    let address = peer.and_then(|peer| text(&peer["status"]["podIP"]).parse::<IpAddr>().ok());
+    let address = peer.and_then(|peer| peer.status.pod_ip.or_empty().parse::<IpAddr>().ok());
     let has_peer = |peer: &NetworkPolicyPeer| {
         let range = peer.ip_block.as_ref().and_then(|block| block.cidr.parse::<IpNet>().ok());
         address.is_none_or(|address| range.is_some_and(|range| range.contains(&address)))
@@ -107,35 +105,33 @@ fn allows(policy: &Value, direction: &str, flow: &Flow) -> bool {
 }
 
 fn has_port(port: &NetworkPolicyPort, flow: &Flow) -> bool {
-    let number = flow.port.number;
-    protocol(port.protocol.as_deref()) == flow.port.protocol
+    let number = i32::from(flow.port.number);
+    protocol(&port.protocol) == flow.port.protocol
         && match &port.port {
             None => true,
-            Some(IntOrString::Int(first)) => (*first..=port.end_port.unwrap_or(*first)).contains(&i32::from(number)),
-            Some(IntOrString::String(name)) => {
-                let named = json!({"targetPort": name, "protocol": flow.port.protocol});
-                target(&named, flow.server).is_some_and(|named| named.number == number)
-            }
+            Some(IntOrString::Int(first)) => (*first..=port.end_port.unwrap_or(*first)).contains(&number),
+            Some(name) => resolve_port(flow.server.spec, name, flow.port.protocol) == Some(number),
         }
 }
 
-pub fn diagnose(view: &View, policy: &Value) -> Finding {
-    let (own, selector) = (ObjectRef::of(policy), selector(policy));
-    let Some(pods) = pods::selected(view, &own.namespace, &selector) else {
+pub fn diagnose(view: &View, policy: Policy) -> Finding {
+    let (own, selector) = (policy.reference(), policy.spec.pod_selector.as_ref());
+    let Some(pods) = pods::selected(view, &own.namespace, selector) else {
         return Finding::unknown("selects pods that could not be read");
     };
-    let is_for_all = string_map(&selector["matchLabels"]).is_empty() && list(&selector["matchExpressions"]).is_empty();
+    let is_for_all = selector
+        .is_none_or(|own| own.match_labels.or_empty().is_empty() && own.match_expressions.or_empty().is_empty());
     if pods.is_empty() && !is_for_all {
         return Finding::unhealthy("SelectorMatchesNoPods", "has no effect: its podSelector matches no pod")
             .next(own.command_in_namespace("get pods --show-labels"));
     }
-    let node = pods.first().and_then(|pod| super::node::of(view, pod));
+    let node = pods.first().and_then(|pod| super::node::of(view, *pod));
     if let Some(mut finding) = node.and_then(|node| super::node::routing_failure(view, node)) {
         finding.summary = "is not enforced".to_owned();
         return finding;
     }
-    let types = list(&policy["spec"]["policyTypes"]).iter().map(|kind| text(kind).to_lowercase());
-    let closed = types.filter(|direction| !has_rules(policy, direction));
-    Finding::healthy(format!("applies to {}", counted(pods.len(), "pod")))
-        .evidence(closed.map(|direction| format!("it allows no {direction} traffic; other policies may")))
+    let closed = policy.spec.policy_types.or_empty().iter().filter(|direction| !has_rules(policy, direction));
+    Finding::healthy(format!("applies to {}", counted(pods.len(), "pod"))).evidence(
+        closed.map(|direction| format!("it allows no {} traffic; other policies may", direction.to_lowercase())),
+    )
 }

@@ -1,15 +1,22 @@
 //! Diagnoses Services: their endpoints, their ports, the policies in front of them and their external address.
 
-use super::pod::containers;
+use super::pod::probe_port;
 use super::{CONTROLLER_TIMEOUT_S, follow, network_policy, node, pods};
 use crate::cache::{Connection, Filter};
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::Object;
 use crate::report::ObjectRef;
+use crate::text::{counted, enumerate, labels_text, port_text};
+use crate::typed::{Event, OrEmpty, Pod, Service};
 use crate::view::*;
-use kubus_proto::endpoints::SERVICE_LABEL;
-use kubus_proto::network_policy::protocol;
-use serde_json::{Value, json};
+use crate::workload::Workload;
+use k8s_openapi::api::core::v1::{self, ContainerPort, ServicePort};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::endpoints::{SERVICE_LABEL, is_ready};
+use kubus_proto::internal::pod::{containers, ports, protocol, resolve_port, target_port};
+use kubus_proto::selector::Selector;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The reason of a load balancer without an address.
@@ -27,69 +34,64 @@ pub struct Target<'a> {
     pub protocol: &'a str,
 }
 
-pub fn diagnose(view: &View, service: &Value) -> Finding {
-    let spec = &service["spec"];
-    if spec["type"] == "ExternalName" {
-        return external_name(view, text(&spec["externalName"]));
+pub fn diagnose(view: &View, service: Service) -> Finding {
+    if is_alias(service) {
+        return external_name(view, service.spec.external_name.or_empty());
     }
-    let mut findings = vec![endpoints(view, service)];
+    let mut findings = vec![endpoints(view, service, &Vec::from_iter(service.spec.ports.or_empty()))];
     findings.extend(load_balancer(view, service));
     Finding::worst(findings).unwrap_or_default()
 }
 
-/// The problem of a Service that something sends traffic to. `port` is a number, a name or null.
-pub fn backend(view: &View, namespace: &str, name: &str, port: &Value, summary: &str) -> Option<Finding> {
-    let service = match view.get(SERVICE, namespace, name) {
-        Lookup::Found(service) => service,
+/// The `port` of a reference to a Service.
+pub fn port_in(reference: &Value) -> Option<IntOrString> {
+    Some(IntOrString::Int(reference["port"].as_i64()?.try_into().ok()?))
+}
+
+/// The problem of a Service that something sends traffic to, on one port or on any.
+pub fn backend(view: &View, namespace: &str, name: &str, port: Option<IntOrString>, summary: &str) -> Option<Finding> {
+    let service = match view.get_of(namespace, name) {
+        Lookup::Found(service) if !is_alias(service) => service,
         other => return follow(view, other, summary),
     };
-    let (own, ports) = (ObjectRef::of(service), list(&service["spec"]["ports"]));
-    let used: Vec<&Value> =
-        ports.iter().filter(|own| port.is_null() || own["port"] == *port || own["name"] == *port).collect();
-    if service["spec"]["type"] == "ExternalName" {
-        return follow(view, Lookup::Found(service), summary);
-    }
+    let (own, ports) = (service.reference(), service.spec.ports.or_empty());
+    let is_used = |own: &&ServicePort| match &port {
+        Some(IntOrString::Int(number)) => own.port == *number,
+        Some(IntOrString::String(name)) => own.name.as_ref() == Some(name),
+        None => true,
+    };
+    let used: Vec<&ServicePort> = ports.iter().filter(is_used).collect();
     if used.is_empty() {
-        let known: Vec<String> = ports.iter().map(port_text).collect();
-        let predicate = format!("has no port {}, only {}", scalar(port), enumerate(&known));
+        let known: Vec<String> = ports.iter().map(|own| describe(own.port, &own.protocol, &own.name)).collect();
+        let predicate = match &port {
+            Some(port) => format!("has no port {}, only {}", port_text(port), enumerate(&known)),
+            None => "has no ports".to_owned(),
+        };
         let next = own.command("describe");
         return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &predicate).next(next));
     }
     // Other ports and the external address do not matter to this client.
-    let mut narrowed = service.clone();
-    narrowed["spec"]["ports"] = json!(used);
-    let inner = endpoints(view, &narrowed).about(own);
+    let inner = endpoints(view, service, &used).about(own);
     inner.is_problem().then(|| Finding::through(summary, inner))
 }
 
-pub fn has_virtual_ip(service: &Value) -> bool {
-    service["spec"]["clusterIP"] != "None" && service["spec"]["type"] != "ExternalName"
+fn is_alias(service: Service) -> bool {
+    service.spec.type_.or_empty() == "ExternalName"
+}
+
+pub fn has_virtual_ip(service: Service) -> bool {
+    service.spec.cluster_ip.or_empty() != "None" && !is_alias(service)
 }
 
 /// The port of `pod` that a Service port sends to; `None` for a name that the pod does not have.
-pub fn target<'a>(port: &'a Value, pod: &Value) -> Option<Target<'a>> {
-    let protocol = port["protocol"].as_str().unwrap_or("TCP");
-    let wanted = port.get("targetPort").unwrap_or(&port["port"]);
-    let number = wanted.as_u64().or_else(|| {
-        declared_ports(pod).find(|own| own["name"] == *wanted && has_protocol(own, protocol))?["containerPort"].as_u64()
-    });
-    Some(Target { number: u16::try_from(number?).ok()?, protocol })
-}
-
-pub fn declared_ports(pod: &Value) -> impl Iterator<Item = &Value> {
-    containers(pod).flat_map(|container| list(&container["ports"]))
-}
-
-fn has_protocol(port: &Value, wanted: &str) -> bool {
-    protocol(port["protocol"].as_str()) == wanted
+pub fn target<'a>(port: &'a ServicePort, pod: Pod) -> Option<Target<'a>> {
+    Some(Target { number: target_port(pod.whole, port)?.try_into().ok()?, protocol: protocol(&port.protocol) })
 }
 
 /// `80`, `53/UDP` or `80 (http)`, for the port of a Service or a container.
-fn port_text(port: &Value) -> String {
-    let number = port.get("containerPort").unwrap_or(&port["port"]);
-    let protocol =
-        port["protocol"].as_str().filter(|protocol| *protocol != "TCP").map(|protocol| format!("/{protocol}"));
-    let name = port["name"].as_str().map(|name| format!(" ({name})"));
+fn describe(number: i32, protocol: &Option<String>, name: &Option<String>) -> String {
+    let protocol = protocol.as_ref().filter(|protocol| *protocol != "TCP").map(|protocol| format!("/{protocol}"));
+    let name = name.as_ref().map(|name| format!(" ({name})"));
     format!("{number}{}{}", protocol.unwrap_or_default(), name.unwrap_or_default())
 }
 
@@ -105,17 +107,22 @@ fn external_name(view: &View, host: &str) -> Finding {
     Finding::unknown(summary)
 }
 
-fn endpoints(view: &View, service: &Value) -> Finding {
-    let (own, selector) = (ObjectRef::of(service), &service["spec"]["selector"]);
+fn endpoints(view: &View, service: Service, ports: &[&ServicePort]) -> Finding {
+    let (own, selector) = (service.reference(), service.spec.selector.or_empty());
     let slices = view.list(SLICE, &own.namespace, Filter::Label(format!("{SERVICE_LABEL}={}", own.name)));
-    let endpoints = slices.iter().flatten().flat_map(|slice| list(&slice["endpoints"]));
-    let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false).count();
+    let endpoints = slices
+        .iter()
+        .flatten()
+        .copied()
+        .filter_map(Object::decoded::<EndpointSlice>)
+        .flat_map(|slice| slice.endpoints.or_empty());
+    let ready = endpoints.filter(|endpoint| is_ready(endpoint)).count();
     let healthy = || match slices {
         Some(_) => Finding::healthy(format!("has {}", counted(ready, "ready endpoint"))),
         None => Finding::unknown("has endpoints that could not be read"),
     };
     let has_none = ready == 0 && slices.is_some();
-    if string_map(selector).is_empty() {
+    if selector.is_empty() {
         if (own.namespace.as_str(), own.name.as_str()) == CLUSTER_DNS && has_none {
             return Finding::healthy("needs no endpoints: each node's agent serves its address");
         }
@@ -126,28 +133,28 @@ fn endpoints(view: &View, service: &Value) -> Finding {
     let Some(mut pods) = pods::labelled(view, &own.namespace, selector) else {
         return if has_none { Finding::unhealthy("NoEndpoints", "has no ready endpoints") } else { healthy() };
     };
-    pods.retain(|pod| !pods::is_finished(pod));
+    pods.retain(|pod| !pod.is_finished());
     if pods.is_empty() {
         return no_pods(view, service);
     }
-    let serving: Vec<&Value> = pods.iter().copied().filter(|pod| pods::is_ready(pod)).collect();
+    let serving: Vec<Pod> = pods.iter().copied().filter(|pod| pod.is_ready()).collect();
     if serving.is_empty() {
         let summary = format!("has no ready endpoints: 0 of {} pods are ready", pods.len());
         return pods::problem(view, &pods, &summary).unwrap_or_else(|| Finding::unhealthy("NoEndpoints", summary));
     }
     let mut problems = Vec::from_iter(node::of(view, serving[0]).and_then(|node| node::routing_failure(view, node)));
     // Clients of a headless Service choose the port themselves.
-    for port in list(&service["spec"]["ports"]).iter().filter(|_| has_virtual_ip(service)) {
+    for port in ports.iter().filter(|_| has_virtual_ip(service)) {
         problems.extend(port_problem(view, &own, port, &serving));
     }
     if let Some(finding) = Finding::worst(problems) {
         return finding;
     }
     if has_none {
-        let since = condition(serving[0], "Ready", "True").map(|ready| &ready["lastTransitionTime"]);
-        let health = view.overdue(since.unwrap_or(&Value::Null), CONTROLLER_TIMEOUT_S);
+        let since = serving[0].condition("Ready", "True").and_then(|ready| ready.since);
+        let health = view.overdue(since, CONTROLLER_TIMEOUT_S);
         let summary = "has ready pods, but the controller manager has not made them endpoints";
-        return Finding::new(health.min(view.overdue(created(service), CONTROLLER_TIMEOUT_S)), "NotObserved", summary)
+        return Finding::new(health.min(view.overdue(service.created(), CONTROLLER_TIMEOUT_S)), "NotObserved", summary)
             .next("kubus status");
     }
     let unready = pods.len() - serving.len();
@@ -155,39 +162,42 @@ fn endpoints(view: &View, service: &Value) -> Finding {
 }
 
 /// Checks one port on one ready pod of each workload.
-fn port_problem(view: &View, service: &ObjectRef, port: &Value, serving: &[&Value]) -> Option<Finding> {
-    let declares = |pod: &Value| {
-        let declared: Vec<String> = declared_ports(pod).map(port_text).collect();
+fn port_problem(view: &View, service: &ObjectRef, port: &ServicePort, serving: &[Pod]) -> Option<Finding> {
+    let declares = |pod: Pod| {
+        let declared: Vec<String> =
+            ports(pod.spec).map(|own| describe(own.container_port, &own.protocol, &own.name)).collect();
         let ports = if declared.is_empty() { "no ports".to_owned() } else { enumerate(&declared) };
-        format!("{} declares {ports}", ObjectRef::of(pod))
+        format!("{} declares {ports}", pod.reference())
     };
-    let mut targets: BTreeMap<&str, (&Value, Target)> = BTreeMap::new();
+    let mut targets: BTreeMap<&str, (Pod, Target)> = BTreeMap::new();
     for pod in serving {
-        let owner = controller(pod).map_or(name(pod), |owner| text(&owner["name"]));
-        if let Some(target) = target(port, pod).filter(|_| targets.len() < WORKLOADS_LIMIT) {
-            targets.entry(owner).or_insert((pod, target));
+        if let Some(target) = target(port, *pod).filter(|_| targets.len() < WORKLOADS_LIMIT) {
+            targets.entry(pod.family()).or_insert((*pod, target));
         }
     }
-    let wrong = |pod: &Value, problem: String| {
-        let summary = format!("sends port {} to targetPort {}, {problem}", port["port"], scalar(&port["targetPort"]));
+    let wrong = |pod: Pod, problem: String| {
+        let target = port.target_port.as_ref().map_or_else(|| port.port.to_string(), port_text);
+        let summary = format!("sends port {} to targetPort {target}, {problem}", port.port);
         let mut finding = Finding::unhealthy("WrongTargetPort", summary).evidence([declares(pod)]);
-        finding.suspects.push(pods::workload_of(pod));
+        finding.suspects.push(pod.workload());
         Some(finding.next(service.command("edit")))
     };
     if targets.is_empty() {
         return wrong(serving[0], "a port name that its pods do not have".to_owned());
     }
     targets.into_values().find_map(|(pod, target)| {
-        let is_declared = |own: &Value| own["containerPort"] == target.number && has_protocol(own, target.protocol);
+        let is_declared = |own: &ContainerPort| {
+            own.container_port == i32::from(target.number) && protocol(&own.protocol) == target.protocol
+        };
         let problem = match connect(view, pod, target) {
             Connection::Accepted => None,
-            Connection::Refused => wrong(pod, format!("where {} refuses connections", ObjectRef::of(pod))),
-            Connection::Unknown(_) if declared_ports(pod).any(is_declared) => None,
-            Connection::Unknown(_) if declared_ports(pod).next().is_some() => {
+            Connection::Refused => wrong(pod, format!("where {} refuses connections", pod.reference())),
+            Connection::Unknown(_) if ports(pod.spec).any(is_declared) => None,
+            Connection::Unknown(_) if ports(pod.spec).next().is_some() => {
                 wrong(pod, format!("a {} port that its pods do not declare", target.protocol))
             }
             Connection::Unknown(reason) => {
-                view.skip(format!("whether {} listens on port {}: {reason}", ObjectRef::of(pod), target.number));
+                view.skip(format!("whether {} listens on port {}: {reason}", pod.reference(), target.number));
                 None
             }
         };
@@ -197,25 +207,22 @@ fn port_problem(view: &View, service: &ObjectRef, port: &Value, serving: &[&Valu
 }
 
 /// Whether a ready pod listens on a port. A connection is the last resort, since the pod sees it.
-fn connect(view: &View, pod: &Value, target: Target) -> Connection {
+fn connect(view: &View, pod: Pod, target: Target) -> Connection {
     let unknown = |reason: &str| Connection::Unknown(reason.to_owned());
     if target.protocol != "TCP" {
         return unknown("only TCP can be tested");
     }
-    let probes = containers(pod).map(|container| &container["readinessProbe"]);
-    let mut probed = probes.flat_map(|probe| ["httpGet", "tcpSocket", "grpc"].map(|handler| &probe[handler]["port"]));
-    let is_target =
-        |port: &Value| self::target(&json!({"targetPort": port}), pod).is_some_and(|t| t.number == target.number);
-    if probed.any(|port| !port.is_null() && is_target(port)) {
+    let mut probed = containers(pod.spec).flat_map(|container| &container.readiness_probe).filter_map(probe_port);
+    if probed.any(|port| resolve_port(pod.spec, &port, target.protocol) == Some(target.number.into())) {
         return Connection::Accepted;
     }
-    let runtime = node::of(view, pod).map(|node| text(&node["status"]["nodeInfo"]["containerRuntimeVersion"]));
-    if runtime.is_some_and(|runtime| runtime.starts_with("sim:")) {
+    let system = node::of(view, pod).and_then(|node| node.status.node_info.as_ref());
+    if system.is_some_and(|system| system.container_runtime_version.starts_with("sim:")) {
         return unknown("its node is simulated");
     }
     // A port-forward connects to localhost, where a server that binds to the pod's address does not listen.
-    let mut variables = containers(pod).flat_map(|container| list(&container["env"]));
-    let knows_address = variables.any(|variable| variable["valueFrom"]["fieldRef"]["fieldPath"] == "status.podIP");
+    let sources = containers(pod.spec).flat_map(|container| container.env.or_empty()).flat_map(|own| &own.value_from);
+    let knows_address = sources.flat_map(|source| &source.field_ref).any(|field| field.field_path == "status.podIP");
     match view.connect(pod, target.number) {
         Connection::Refused if knows_address => unknown("it may listen only on its own address"),
         other => other,
@@ -223,55 +230,53 @@ fn connect(view: &View, pod: &Value, target: Target) -> Connection {
 }
 
 /// A Service that selects no pod: either their workload has none, or the selector is wrong.
-fn no_pods(view: &View, service: &Value) -> Finding {
-    let (own, selector) = (ObjectRef::of(service), &service["spec"]["selector"]);
+fn no_pods(view: &View, service: Service) -> Finding {
+    let (own, selector) = (service.reference(), service.spec.selector.or_empty());
     let summary = format!("has no ready endpoints: no pod has the labels {}", labels_text(selector));
-    let matches = pods::matcher(&json!({"matchLabels": selector}));
+    let wanted = Selector::from_map(selector);
     let workloads = [DEPLOYMENT, STATEFUL_SET, DAEMON_SET].map(|kind| view.list(kind, &own.namespace, Filter::All));
-    let mut workloads = workloads.into_iter().flatten().flatten();
-    if let Some(workload) = workloads.find(|workload| matches(&workload["spec"]["template"]["metadata"]["labels"])) {
-        if workload["spec"]["replicas"] == 0 {
-            let workload = ObjectRef::of(workload);
+    let mut workloads = workloads.into_iter().flatten().flatten().filter_map(Workload::of);
+    if let Some(workload) = workloads.find(|workload| wanted.matches(workload.pod_labels())) {
+        if workload.wanted == 0 && workload.kind() != "DaemonSet" {
+            let workload = workload.reference();
             let next = format!("{} --replicas=1", workload.command("scale"));
             return Finding::unhealthy("ScaledToZero", summary).caused_by(workload, "is scaled to zero").next(next);
         }
         // The workload has no finding yet if it is what led here, as when a webhook blocks its own pods.
-        return follow(view, Lookup::Found(workload), &summary).unwrap_or_else(|| {
-            Finding::unhealthy("NoEndpoints", summary).caused_by(ObjectRef::of(workload), "has no pods")
+        return follow(view, Lookup::Found(workload.object), &summary).unwrap_or_else(|| {
+            Finding::unhealthy("NoEndpoints", summary).caused_by(workload.reference(), "has no pods")
         });
     }
-    let wanted = string_map(selector);
-    let likeness = |pod: &Value| -> usize {
-        let labels = string_map(&pod["metadata"]["labels"]);
+    let likeness = |pod: Pod| -> usize {
+        let labels = pod.labels();
         let score = |(key, value): (&String, &String)| match labels.get(key) {
             Some(own) if own == value => 3,
             Some(own) => 1 + usize::from(own.contains(value) || value.contains(own)),
             None => usize::from(labels.values().any(|own| own == value)),
         };
-        wanted.iter().map(score).sum()
+        selector.iter().map(score).sum()
     };
-    let all = view.optional(|| view.list(POD, &own.namespace, Filter::All)).unwrap_or_default();
+    let all = view.optional(|| view.list_of::<v1::Pod>(&own.namespace, Filter::All)).unwrap_or_default();
     let nearest =
         all.into_iter().map(|pod| (likeness(pod), pod)).filter(|found| found.0 > 0).max_by_key(|found| found.0);
-    let hint = nearest.map(|(_, pod)| {
-        format!("the closest is {}, with {}", ObjectRef::of(pod), labels_text(&pod["metadata"]["labels"]))
-    });
+    let hint =
+        nearest.map(|(_, pod)| format!("the closest is {}, with {}", pod.reference(), labels_text(pod.labels())));
     let next = own.command_in_namespace("get pods --show-labels");
     Finding::unhealthy("SelectorMatchesNoPods", summary).evidence(hint).next(next)
 }
 
-fn load_balancer(view: &View, service: &Value) -> Option<Finding> {
-    let spec = &service["spec"];
-    if spec["type"] != "LoadBalancer" || !list(&service["status"]["loadBalancer"]["ingress"]).is_empty() {
+fn load_balancer(view: &View, service: Service) -> Option<Finding> {
+    let has_address = service.status.load_balancer.as_ref().is_some_and(|own| !own.ingress.or_empty().is_empty());
+    if service.spec.type_.or_empty() != "LoadBalancer" || has_address {
         return None;
     }
-    if let Some(event) = last_event(&view.events(service), &["SyncLoadBalancerFailed", "AllocationFailed"]) {
-        let error = message(event).rsplit("load balancer: ").next().unwrap_or_default();
+    if let Some(event) = Event::last(&view.events(&service), &["SyncLoadBalancerFailed", "AllocationFailed"]) {
+        let error = event.message.rsplit("load balancer: ").next().unwrap_or_default();
         let finding = Finding::unhealthy(NO_ADDRESS, format!("has no load balancer address: {error}"));
         return Some(finding.next("kubus get services -A"));
     }
-    let class = spec["loadBalancerClass"].as_str();
+    let class = service.spec.load_balancer_class.as_ref();
     let class = class.map(|class| format!("no controller of its loadBalancerClass {class} has assigned one"));
-    let health = view.overdue(created(service), CONTROLLER_TIMEOUT_S);
+    let health = view.overdue(service.created(), CONTROLLER_TIMEOUT_S);
     Some(Finding::new(health, NO_ADDRESS, "has no load balancer address").evidence(class))
 }

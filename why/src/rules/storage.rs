@@ -1,32 +1,36 @@
 //! Diagnoses PersistentVolumeClaims and PersistentVolumes.
 
-use super::{CONTROLLER_TIMEOUT_S, pods};
+use super::CONTROLLER_TIMEOUT_S;
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::Object;
 use crate::report::ObjectRef;
-use crate::view::{Lookup, POD, STORAGE_CLASS, VOLUME, View};
-use kubus_proto::pod_references::refers;
+use crate::text::{enumerate, message};
+use crate::typed::{Claim, Event, OrEmpty, Pod, Volume};
+use crate::view::{Lookup, STORAGE_CLASS, VOLUME, View};
+use k8s_openapi::api::core::v1;
+use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubus_proto::storage::CLASS_ANNOTATION;
-use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// How long an external provisioner may take, in seconds.
 const PROVISIONING_TIMEOUT_S: i64 = 30;
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// The pods that mount a claim and have not finished.
-pub fn consumers<'a>(view: &View<'a>, claim: &Value) -> Option<Vec<&'a Value>> {
-    let mut all = view.list(POD, namespace(claim), Filter::All)?;
+pub fn consumers<'a>(view: &View<'a>, claim: Claim) -> Option<Vec<Pod<'a>>> {
+    let mut all: Vec<Pod> = view.list_of(claim.namespace(), Filter::All)?;
     all.retain(|pod| {
-        let owns = controller(claim).is_some_and(|owner| owner["uid"] == uid(pod));
-        !pods::is_finished(pod) && (owns || refers(&pod["spec"]["volumes"], "persistentvolumeclaims", name(claim)))
+        let mut sources = pod.spec.volumes.or_empty().iter().flat_map(|volume| &volume.persistent_volume_claim);
+        !pod.is_finished() && (claim.is_controlled_by(pod) || sources.any(|source| source.claim_name == claim.name()))
     });
     Some(all)
 }
 
-pub fn claim(view: &View, claim: &Value) -> Finding {
-    let volume = text(&claim["spec"]["volumeName"]);
-    match text(&claim["status"]["phase"]) {
+pub fn claim(view: &View, claim: Claim) -> Finding {
+    let volume = claim.spec.volume_name.or_empty();
+    match claim.status.phase.or_empty() {
         "Bound" => return bound(view, claim, volume),
         "Lost" => return Finding::missing("has lost its volume", ObjectRef::new(VOLUME, "", volume)),
         _ => {}
@@ -37,18 +41,17 @@ pub fn claim(view: &View, claim: &Value) -> Finding {
     {
         return Finding::missing(summary, volume);
     }
-    let legacy = claim["metadata"]["annotations"][CLASS_ANNOTATION].as_str();
-    let class_name = legacy.unwrap_or(text(&claim["spec"]["storageClassName"]));
+    let class_name = claim.annotation(CLASS_ANNOTATION).unwrap_or(claim.spec.storage_class_name.or_empty());
     let lookup = (!class_name.is_empty() && volume.is_empty()).then(|| view.get(STORAGE_CLASS, "", class_name));
     let class = match lookup {
         Some(Lookup::Missing(class)) => return Finding::missing(summary, class).evidence(candidates(view, class_name)),
-        other => other.and_then(Lookup::found).unwrap_or(&Value::Null),
+        other => other.and_then(Lookup::found).and_then(Object::decoded::<StorageClass>),
     };
-    let events = view.events(claim);
+    let events = view.events(&claim);
     let reasons =
         ["ProvisioningFailed", "VolumeMismatch", "FailedBinding", "ExternalProvisioning", "WaitForFirstConsumer"];
-    let last = last_event(&events, &reasons).map(|event| (text(&event["reason"]), message(event)));
-    let provisioner = text(&class["provisioner"]);
+    let last = Event::last(&events, &reasons).map(|event| (event.reason, event.message));
+    let provisioner = class.map_or("", |class| class.provisioner.as_str());
     let no_volume = || {
         let class = if class_name.is_empty() { "it has no StorageClass" } else { "its StorageClass provisions none" };
         Finding::unhealthy("NoMatchingVolume", format!("{summary}: no PersistentVolume matches it, and {class}"))
@@ -59,8 +62,8 @@ pub fn claim(view: &View, claim: &Value) -> Finding {
         Some(("FailedBinding", _)) if volume.is_empty() => no_volume(),
         Some(("ExternalProvisioning", _)) => {
             let summary = format!("{summary}: the provisioner {provisioner} has not created a volume; is it running?");
-            let since = last_event(&events, &["ExternalProvisioning"]).map_or(created(claim), created);
-            let failure = last_event(&events, &["ProvisioningFailed"]).map(message);
+            let since = Event::last(&events, &["ExternalProvisioning"]).map_or(claim.created(), |event| event.created);
+            let failure = Event::last(&events, &["ProvisioningFailed"]).map(|found| found.message);
             let finding =
                 Finding::new(view.overdue(since, PROVISIONING_TIMEOUT_S), "ProvisionerNotResponding", summary);
             finding.evidence(failure).next("kubus get csidrivers")
@@ -68,62 +71,71 @@ pub fn claim(view: &View, claim: &Value) -> Finding {
         Some((reason, message)) if reason != "WaitForFirstConsumer" => {
             Finding::unhealthy(reason, format!("{summary}: {message}"))
         }
-        _ if last.is_some() || class["volumeBindingMode"] == "WaitForFirstConsumer" => {
-            let lacks_volume = |pod: &&Value| {
-                condition(pod, "PodScheduled", "False")
-                    .is_some_and(|c| message(c).contains("available persistent volumes"))
+        _ if last.is_some()
+            || class.is_some_and(|class| class.volume_binding_mode.or_empty() == "WaitForFirstConsumer") =>
+        {
+            let lacks_volume = |pod: &Pod| {
+                pod.condition("PodScheduled", "False")
+                    .is_some_and(|c| c.message.contains("available persistent volumes"))
             };
             if provisioner == NO_PROVISIONER && consumers(view, claim).unwrap_or_default().iter().any(lacks_volume) {
                 return no_volume();
             }
             Finding::healthy("will be bound when a pod that uses it is scheduled")
         }
-        _ => Finding::new(view.overdue(created(claim), CONTROLLER_TIMEOUT_S), "NotBound", summary),
+        _ => Finding::new(view.overdue(claim.created(), CONTROLLER_TIMEOUT_S), "NotBound", summary),
     }
 }
 
 /// The volumes of a class, to compare with a claim that none of them matches.
 fn candidates(view: &View, class: &str) -> Option<String> {
-    let mut volumes = view.optional(|| view.list(VOLUME, "", Filter::All))?;
-    volumes.retain(|volume| text(&volume["spec"]["storageClassName"]) == class);
-    let describe = |volume: &&Value| {
-        let (spec, phase) = (&volume["spec"], text(&volume["status"]["phase"]));
-        let modes: Vec<&str> = list(&spec["accessModes"]).iter().map(text).collect();
-        format!("{} ({phase}, {}, {})", name(volume), text(&spec["capacity"]["storage"]), modes.join("+"))
+    let mut volumes = view.optional(|| view.list_of::<v1::PersistentVolume>("", Filter::All))?;
+    volumes.retain(|volume| volume.spec.storage_class_name.or_empty() == class);
+    let describe = |volume: &Volume| {
+        let (phase, modes) = (volume.status.phase.or_empty(), volume.spec.access_modes.or_empty().join("+"));
+        format!("{} ({phase}, {}, {modes})", volume.name(), size(&volume.spec.capacity))
     };
     let described: Vec<String> = volumes.iter().map(describe).collect();
     (!described.is_empty()).then(|| format!("volumes of the same class: {}", enumerate(&described)))
 }
 
-fn bound(view: &View, claim: &Value, volume: &str) -> Finding {
-    let amount = |value: &Value| kubus_proto::quantity::Quantity::parse(text(value)).ok().map(|amount| amount.value());
-    let (wanted, has) = (&claim["spec"]["resources"]["requests"]["storage"], &claim["status"]["capacity"]["storage"]);
-    if has.is_null() || amount(wanted) <= amount(has) {
+/// The storage in a list of resources.
+fn size(resources: &Option<BTreeMap<String, Quantity>>) -> &str {
+    resources.as_ref().and_then(|resources| resources.get("storage")).map_or("", |size| size.0.as_str())
+}
+
+fn bound(view: &View, claim: Claim, volume: &str) -> Finding {
+    let amount = |size: &str| kubus_proto::quantity::Quantity::parse(size).ok().map(|amount| amount.value());
+    let wanted = claim.spec.resources.as_ref().map_or("", |resources| size(&resources.requests));
+    let has = size(&claim.status.capacity);
+    if has.is_empty() || amount(wanted) <= amount(has) {
         return Finding::healthy(format!("is bound to PersistentVolume {volume}"));
     }
-    let summary = format!("has {} of the {} that it requests", text(has), text(wanted));
-    match last_event(&view.events(claim), &["VolumeResizeFailed", "FileSystemResizeFailed"]) {
-        Some(event) => Finding::unhealthy("ResizeFailed", summary).evidence([message(event)]),
-        None => {
-            Finding::progressing("Resizing", summary).evidence(list(&claim["status"]["conditions"]).iter().map(message))
-        }
+    let summary = format!("has {has} of the {wanted} that it requests");
+    match Event::last(&view.events(&claim), &["VolumeResizeFailed", "FileSystemResizeFailed"]) {
+        Some(event) => Finding::unhealthy("ResizeFailed", summary).evidence([event.message]),
+        None => Finding::progressing("Resizing", summary).evidence(claim.conditions().map(|found| found.message)),
     }
 }
 
-pub fn volume(_: &View, volume: &Value) -> Finding {
-    let (status, claim) = (&volume["status"], &volume["spec"]["claimRef"]);
-    let claim = format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
-    match text(&status["phase"]) {
+pub fn volume(_: &View, volume: Volume) -> Finding {
+    let (status, claim) = (volume.status, volume.spec.claim_ref.as_ref());
+    let claim =
+        claim.map(|claim| format!("{}/{}", claim.namespace.or_empty(), claim.name.or_empty())).unwrap_or_default();
+    match status.phase.or_empty() {
         "Available" => Finding::healthy("is available"),
         "Bound" => Finding::healthy(format!("is bound to the claim {claim}")),
-        "Failed" => Finding::unhealthy("VolumeFailed", format!("has failed: {}", message(status))),
-        "Released" if volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete" => {
+        "Failed" => Finding::unhealthy(
+            "VolumeFailed",
+            format!("has failed: {}", message(status.message.or_empty(), status.reason.or_empty())),
+        ),
+        "Released" if volume.spec.persistent_volume_reclaim_policy.or_empty() == "Delete" => {
             Finding::progressing("Released", "is released, and waits to be deleted by its provisioner")
         }
         "Released" => {
             let patch = r#"--type=merge -p '{"spec":{"claimRef":null}}'    # the next claim gets its data"#;
             Finding::unhealthy("Released", format!("cannot be bound: it still refers to the deleted claim {claim}"))
-                .next(format!("{} {patch}", ObjectRef::of(volume).command("patch")))
+                .next(format!("{} {patch}", volume.reference().command("patch")))
         }
         _ => Finding::progressing("Pending", "is pending"),
     }

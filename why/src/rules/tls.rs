@@ -2,12 +2,12 @@
 
 use super::follow;
 use crate::finding::Finding;
-use crate::json::{enumerate, name, text};
-use crate::report::ObjectRef;
+use crate::object::Object;
+use crate::text::enumerate;
 use crate::view::{Lookup, SECRET, View};
 use base64::Engine;
 use jiff::Timestamp;
-use serde_json::Value;
+use kubus_proto::internal::json::text;
 use x509_parser::prelude::{GeneralName, parse_x509_pem};
 
 /// The parts of a certificate that clients check.
@@ -16,8 +16,8 @@ struct Certificate {
     names: Vec<String>,
 }
 
-fn certificate(secret: &Value) -> Option<Certificate> {
-    let bytes = base64::engine::general_purpose::STANDARD.decode(text(&secret["data"]["tls.crt"])).ok()?;
+fn certificate(secret: &Object) -> Option<Certificate> {
+    let bytes = base64::engine::general_purpose::STANDARD.decode(text(&secret.json["data"]["tls.crt"])).ok()?;
     let (_, pem) = parse_x509_pem(&bytes).ok()?;
     let certificate = pem.parse_x509().ok()?;
     let alternatives = certificate.subject_alternative_name().ok().flatten();
@@ -28,16 +28,16 @@ fn certificate(secret: &Value) -> Option<Certificate> {
     Some(Certificate { not_after, names: names.collect() })
 }
 
-fn replace(secret: &Value) -> String {
-    let own = ObjectRef::of(secret);
-    let create = own.command_in_namespace(&format!("create secret tls {} --cert=FILE --key=FILE", name(secret)));
+fn replace(secret: &Object) -> String {
+    let own = secret.reference();
+    let create = own.command_in_namespace(&format!("create secret tls {} --cert=FILE --key=FILE", secret.name()));
     format!("{create} --dry-run=client -o yaml | kubus apply -f -")
 }
 
-pub fn secret(view: &View, secret: &Value) -> Finding {
+pub fn secret(view: &View, secret: &Object) -> Finding {
     let finding = match certificate(secret) {
         None => Finding::unhealthy("InvalidCertificate", "has no PEM certificate in tls.crt"),
-        Some(_) if text(&secret["data"]["tls.key"]).is_empty() => {
+        Some(_) if text(&secret.json["data"]["tls.key"]).is_empty() => {
             Finding::unhealthy("InvalidCertificate", "has no tls.key")
         }
         Some(Certificate { not_after, .. }) if not_after < view.now() => {
@@ -57,7 +57,7 @@ pub fn problem(view: &View, namespace: &str, name: &str, hosts: &[&str]) -> Opti
         Lookup::Found(found) => found,
         other => return follow(view, other, summary),
     };
-    let inner = secret(view, found).about(ObjectRef::of(found));
+    let inner = secret(view, found).about(found.reference());
     if inner.is_problem() {
         return Some(Finding::through(summary, inner));
     }
@@ -71,7 +71,7 @@ pub fn problem(view: &View, namespace: &str, name: &str, hosts: &[&str]) -> Opti
     let predicate = format!("has a certificate for {}, not for {host}", enumerate(&names));
     Some(
         Finding::unhealthy("CertificateHostMismatch", summary)
-            .caused_by(ObjectRef::of(found), &predicate)
+            .caused_by(found.reference(), &predicate)
             .next(replace(found)),
     )
 }

@@ -143,3 +143,14 @@ async fn the_json_has_the_documented_fields_and_the_futures_are_send() {
     assert_eq!(json!(send(explain(&fake, &node())).await), expected);
     assert_eq!(json!(send(problems(&fake, None)).await), json!({"items": [], "unchecked": []}));
 }
+
+#[tokio::test]
+async fn an_undecodable_field_is_reported_and_hides_no_problem() {
+    let damage = "spec: {hostNetwork: maybe}";
+    let report = Fake::with([pod("p", damage), node()]).explain().await;
+    assert_eq!(report.health, Health::Unknown, "{report:#?}");
+    assert_eq!(report.unchecked, ["fields of pod/p that cannot be decoded: /spec/hostNetwork"]);
+    let damaged = patched(pod("p", &no_secret()), damage);
+    let found = problems(&Fake::with([deployment(0, 1), replica_set(), damaged, node()]), None).await;
+    assert_eq!(found.items.iter().map(verdict).collect::<Vec<_>>(), ["secret/db SecretNotFound"]);
+}

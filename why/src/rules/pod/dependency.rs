@@ -1,12 +1,12 @@
 //! Traces a failing container to a Service that its command or environment names.
 
 use crate::finding::Finding;
-use crate::json::*;
-use crate::report::{Health, ObjectRef};
+use crate::report::Health;
 use crate::rules::{diagnose, network_policy, pods, service};
-use crate::view::{CONFIG_MAP, Lookup, SERVICE, View};
-use kubus_proto::selector::is_dns_label;
-use serde_json::{Value, json};
+use crate::typed::{OrEmpty, Pod, Service};
+use crate::view::{CONFIG_MAP, Lookup, View};
+use k8s_openapi::api::core::v1::{ConfigMap, Container};
+use kubus_proto::selector::{Selector, is_dns_label};
 
 /// The most host names of one container that are looked up.
 const HOSTS_LIMIT: usize = 8;
@@ -28,9 +28,9 @@ struct Host<'a> {
 }
 
 /// Makes a broken Service that `container` uses the cause of `finding`, if there is one.
-pub fn blame(view: &View, pod: &Value, container: &Value, finding: Finding) -> Finding {
+pub fn blame(view: &View, pod: Pod, container: &Container, finding: Finding) -> Finding {
     let broken = view.optional(|| {
-        let words = ["command", "args"].into_iter().flat_map(|field| list(&container[field])).map(text);
+        let words = container.command.iter().chain(&container.args).flatten().map(String::as_str);
         let mut hosts = hosts_in(words.flat_map(words_of), false);
         for (variable, value) in variables(view, pod, container) {
             hosts.extend(hosts_in(words_of(value), HOST_VARIABLES.iter().any(|end| variable.ends_with(end))));
@@ -45,17 +45,17 @@ pub fn blame(view: &View, pod: &Value, container: &Value, finding: Finding) -> F
 }
 
 /// A container's variables that have a literal value or come from a ConfigMap.
-fn variables<'a>(view: &View<'a>, pod: &Value, container: &'a Value) -> Vec<(&'a str, &'a str)> {
-    let data =
-        |reference: &Value| Some(&view.get(CONFIG_MAP, namespace(pod), reference["name"].as_str()?).found()?["data"]);
+fn variables<'a>(view: &View<'a>, pod: Pod, container: &'a Container) -> Vec<(&'a str, &'a str)> {
+    let data = |name: &str| view.get(CONFIG_MAP, pod.namespace(), name).found()?.decoded::<ConfigMap>()?.data.as_ref();
     let mut all = Vec::new();
-    for variable in list(&container["env"]) {
-        let reference = &variable["valueFrom"]["configMapKeyRef"];
-        let value = data(reference).map_or(&variable["value"], |data| &data[text(&reference["key"])]);
-        all.push((text(&variable["name"]), text(value)));
+    for variable in container.env.or_empty() {
+        let reference = variable.value_from.as_ref().and_then(|from| from.config_map_key_ref.as_ref());
+        let value =
+            reference.and_then(|reference| data(&reference.name)?.get(&reference.key)).or(variable.value.as_ref());
+        all.extend(value.map(|value| (variable.name.as_str(), value.as_str())));
     }
-    let maps = list(&container["envFrom"]).iter().filter_map(|from| data(&from["configMapRef"])?.as_object());
-    all.extend(maps.flatten().map(|(key, value)| (key.as_str(), text(value))));
+    let maps = container.env_from.or_empty().iter().filter_map(|from| data(&from.config_map_ref.as_ref()?.name));
+    all.extend(maps.flatten().map(|(key, value)| (key.as_str(), value.as_str())));
     all
 }
 
@@ -90,36 +90,34 @@ fn host(word: &str, is_expected: bool) -> Option<Host<'_>> {
     (is_valid && !LOCAL_SCHEMES.contains(&scheme)).then_some(Host { service, namespace, port, is_certain })
 }
 
-fn broken_service(view: &View, pod: &Value, host: &Host, symptom: &str) -> Option<Finding> {
-    let mut aliases = list(&pod["spec"]["hostAliases"]).iter().flat_map(|alias| list(&alias["hostnames"]));
-    if aliases.any(|alias| alias == host.service) || host.service == name(pod) && host.namespace.is_none() {
+fn broken_service(view: &View, pod: Pod, host: &Host, symptom: &str) -> Option<Finding> {
+    let mut aliases = pod.spec.host_aliases.or_empty().iter().flat_map(|alias| alias.hostnames.or_empty());
+    if aliases.any(|alias| alias == host.service) || host.service == pod.name() && host.namespace.is_none() {
         return None;
     }
     let summary = format!("{symptom}; it uses service/{}", host.service);
-    let service = match view.get(SERVICE, host.namespace.unwrap_or(namespace(pod)), host.service) {
+    let service: Service = match view.get_of(host.namespace.unwrap_or(pod.namespace()), host.service) {
         Lookup::Found(service) => service,
         Lookup::Missing(service) if host.is_certain => return Some(Finding::missing(summary, service)),
         _ => return None,
     };
-    let selector = &service["spec"]["selector"];
-    if namespace(service) == namespace(pod)
-        && pods::matcher(&json!({"matchLabels": selector}))(&pod["metadata"]["labels"])
-    {
+    let selector = service.spec.selector.or_empty();
+    if service.namespace() == pod.namespace() && Selector::from_map(selector).matches(pod.labels()) {
         // Its own Service, or one without a selector.
         return None;
     }
-    let inner = diagnose(view, service);
+    let inner = diagnose(view, &service);
     // A Service that lacks only an external address still works inside the cluster.
     if inner.is_unhealthy() && inner.cause.as_ref().is_some_and(|cause| cause.reason != service::NO_ADDRESS) {
         return Some(Finding::through(summary, inner));
     }
-    let ports = list(&service["spec"]["ports"]);
-    let Some(port) = ports.iter().find(|port| host.port.is_none_or(|wanted| port["port"] == wanted)) else {
-        let (own, wanted) = (ObjectRef::of(service), host.port.filter(|_| service::has_virtual_ip(service))?);
+    let ports = service.spec.ports.or_empty();
+    let Some(port) = ports.iter().find(|port| host.port.is_none_or(|wanted| port.port == i32::from(wanted))) else {
+        let (own, wanted) = (service.reference(), host.port.filter(|_| service::has_virtual_ip(service))?);
         return Some(Finding::unhealthy("PortNotFound", summary).caused_by(own, &format!("has no port {wanted}")));
     };
-    let servers = pods::labelled(view, namespace(service), selector).filter(|_| selector.is_object())?;
-    let server = servers.into_iter().find(|server| pods::is_ready(server))?;
+    let servers = pods::labelled(view, service.namespace(), selector).filter(|_| !selector.is_empty())?;
+    let server = servers.into_iter().find(|server| server.is_ready())?;
     network_policy::between(view, pod, server, service::target(port, server)?, &summary)
 }
 

@@ -3,15 +3,15 @@
 use super::config;
 use crate::cache::Filter;
 use crate::finding::Finding;
-use crate::json::*;
+use crate::object::Object;
 use crate::report::ObjectRef;
-use crate::rules::pods::edit_command;
 use crate::rules::{CONTROLLER_TIMEOUT_S, follow};
+use crate::text::{enumerate, labels_text};
+use crate::typed::{OrEmpty, Pod};
 use crate::view::*;
 use kubus_client::stored::from_value;
 use kubus_scheduler::why::{Cluster, NodeVerdict};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use std::sync::PoisonError;
 
 /// The most nodes listed.
@@ -23,40 +23,40 @@ const NOT_SELECTED: &str = "node affinity/selector";
 /// Rejections that follow from a node's state, not from the pod's spec.
 const NODE_STATES: [&str; 2] = ["node(s) were unschedulable", "untolerated taint {node.kubernetes.io/"];
 
-pub fn diagnose(view: &View, pod: &Value) -> Finding {
-    let gates: Vec<&str> = list(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
+pub fn diagnose(view: &View, pod: Pod) -> Finding {
+    let gates: Vec<&str> = pod.spec.scheduling_gates.or_empty().iter().map(|gate| gate.name.as_str()).collect();
     if !gates.is_empty() {
         let summary = format!("is pending until its scheduling gates are removed ({})", gates.join(", "));
-        return Finding::new(view.overdue(created(pod), CONTROLLER_TIMEOUT_S), "SchedulingGated", summary);
+        return Finding::new(view.overdue(pod.created(), CONTROLLER_TIMEOUT_S), "SchedulingGated", summary);
     }
     let claims = config::claims(pod).into_iter().filter_map(|claim| {
-        follow(view, view.get(CLAIM, namespace(pod), &claim), &format!("is pending: it needs its claim {claim}"))
+        follow(view, view.get(CLAIM, pod.namespace(), &claim), &format!("is pending: it needs its claim {claim}"))
     });
     let claim = Finding::worst(claims.collect());
-    let unscheduled = condition(pod, "PodScheduled", "False");
+    let unscheduled = pod.condition("PodScheduled", "False");
     let own = match (claim, unscheduled) {
         (Some(claim), _) if claim.is_unhealthy() => return claim,
         (Some(claim), None) => return claim,
-        (Some(claim), Some(unscheduled)) if message(unscheduled).contains("unbound immediate") => return claim,
+        (Some(claim), Some(unscheduled)) if unscheduled.message.contains("unbound immediate") => return claim,
         (_, Some(unscheduled)) => unscheduled,
         (None, None) => return ignored(view, pod),
     };
-    if own["reason"] != "Unschedulable" {
-        return Finding::unhealthy("SchedulerError", format!("is pending: {}", message(own)));
+    if own.reason != "Unschedulable" {
+        return Finding::unhealthy("SchedulerError", format!("is pending: {}", own.message));
     }
-    if let Some(node) = pod["status"]["nominatedNodeName"].as_str().filter(|node| !node.is_empty()) {
+    if let Some(node) = pod.status.nominated_node_name.as_ref().filter(|node| !node.is_empty()) {
         return Finding::progressing("Preempting", format!("is waiting for preempted pods to leave {node}"));
     }
     match verdicts(view, pod).filter(|verdicts| !verdicts.is_empty()) {
-        Some(verdicts) => unschedulable(view, pod, message(own), verdicts),
-        None => Finding::unhealthy("Unschedulable", "is unschedulable").evidence([message(own)]),
+        Some(verdicts) => unschedulable(view, pod, own.message, verdicts),
+        None => Finding::unhealthy("Unschedulable", "is unschedulable").evidence([own.message]),
     }
 }
 
 /// A pod that no scheduler has looked at.
-fn ignored(view: &View, pod: &Value) -> Finding {
-    let health = view.overdue(created(pod), CONTROLLER_TIMEOUT_S);
-    match text(&pod["spec"]["schedulerName"]) {
+fn ignored(view: &View, pod: Pod) -> Finding {
+    let health = view.overdue(pod.created(), CONTROLLER_TIMEOUT_S);
+    match pod.spec.scheduler_name.or_empty() {
         "" | "default-scheduler" => {
             Finding::new(health, "NotScheduled", "is pending: the scheduler has not processed it").next("kubus status")
         }
@@ -65,14 +65,14 @@ fn ignored(view: &View, pod: &Value) -> Finding {
             "SchedulerNotFound",
             format!("is pending: no scheduler named {other} has processed it"),
         )
-        .next(edit_command(pod)),
+        .next(pod.edit_command()),
     }
 }
 
-fn verdicts(view: &View, pod: &Value) -> Option<Vec<NodeVerdict>> {
+fn verdicts(view: &View, pod: Pod) -> Option<Vec<NodeVerdict>> {
     let mut known = view.cache.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
-    if known.len() >= FILTERED_PODS_LIMIT || known.contains_key(uid(pod)) {
-        return known.get(uid(pod)).cloned();
+    if known.len() >= FILTERED_PODS_LIMIT || known.contains_key(pod.uid()) {
+        return known.get(pod.uid()).cloned();
     }
     let lists = [NODE, POD, CLAIM, VOLUME, STORAGE_CLASS, NAMESPACE].map(|kind| view.list(kind, "", Filter::All));
     let [Some(nodes), Some(pods), Some(claims), Some(volumes), Some(classes), Some(namespaces)] = lists else {
@@ -86,16 +86,16 @@ fn verdicts(view: &View, pod: &Value) -> Option<Vec<NodeVerdict>> {
         classes: decoded(&classes),
         namespaces: decoded(&namespaces),
     });
-    let verdicts = cluster.ask(&from_value(pod).ok()?);
-    known.insert(uid(pod).to_owned(), verdicts.clone());
+    let verdicts = cluster.ask(pod.whole);
+    known.insert(pod.uid().to_owned(), verdicts.clone());
     Some(verdicts)
 }
 
-fn decoded<T: DeserializeOwned>(objects: &[&Value]) -> Vec<T> {
-    objects.iter().filter_map(|object| from_value(object).ok()).collect()
+fn decoded<T: DeserializeOwned>(objects: &[&Object]) -> Vec<T> {
+    objects.iter().filter_map(|object| from_value(&object.json).ok()).collect()
 }
 
-fn unschedulable(view: &View, pod: &Value, message: &str, mut verdicts: Vec<NodeVerdict>) -> Finding {
+fn unschedulable(view: &View, pod: Pod, message: &str, mut verdicts: Vec<NodeVerdict>) -> Finding {
     let free: Vec<&str> = verdicts.iter().filter(|node| node.against.is_empty()).map(|node| &*node.node).collect();
     if !free.is_empty() {
         return Finding::progressing(
@@ -125,7 +125,7 @@ fn unschedulable(view: &View, pod: &Value, message: &str, mut verdicts: Vec<Node
         return finding.evidence(lines);
     }
     let against = nearest.against.join("; ");
-    let selector = labels_text(&pod["spec"]["nodeSelector"]);
+    let selector = labels_text(pod.spec.node_selector.or_empty());
     let (reason, next) = if is_excluded(nearest) {
         lines.extend((!selector.is_empty()).then(|| format!("its nodeSelector is {selector}")));
         ("NoMatchingNode", "kubus get nodes --show-labels".to_owned())

@@ -1,0 +1,62 @@
+//! Formats and searches untrusted text.
+
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use std::collections::BTreeMap;
+
+/// The longest line of a report, in characters.
+const LINE_LIMIT: usize = 1_000;
+/// The most names in one enumeration.
+const NAMES_LIMIT: usize = 5;
+
+/// A port's number or name.
+pub fn port_text(port: &IntOrString) -> String {
+    match port {
+        IntOrString::Int(number) => number.to_string(),
+        IntOrString::String(name) => name.clone(),
+    }
+}
+
+/// A map of labels as `a=1,b=2`.
+pub fn labels_text(labels: &BTreeMap<String, String>) -> String {
+    labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+}
+
+/// The message of a status, condition or event, or else its reason.
+pub fn message<'a>(message: &'a str, reason: &'a str) -> &'a str {
+    Some(message.trim()).filter(|message| !message.is_empty()).unwrap_or(reason)
+}
+
+/// The word after `marker` in a message, without quotes and punctuation.
+pub fn word_after<'a>(message: &'a str, marker: &str) -> Option<&'a str> {
+    let word = message.split_once(marker)?.1.split_whitespace().next()?;
+    Some(word.trim_matches(['"', '\'', ',', ':', ';']))
+}
+
+/// `a, b, c and 4 more`.
+pub fn enumerate<T: ToString>(items: &[T]) -> String {
+    let first = items.iter().take(NAMES_LIMIT).map(T::to_string).collect::<Vec<_>>().join(", ");
+    match items.len().saturating_sub(NAMES_LIMIT) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+/// `1 pod`, `2 pods`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// One word for a POSIX shell.
+pub fn quoted(word: &str) -> String {
+    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c)) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Text as one line of limited length. Logs and messages come from workloads, and must not control a terminal.
+pub fn one_line(text: &str) -> String {
+    let mut characters = text.trim_end().chars().map(|c| if c.is_control() { ' ' } else { c });
+    let line: String = characters.by_ref().take(LINE_LIMIT).collect();
+    if characters.next().is_some() { line + "…" } else { line }
+}
