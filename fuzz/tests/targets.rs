@@ -40,7 +40,6 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),
     ("manifest/src/stream.rs", "parse_text", "`parse_file` is the same after decoding"),
-    ("proto/src/typed/mod.rs", "decode", "calls `codec::decode`"),
     ("proto/src/codec.rs", "decode_within", "`decode` is the same"),
 ];
 

@@ -71,6 +71,7 @@ pub mod internal {
     pub mod pod {
         pub use crate::pod::*;
     }
+    pub use crate::typed::decoder::{Error as DecodeError, Source, Token, Wanted, decode_from};
     pub mod parts {
         pub use crate::parts::*;
     }

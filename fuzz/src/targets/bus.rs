@@ -8,7 +8,7 @@ use kubus_proto::chunk::{self, Joiner};
 use kubus_proto::event::{Change, Changes};
 use kubus_proto::internal::parts::{self, Whole};
 use kubus_proto::stream::{Frame, OpenStream, StreamTicket};
-use kubus_proto::{ApiRequest, ApiResponse, codec};
+use kubus_proto::{ApiRequest, ApiResponse, codec, typed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -27,11 +27,15 @@ pub static API_MESSAGES: Target = Target {
         ("proto/src/request.rs", "decode"),
         ("proto/src/codec.rs", "decode"),
         ("proto/src/codec.rs", "decode_borrowed"),
+        ("proto/src/typed/mod.rs", "decode"),
     ],
     words: &["\u{0}", "path", "on_behalf", "Bearer", "extra", "body"],
     memory_multiple: 200,
     run: |input| {
         let message = Bytes::copy_from_slice(input);
+        if let Ok(value) = typed::decode::<Value>(input) {
+            assert_eq!(codec::decode::<Value>(input).ok(), Some(value), "the two decoders disagree");
+        }
         if let Ok(request) = ApiRequest::decode(&message) {
             assert_round_trip(&request);
         }

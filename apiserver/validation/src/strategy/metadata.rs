@@ -6,18 +6,23 @@ use super::names::{NameRule, dns_label, qualified_name};
 use super::path::FieldPath;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kubus_proto::status::Cause;
+use kubus_proto::typed;
 use kubus_schema::causes::{forbidden, invalid, required};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// Decodes `object` into `T`. On failure, which schema checks should have prevented, adds a field error.
 pub fn typed<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>) -> Option<T> {
-    let decoded = T::deserialize(object).or_else(|_| {
+    let decoded = typed::from_value(object).or_else(|_| {
         let mut completed = object.clone();
-        kubus_proto::typed::fill_condition_times(&mut completed);
-        T::deserialize(&completed)
+        typed::fill_condition_times(&mut completed);
+        typed::from_value(&completed)
     });
-    decoded.map_err(|error| causes.push(invalid("", Value::Null, error.to_string()))).ok()
+    decoded.map_err(|error| causes.push(undecodable(&error))).ok()
+}
+
+fn undecodable(error: &dyn std::error::Error) -> Cause {
+    invalid("", Value::Null, error.source().unwrap_or(error).to_string())
 }
 
 /// Decodes `object` into `T` and runs `rules` on it.
