@@ -1,12 +1,18 @@
 //! Stand-ins for the images that tests and tutorials use, built from Debian's static busybox so that tests need no registry.
 
 use crate::command::output;
+use serde_json::json;
+use sha2::{Digest, Sha256};
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::sync::Once;
 
 /// Where Debian puts the static busybox.
 const BUSYBOX: &str = "/bin/busybox";
+/// Docker's name for this machine's architecture.
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+/// The images' creation time, fixed so that every daemon has the same image IDs.
+const CREATED: &str = "2024-01-01T00:00:00Z";
 /// Applets that the images have as commands.
 const APPLETS: [&str; 18] = [
     "sh", "sleep", "echo", "cat", "httpd", "nc", "env", "hostname", "id", "ls", "true", "false", "kill", "touch",
@@ -46,19 +52,42 @@ pub fn ensure() {
     ONCE.call_once(|| import_all(&|| Command::new("docker")));
 }
 
-/// Imports every image into the daemon that `docker` addresses.
+/// Loads every image into the daemon that `docker` addresses, from one archive in which they share busybox's layer.
 pub(crate) fn import_all(docker: &dyn Fn() -> Command) {
-    let make = |tags: &[&str], file: (&str, &str), command: &str| {
-        import(docker(), tags[0], &root_file_system(file), command);
-        for alias in &tags[1..] {
-            output(docker().args(["tag", tags[0], alias])).expect("docker tags the image");
-        }
+    let mut archive = tar::Builder::new(Vec::new());
+    let base = add_blob(&mut archive, &busybox_layer());
+    let mut images = Vec::new();
+    let mut add = |tags: &[&str], (name, content): (&str, &str), command: &str| {
+        let mut layer = tar::Builder::new(Vec::new());
+        add_file(&mut layer, name, content.as_bytes(), 0o755);
+        let layers = [base.clone(), add_blob(&mut archive, &layer.into_inner().expect("a layer"))];
+        let configuration = json!({"os": "linux", "architecture": ARCHITECTURE, "created": CREATED,
+            "config": {"Cmd": ["/bin/sh", "-c", command], "Env": ["PATH=/bin"]},
+            "rootfs": {"type": "layers", "diff_ids": layers.each_ref().map(|digest| format!("sha256:{digest}"))}});
+        let configuration = add_blob(&mut archive, configuration.to_string().as_bytes());
+        images.push(json!({"Config": configuration, "RepoTags": tags, "Layers": layers}));
     };
     for version in NGINX {
-        make(&[&format!("nginx:{version}")], ("www/index.html", &format!("nginx {version}\n")), SERVER);
+        add(&[&format!("nginx:{version}")], ("www/index.html", &format!("nginx {version}\n")), SERVER);
     }
-    make(&BUSYBOX_TAGS, ("www/index.html", ""), "exec sh");
-    make(&[GREETER], ("greet", GREETER_HANDLER), GREETER_SERVER);
+    add(&BUSYBOX_TAGS, ("www/index.html", ""), "exec sh");
+    add(&[GREETER], ("greet", GREETER_HANDLER), GREETER_SERVER);
+    add_file(&mut archive, "manifest.json", json!(images).to_string().as_bytes(), 0o644);
+    feed(docker().args(["load", "--quiet"]), &archive.into_inner().expect("an archive"));
+}
+
+/// Adds a file that is named after its digest, and returns that.
+fn add_blob(archive: &mut tar::Builder<Vec<u8>>, content: &[u8]) -> String {
+    let digest = format!("{:x}", Sha256::digest(content));
+    add_file(archive, &digest, content, 0o644);
+    digest
+}
+
+fn add_file(archive: &mut tar::Builder<Vec<u8>>, path: &str, content: &[u8], mode: u32) {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(content.len() as u64);
+    header.set_mode(mode);
+    archive.append_data(&mut header, path, content).expect("a file in the archive");
 }
 
 /// Imports an image into the sandbox's daemon that holds `binary` as `/bin/<name>`, with its shared libraries.
@@ -87,29 +116,22 @@ pub fn of_binaries(tag: &str, binaries: &[(&str, &std::path::Path)]) {
     for (name, path) in by_name.collect::<std::collections::BTreeMap<_, _>>() {
         archive.append_path_with_name(path, name).expect("a shared library");
     }
-    import(Command::new("docker"), tag, &archive.into_inner().expect("an archive"), binaries[0].0);
+    let command = format!("CMD {}", json!(["/bin/sh", "-c", binaries[0].0]));
+    let import = ["import", "--change", &command, "--change", "ENV PATH=/bin", "-", tag];
+    feed(Command::new("docker").args(import), &archive.into_inner().expect("an archive"));
 }
 
-fn import(mut docker: Command, tag: &str, root: &[u8], command: &str) {
-    let change = format!("CMD {}", serde_json::json!(["/bin/sh", "-c", command]));
-    docker.args(["import", "--change", &change, "--change", "ENV PATH=/bin", "-", tag]);
-    let mut docker = docker.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("docker runs");
-    docker.stdin.take().expect("piped").write_all(root).expect("docker reads the image");
-    assert!(docker.wait().expect("docker ends").success(), "docker import {tag}");
+fn feed(docker: &mut Command, archive: &[u8]) {
+    let mut child = docker.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("docker runs");
+    child.stdin.take().expect("piped").write_all(archive).expect("docker reads the archive");
+    assert!(child.wait().expect("docker ends").success(), "{docker:?}");
 }
 
-fn root_file_system((name, content): (&str, &str)) -> Vec<u8> {
+fn busybox_layer() -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());
-    let busybox = std::fs::read(BUSYBOX).expect("busybox-static is installed");
-    let mut add = |path: &str, content: &[u8], mode: u32| {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(content.len() as u64);
-        header.set_mode(mode);
-        archive.append_data(&mut header, path, content).expect("a file in the image");
-    };
-    add("bin/busybox", &busybox, 0o755);
-    add(name, content.as_bytes(), 0o755);
-    add("etc/passwd", b"root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n", 0o644);
+    add_file(&mut archive, "bin/busybox", &std::fs::read(BUSYBOX).expect("busybox-static is installed"), 0o755);
+    let users = b"root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n";
+    add_file(&mut archive, "etc/passwd", users, 0o644);
     for applet in APPLETS {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Symlink);
