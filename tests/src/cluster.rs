@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(50);
 /// Homes of tests are named so, with the process id of the test.
 const HOME_PREFIX: &str = "kubus-test-";
+/// Interval between two requests for the leader.
+const LEADER_POLL: Duration = Duration::from_millis(50);
 
 /// A running cluster.
 pub struct Cluster {
@@ -143,17 +143,17 @@ impl Cluster {
 
     /// Waits until `probe` gives something.
     pub fn wait<T>(&self, what: &str, limit: Duration, mut probe: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + limit;
+        let began = Instant::now();
         loop {
             if let Some(found) = probe() {
                 return found;
             }
-            if Instant::now() >= deadline {
+            if began.elapsed() >= limit {
                 let state = ["get pods -A -o wide", "get nodes", "get events"]
                     .map(|line| text(&self.kubus(&words(line)).stdout));
                 panic!("not within {limit:?}: {what}\n{}\n{}", state.join("\n"), self.logs());
             }
-            std::thread::sleep(POLL);
+            kubus_testbed::internal::pause(began);
         }
     }
 
@@ -266,7 +266,7 @@ impl Cluster {
             {
                 return leader;
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(LEADER_POLL).await;
         }
         panic!("no leader\n{}", self.logs());
     }

@@ -15,6 +15,7 @@ mod io_throttle;
 mod latency;
 mod nats;
 pub mod network;
+mod poll;
 pub mod require;
 mod testbed;
 
@@ -24,9 +25,10 @@ pub use nats::NatsServer;
 pub use network::Link;
 pub use testbed::{Size, Testbed};
 
-/// What the chaos tests need beyond the public API. It may change in any release.
+/// What the tests need beyond the public API. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::poll::pause;
     use crate::{Host, disk};
 
     /// Takes the last byte of the host's dedicated disk, or frees the space again.

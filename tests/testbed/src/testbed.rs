@@ -1,6 +1,6 @@
 //! Creates the hosts, forms a cluster on them, and removes everything on drop.
 
-use crate::{Host, Link, cleanup, clock, docker, images, network};
+use crate::{Host, Link, cleanup, clock, docker, images, network, poll};
 use anyhow::{Context, bail};
 use nix::fcntl::Flock;
 use std::fs::File;
@@ -12,8 +12,6 @@ use std::time::{Duration, Instant};
 
 /// How long [`Testbed::wait`] waits.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Interval between its checks.
-const POLL: Duration = Duration::from_millis(50);
 
 /// The hosts and features of a testbed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -157,17 +155,17 @@ impl Testbed {
 
     /// Polls until the condition holds. On timeout, the error includes the last failure and the logs.
     pub fn wait(&self, what: &str, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let began = Instant::now();
         loop {
             let last = match condition() {
                 Ok(true) => return Ok(()),
                 Ok(false) => "not yet".to_owned(),
                 Err(error) => format!("{error:#}"),
             };
-            if Instant::now() > deadline {
+            if began.elapsed() > READY_TIMEOUT {
                 bail!("timed out waiting for {what}: {last}\n{}", self.logs());
             }
-            std::thread::sleep(POLL);
+            poll::pause(began);
         }
     }
 
