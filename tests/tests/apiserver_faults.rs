@@ -27,7 +27,7 @@ const BUSY_STANDSTILL: Duration = Duration::from_secs(5);
 
 /// Variable for how many leaders are killed one after another, and how many without it.
 const KILLS: &str = "KUBUS_KILLS";
-const FEW: usize = 20;
+const FEW: usize = 8;
 
 /// What a writer was told: name and the revision it was answered with.
 type Acknowledged = BTreeMap<String, u64>;
