@@ -7,6 +7,7 @@ use crate::layers::{self, Package};
 use crate::{build, features, tidy, tools};
 use anyhow::{Context, ensure};
 use selection::Selection;
+use std::path::PathBuf;
 use std::time::Instant;
 
 /// How long the steps of the full suite take on 2 cores; see `docs/benchmarks.md`.
@@ -25,34 +26,47 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     let step = |number: u32, title: &str| eprintln!("\n[{number}/4, {} s] {title}", started.elapsed().as_secs());
 
     step(1, "Looking for tools");
-    tools::ensure(&selection.tools())?;
+    let missing = tools::missing(&selection.tools())?;
 
     step(2, "Static checks");
     tidy::check()?;
     build::cargo(&["fmt", "--all", "--check"])?;
-    if selection.is_full_suite() {
-        check_scripts()?;
-        check_dashboard()?;
-        // Advisories need a database from the network, so only the workflow checks them.
-        build::cargo(&["deny", "check", "bans", "licenses", "sources"])?;
-    }
 
     step(3, &format!("Building; {FIRST_BUILD}"));
-    build::strict_cargo(&selection.build())?;
+    std::thread::scope(|scope| {
+        // Downloads leave the cores idle, and the build needs none of the tools.
+        let linters = scope.spawn(|| {
+            tools::install_all(&missing)?;
+            if selection.is_full_suite() { run_linters() } else { Ok(()) }
+        });
+        let built = build::strict_cargo(&selection.build());
+        linters.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(built)
+    })?;
 
     step(4, &format!("Running the tests; {ALL_TESTS}"));
     if !selection.is_filtered() {
         run_doc_tests(packages.iter().filter(|package| selection.includes(&package.name)))?;
     }
-    // Cluster tests mostly wait, so one more than there are cores.
-    let threads = format!("--test-threads={}", std::thread::available_parallelism().map_or(2, |cores| cores.get() + 1));
+    let real_time_threads = std::thread::available_parallelism().map_or(2, |cores| cores.get() + 1);
+    let configuration = format!("--config-file={}", write_configuration(real_time_threads)?.display());
+    // One more for a simulation.
+    let threads = format!("--test-threads={}", real_time_threads + 1);
     let report = build::root().join("target/nextest").join(selection.profile()).join("junit.xml");
     _ = std::fs::remove_file(&report);
-    let result = build::strict_cargo(&selection.nextest(&threads));
+    let result = build::strict_cargo(&selection.nextest(&configuration, &threads));
     if let Ok(junit) = std::fs::read_to_string(&report) {
         eprintln!("\n{}All times are in {}", times::slowest(&junit), report.display());
     }
     result
+}
+
+/// Copies nextest's configuration with the limit of its real-time tests, which no flag can set.
+fn write_configuration(threads: usize) -> anyhow::Result<PathBuf> {
+    let limit = |threads: usize| format!("real-time = {{ max-threads = {threads} }}");
+    let text = std::fs::read_to_string(build::root().join(".config/nextest.toml"))?;
+    let path = build::target().join("nextest.toml");
+    std::fs::write(&path, text.replace(&limit(3), &limit(threads)))?;
+    Ok(path)
 }
 
 /// nextest cannot run doc tests. rustdoc takes seconds for each crate, so it gets only those with a code block.
@@ -68,6 +82,13 @@ fn run_doc_tests<'a>(packages: impl Iterator<Item = &'a Package>) -> anyhow::Res
         return Ok(());
     }
     build::strict_cargo(&[vec!["test", "--doc", "-p", features::CRATE], selected].concat())
+}
+
+fn run_linters() -> anyhow::Result<()> {
+    check_scripts()?;
+    check_dashboard()?;
+    // Advisories need a database from the network, so only the workflow checks them.
+    build::cargo(&["deny", "check", "bans", "licenses", "sources"])
 }
 
 fn check_scripts() -> anyhow::Result<()> {

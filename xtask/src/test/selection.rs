@@ -92,11 +92,11 @@ impl<'a> Selection<'a> {
     }
 
     /// Cargo's arguments for the run. `threads` applies unless the command line has its own.
-    pub fn nextest<'b>(&'b self, threads: &'b str) -> Vec<&'b str> {
+    pub fn nextest<'b>(&'b self, configuration: &'b str, threads: &'b str) -> Vec<&'b str> {
         let has_threads = self.rest.iter().any(|word| word.starts_with("--test-threads") || word.starts_with("-j"));
         let options = self.is_quick.then_some("--profile=quick").into_iter().chain((!has_threads).then_some(threads));
         let rest = self.rest.iter().map(String::as_str);
-        ["nextest", "run"].into_iter().chain(self.scope()).chain(options).chain(rest).collect()
+        ["nextest", "run", configuration].into_iter().chain(self.scope()).chain(options).chain(rest).collect()
     }
 
     fn scope(&self) -> Vec<&str> {
@@ -125,14 +125,15 @@ mod tests {
     fn plan(line: &str) -> anyhow::Result<(String, String, bool)> {
         let workspace = ["kubus-cli", "kubus-tests"].map(|name| Package::parse(&json!({"name": name})));
         let selection = Selection::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &workspace)?;
-        Ok((selection.build().join(" "), selection.nextest("-j3").join(" "), selection.needs_root()))
+        Ok((selection.build().join(" "), selection.nextest("--config-file=c", "-j3").join(" "), selection.needs_root()))
     }
 
     #[test]
     fn a_package_is_built_and_run_alone() {
         let scope = "-p kubus-cli -p kubus-features";
         for line in ["-p cli", "-pcli", "-p=cli", "--package kubus-cli", "--package=cli"] {
-            let expected = (format!("build --tests {scope}"), format!("nextest run {scope} -j3"), false);
+            let expected =
+                (format!("build --tests {scope}"), format!("nextest run --config-file=c {scope} -j3"), false);
             assert_eq!(plan(line).expect("valid"), expected, "{line}");
         }
     }
@@ -144,7 +145,11 @@ mod tests {
             ("--test hosts cut -j1", "--workspace"),
             ("--test=hosts -p tests cut -j1", "-p kubus-tests -p kubus -p kubus-features"),
         ] {
-            let expected = (format!("build --tests --bins {scope}"), format!("nextest run {scope} {filter}"), true);
+            let expected = (
+                format!("build --tests --bins {scope}"),
+                format!("nextest run --config-file=c {scope} {filter}"),
+                true,
+            );
             assert_eq!(plan(line).expect("valid"), expected, "{line}");
         }
     }
@@ -152,7 +157,7 @@ mod tests {
     #[test]
     fn quick_tests_need_no_root() {
         let (_, run, needs_root) = plan("--quick").expect("valid");
-        assert_eq!((run.as_str(), needs_root), ("nextest run --workspace --profile=quick -j3", false));
+        assert_eq!((run.as_str(), needs_root), ("nextest run --config-file=c --workspace --profile=quick -j3", false));
     }
 
     #[test]

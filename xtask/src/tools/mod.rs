@@ -58,11 +58,21 @@ impl Tool {
 
 /// Installs the missing ones of `tools`. If a package manager is missing, it fails before it installs any.
 pub fn ensure(tools: &[&Tool]) -> anyhow::Result<()> {
+    install_all(&missing(tools)?)
+}
+
+/// Reports the missing ones of `tools`, and fails if their package manager is missing too.
+pub fn missing<'a>(tools: &[&'a Tool]) -> anyhow::Result<Vec<&'a Tool>> {
     let missing: Vec<&Tool> = tools.iter().copied().filter(|tool| !tool.is_present()).collect();
     for tool in &missing {
         eprintln!("Missing: {} ({})", tool.name, tool.why);
     }
     check_installers(&missing, |installer| in_path(installer).is_some())?;
+    Ok(missing)
+}
+
+/// Installs what [`missing`] returned.
+pub fn install_all(missing: &[&Tool]) -> anyhow::Result<()> {
     for (index, tool) in missing.iter().enumerate() {
         // An earlier package may have brought it along.
         if !tool.is_present() {
