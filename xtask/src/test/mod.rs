@@ -92,8 +92,7 @@ fn run_linters() -> anyhow::Result<()> {
 }
 
 fn check_scripts() -> anyhow::Result<()> {
-    let scripts =
-        "shellcheck tests/*.sh tests/hosts/*.sh tests/tests/routing/*.sh deploy/deb/p* deploy/compose/docker.sh";
+    let scripts = "shellcheck $(find tests -name '*.sh') deploy/deb/p* deploy/compose/docker.sh";
     build::run(std::process::Command::new("sh").args(["-c", scripts]))?;
     build::run(std::process::Command::new("sh").args(["-c", "actionlint .github/workflows/*.yml"]))?;
     let ruff = tools::in_path("ruff").context("ruff is missing")?;
