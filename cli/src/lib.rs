@@ -37,7 +37,6 @@ pub mod run;
 pub mod selection;
 pub mod server;
 pub mod session;
-mod subprocess;
 pub mod watching;
 pub mod why;
 pub mod yaml;

@@ -31,6 +31,7 @@ pub mod process;
 pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
+mod subprocess;
 pub mod transcode;
 pub mod usage;
 pub mod watch;
@@ -45,6 +46,10 @@ pub mod internal {
 
     pub mod panics {
         pub use crate::panics::{contain, fatal, fatal_in_threads};
+    }
+
+    pub mod subprocess {
+        pub use crate::subprocess::{Group, QUERY_TIMEOUT, output, run, run_with_input, wait};
     }
 }
 

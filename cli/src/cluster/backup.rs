@@ -73,12 +73,12 @@ pub fn from_store(spec: &ClusterSpec, home: &Home, file: &Path) -> anyhow::Resul
     for id in spec.local().map(|one| one.id) {
         command.arg("--store").arg(home.data(&format!("apiserver-{id}"))).arg(home.watermark(id));
     }
-    process::output(&mut command)
+    process::output(command)
 }
 
 /// Checks that a backup is intact and that this home's keys decrypt it, and describes it.
 pub fn verify(home: &Home, file: &Path) -> anyhow::Result<String> {
-    let (verified, keys) = (process::output(&mut offline(home, "backup", file)?), encryption::file(home));
+    let (verified, keys) = (process::output(offline(home, "backup", file)?), encryption::file(home));
     if keys.exists() {
         verified
     } else {

@@ -106,5 +106,7 @@ pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Re
 }
 
 fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {
-    process::output(process::command(&process::binary_path("kubus-nodeagent")).args(arguments)).map(drop)
+    let mut command = process::command(&process::binary_path("kubus-nodeagent"));
+    command.args(arguments);
+    process::output(command).map(drop)
 }

@@ -2,9 +2,9 @@
 
 use super::spec::{ClusterSpec, ControlPlane};
 use super::{Home, Runtime};
-use crate::subprocess::{self, QUERY_TIMEOUT};
 use anyhow::{Context, bail};
 use kubus_client::bus_token::Trust;
+use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -92,7 +92,9 @@ pub fn find_server() -> anyhow::Result<PathBuf> {
     let Some(program) = named.or_else(bundled).or_else(|| kubus_client::host::find_tool("nats-server")) else {
         bail!("nats-server is not installed; {INSTALL}");
     };
-    let output = subprocess::output(std::process::Command::new(&program).arg("--version"), QUERY_TIMEOUT);
+    let mut command = std::process::Command::new(&program);
+    command.arg("--version");
+    let output = subprocess::output(command, QUERY_TIMEOUT);
     let output = output.with_context(|| format!("cannot run {}", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout);
     match version(&text) {

@@ -2,6 +2,7 @@
 
 use super::Home;
 use anyhow::{Context, anyhow, bail};
+use kubus_client::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -49,9 +50,10 @@ pub fn command(program: &Path) -> Command {
 }
 
 /// Runs a command and returns its output. What it prints to standard error becomes the error.
-pub fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = crate::subprocess::output(command.env("RUST_LIB_BACKTRACE", "0"), COMMAND_TIMEOUT)
-        .with_context(|| format!("cannot run {}", command.get_program().display()))?;
+pub fn output(mut command: Command) -> anyhow::Result<String> {
+    command.env("RUST_LIB_BACKTRACE", "0");
+    let failure = format!("cannot run {}", command.get_program().display());
+    let output = subprocess::output(command, COMMAND_TIMEOUT).context(failure)?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("Error: "));
     }

@@ -65,7 +65,7 @@ impl Grantor {
 }
 
 fn read(home: &Home, file: &Path) -> anyhow::Result<Access> {
-    Ok(serde_json::from_str(&process::output(&mut backup::offline(home, "access", file)?)?)?)
+    Ok(serde_json::from_str(&process::output(backup::offline(home, "access", file)?)?)?)
 }
 
 /// The newest state that this home can still read: its store, or else its last scheduled backup.

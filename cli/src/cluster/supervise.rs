@@ -4,8 +4,8 @@
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
 use super::{Home, down, maintenance, up};
-use crate::subprocess;
 use anyhow::{Context, bail};
+use kubus_client::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -312,8 +312,9 @@ impl Restarter {
 
 /// Whether systemd is shutting the host down. Without systemd this is unknown, and containers are left running.
 fn is_host_shutting_down() -> bool {
-    let state = subprocess::output(Command::new("systemctl").arg("is-system-running"), SYSTEMCTL_TIMEOUT);
-    state.is_ok_and(|state| state.stdout.starts_with(b"stopping"))
+    let mut command = Command::new("systemctl");
+    command.arg("is-system-running");
+    subprocess::output(command, SYSTEMCTL_TIMEOUT).is_ok_and(|state| state.stdout.starts_with(b"stopping"))
 }
 
 /// Reaps exited children, which would otherwise stay zombies.

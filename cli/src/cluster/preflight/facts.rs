@@ -2,9 +2,9 @@
 
 use crate::cluster::spec::ClusterSpec;
 use crate::cluster::{Home, nats};
-use crate::subprocess::{self, QUERY_TIMEOUT};
 use ipnet::Ipv4Net;
 use kubus_client::host::{self, find_tool};
+use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fs::read_to_string;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -99,9 +99,9 @@ fn docker_version(socket: &Path) -> io::Result<String> {
 }
 
 fn can_load(module: &str) -> bool {
-    let dry_run = find_tool("modprobe")
-        .and_then(|modprobe| subprocess::output(Command::new(modprobe).args(["-n", module]), QUERY_TIMEOUT).ok());
-    dry_run.is_some_and(|output| output.status.success())
+    let Some(mut dry_run) = find_tool("modprobe").map(Command::new) else { return false };
+    dry_run.args(["-n", module]);
+    subprocess::output(dry_run, QUERY_TIMEOUT).is_ok_and(|output| output.status.success())
 }
 
 /// The destination in a line of `/proc/net/route`.

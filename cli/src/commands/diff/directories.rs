@@ -4,6 +4,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::yaml::to_yaml;
+use kubus_client::internal::subprocess;
 use kubus_proto::KindRow;
 use serde_json::Value;
 use std::process::Command;
@@ -49,7 +50,7 @@ impl Directories {
         let mut command = Command::new(&program);
         command.args(flags).arg(self.live.path()).arg(self.merged.path());
         // The user's own tool may open a window.
-        let ran = if program == "diff" { crate::subprocess::output(&mut command, TIMEOUT) } else { command.output() };
+        let ran = if program == "diff" { subprocess::output(command, TIMEOUT) } else { command.output() };
         let output = ran.map_err(|error| CliError::message(format!("failed to run {program:?}: {error}")))?;
         context.console.write(&output.stdout);
         context.console.write_error(&output.stderr);

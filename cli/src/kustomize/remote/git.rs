@@ -4,13 +4,11 @@
 use super::Repository;
 use crate::kustomize::Outcome;
 use crate::kustomize::resource::or;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use kubus_client::internal::subprocess::{self, Group};
 use std::io::{self, IsTerminal, Read, Seek};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// The longest timeout that a URL may ask for.
@@ -19,7 +17,6 @@ const TIMEOUT_LIMIT: Duration = Duration::from_secs(3_600);
 const CHECKOUT_LIMIT_BYTES: u64 = 2 << 30;
 /// How much of git's error output is shown.
 const OUTPUT_LIMIT_BYTES: u64 = 4 << 10;
-const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A git hook sets these, and they would point git at the user's own repository.
 const REPOSITORY_VARIABLES: [&str; 6] =
     ["GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_COMMON_DIR", "GIT_SHALLOW_FILE"];
@@ -58,6 +55,7 @@ fn check(Repository { url, reference, timeout, .. }: &Repository) -> Outcome {
 
 fn run(arguments: &[&str], directory: &Path, timeout: Duration) -> Outcome {
     let failed = |reason: String| format!("git {}: {reason}", arguments[0]);
+    // Not a pipe, which a persistent SSH connection would keep open.
     let mut errors = tempfile::tempfile().map_err(|error| failed(error.to_string()))?;
     let mut command = Command::new("git");
     command.args(arguments).current_dir(directory).stdin(Stdio::null()).stdout(Stdio::null());
@@ -67,18 +65,22 @@ fn run(arguments: &[&str], directory: &Path, timeout: Duration) -> Outcome {
     }
     // In a process group of its own, git's helpers can be killed with it. At a terminal it has to stay in the
     // foreground group, to ask for a password and to receive Ctrl-C.
-    let has_own_group = !io::stdin().is_terminal();
-    if has_own_group {
-        command.process_group(0).env("GIT_TERMINAL_PROMPT", "0");
+    let group = if io::stdin().is_terminal() { Group::Inherited } else { Group::Own };
+    if group == Group::Own {
+        command.env("GIT_TERMINAL_PROMPT", "0");
     }
-    let mut child = command.spawn().map_err(|error| format!("cannot run git, which remote bases need: {error}"))?;
-    let status = wait(&mut child, directory, timeout).map_err(|reason| {
-        // This fails only if the helpers have already exited.
-        if has_own_group {
-            let _ = killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL);
+    let check_size = || match size(directory) > CHECKOUT_LIMIT_BYTES {
+        true => Err(io::Error::other(format!("the checkout is larger than {} GiB", CHECKOUT_LIMIT_BYTES >> 30))),
+        false => Ok(()),
+    };
+    let finished = subprocess::wait(command, group, timeout, check_size).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => {
+            format!("cannot run git, which remote bases need: {error}")
         }
-        failed(reason)
-    })?;
+        io::ErrorKind::TimedOut => failed(format!("{error}; add a longer one to the URL, such as ?timeout=120s")),
+        _ => failed(error.to_string()),
+    });
+    let status = finished?.status;
     if status.success() {
         return Ok(());
     }
@@ -90,26 +92,6 @@ fn run(arguments: &[&str], directory: &Path, timeout: Duration) -> Outcome {
     // The server writes part of this text, which must not control the user's terminal.
     let output = String::from_utf8_lossy(&output).replace(|it: char| it.is_control() && it != '\n', " ");
     Err(failed(format!("{status}: {}", output.trim())))
-}
-
-fn wait(child: &mut Child, directory: &Path, timeout: Duration) -> Outcome<ExitStatus> {
-    let mut last_size_check = Instant::now();
-    let check_size = || {
-        if last_size_check.elapsed() > SIZE_CHECK_INTERVAL {
-            if size(directory) > CHECKOUT_LIMIT_BYTES {
-                return Err(io::Error::other(format!(
-                    "the checkout is larger than {} GiB",
-                    CHECKOUT_LIMIT_BYTES >> 30
-                )));
-            }
-            last_size_check = Instant::now();
-        }
-        Ok(())
-    };
-    crate::subprocess::wait(child, timeout, check_size).map_err(|error| match error.kind() {
-        io::ErrorKind::TimedOut => format!("{error}; add a longer one to the URL, such as ?timeout=120s"),
-        _ => error.to_string(),
-    })
 }
 
 /// The bytes below a directory, without following links.
