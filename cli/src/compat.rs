@@ -1,4 +1,4 @@
-//! Paths of release 0.1.0 that were moved or renamed.
+//! Paths of releases that were moved or renamed.
 
 #![allow(missing_docs)]
 
@@ -14,6 +14,10 @@ use crate::why::Diagnosis;
 use kubus_proto::user::OnBehalf;
 use serde_json::Value;
 use std::path::PathBuf;
+
+pub mod root {
+    pub use kubus_formats::{go_template, kustomize, yaml};
+}
 
 pub mod context {
     pub use crate::context::EMPTY_NAME as NAMELESS;

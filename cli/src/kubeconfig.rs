@@ -1,129 +1,74 @@
 //! One kubeconfig file. kubectl reads the same files, so both use the same cluster, user and namespace.
 //! <https://kubernetes.io/docs/concepts/configuration/organize-cluster-access-kubeconfig/>
 
-use crate::cluster::write_private;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::yaml::{parse_documents, to_yaml};
+use kubus_formats::internal::{KubeconfigError, KubeconfigFile};
 use kubus_proto::user::{Credential, OnBehalf, UserInfo};
-use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use serde_json::Value;
+use std::path::Path;
 
-/// The user whose certificate `kubus up` issues. Over NATS, the admin credentials represent this user.
-pub const ADMIN: &str = "kubernetes-admin";
-
-/// One of the kubeconfig's lists of named entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Section {
-    /// Server addresses and CAs.
-    Clusters,
-    /// Combinations of cluster, user and namespace.
-    Contexts,
-    /// User credentials.
-    Users,
-}
-
-impl Section {
-    /// The key of the list, and the key of each entry's content.
-    pub fn keys(self) -> (&'static str, &'static str) {
-        match self {
-            Section::Clusters => ("clusters", "cluster"),
-            Section::Contexts => ("contexts", "context"),
-            Section::Users => ("users", "user"),
-        }
-    }
-}
+pub use kubus_formats::internal::{ADMIN, Section};
 
 /// A kubeconfig file and its content.
 #[derive(Clone, Debug)]
-pub struct Kubeconfig {
-    path: PathBuf,
-    value: Value,
+pub struct Kubeconfig(KubeconfigFile);
+
+impl From<KubeconfigError> for CliError {
+    fn from(error: KubeconfigError) -> Self {
+        CliError::message(error.to_string())
+    }
 }
 
 impl Kubeconfig {
     /// Reads the file; a missing file is an empty kubeconfig.
     pub fn load(path: &Path) -> Result<Self> {
-        let wrong = |why: String| CliError::message(format!("error loading config file {:?}: {why}", path.display()));
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(wrong(error.to_string())),
-        };
-        let documents = parse_documents(&text).map_err(|error| wrong(error.to_string()))?;
-        let value = match documents.into_iter().next() {
-            None => json!({"apiVersion": "v1", "kind": "Config", "current-context": ""}),
-            Some(value) if value.is_object() => value,
-            Some(_) => return Err(wrong("not a kubeconfig: expected a YAML mapping".to_owned())),
-        };
-        Ok(Self { path: path.to_owned(), value })
+        Ok(Self(KubeconfigFile::load(path)?))
     }
 
     /// Replaces the file, or the target of its symbolic link, with one that only its owner can read.
     pub fn save(&self) -> Result<()> {
-        let path = self.path.canonicalize().unwrap_or_else(|_| self.path.clone());
-        // `KUBECONFIG=/dev/null` is common.
-        if path.exists() && !path.is_file() {
-            fail!("cannot write {}: it is not a regular file", self.path.display());
-        }
-        let written = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        let written = written.and_then(|()| write_private(&path, to_yaml(&self.value).as_bytes()));
-        written.map_err(|error| CliError::message(format!("cannot write {}: {error}", self.path.display())))
+        Ok(self.0.save()?)
     }
 
     /// Path of the file.
     pub fn path(&self) -> &Path {
-        &self.path
+        self.0.path()
     }
 
     /// The whole document.
     pub fn value(&self) -> &Value {
-        &self.value
+        self.0.value()
     }
 
     /// Name of the current context, or empty.
     pub fn current(&self) -> &str {
-        self.value["current-context"].as_str().unwrap_or_default()
+        self.0.current()
     }
 
     /// Switches the current context.
     pub fn set_current(&mut self, name: &str) {
-        self.value["current-context"] = json!(name);
+        self.0.set_current(name);
     }
 
     /// Names of a section's entries.
     pub fn names(&self, section: Section) -> Vec<&str> {
-        let entries = self.value[section.keys().0].as_array().into_iter().flatten();
-        entries.filter_map(|entry| entry["name"].as_str()).collect()
+        self.0.names(section)
     }
 
     /// The content of an entry.
     pub fn entry(&self, section: Section, name: &str) -> Option<&Value> {
-        let (list, inner) = section.keys();
-        let entry = self.value[list].as_array()?.iter().find(|entry| entry["name"] == name)?;
-        Some(&entry[inner])
+        self.0.entry(section, name)
     }
 
     /// Inserts or replaces an entry, keeping the list sorted by name.
     pub fn set(&mut self, section: Section, name: &str, content: Value) {
-        let (list, inner) = section.keys();
-        self.remove(section, name);
-        let entry = json!({"name": name, inner: content});
-        match self.value[list].as_array_mut() {
-            Some(entries) => {
-                let at = entries.partition_point(|other| other["name"].as_str().unwrap_or_default() < name);
-                entries.insert(at, entry);
-            }
-            None => self.value[list] = json!([entry]),
-        }
+        self.0.set(section, name, content);
     }
 
     /// Removes an entry, and returns whether it existed.
     pub fn remove(&mut self, section: Section, name: &str) -> bool {
-        let Some(entries) = self.value.get_mut(section.keys().0).and_then(Value::as_array_mut) else { return false };
-        let before = entries.len();
-        entries.retain(|entry| entry["name"] != name);
-        entries.len() < before
+        self.0.remove(section, name)
     }
 
     /// The named context, or else the current one if it is set.
@@ -152,7 +97,7 @@ impl Kubeconfig {
             _ => fail!(
                 "user {name:?} has no token in {}: its other credentials work only over HTTPS; use kubectl, or pass \
                  another NATS identity with --credentials",
-                self.path.display()
+                self.path().display()
             ),
         };
         let acted = UserInfo {
@@ -169,6 +114,7 @@ impl Kubeconfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn entries_are_kept_by_name() {

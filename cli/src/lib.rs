@@ -17,17 +17,16 @@ pub mod console;
 pub mod context;
 pub mod describe;
 pub mod discovery;
+mod documents;
 pub mod error;
 #[cfg(test)]
 pub(crate) mod fake;
 mod global;
-pub mod go_template;
 pub mod grammar;
 mod help;
 mod https;
 pub mod known_kinds;
 pub mod kubeconfig;
-pub mod kustomize;
 pub mod manifest;
 pub mod merge;
 pub mod printer;
@@ -39,8 +38,9 @@ pub mod server;
 pub mod session;
 pub mod watching;
 pub mod why;
-pub mod yaml;
 
+#[doc(hidden)]
+pub use compat::root::*;
 pub use kubus_proto::jsonpath;
 
 /// For the other crates of the workspace; not API.

@@ -5,9 +5,10 @@ use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result, go_error_text};
 use crate::resource_args::closest_match;
-use crate::{fail, kustomize, yaml};
+use crate::{documents, fail};
 use clap::Args;
 use kubus_client::download;
+use kubus_formats::kustomize;
 use kubus_proto::KindRow;
 use serde_json::Value;
 use std::io::Read;
@@ -212,7 +213,7 @@ fn walk(directory: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> 
 type Found = Result<(String, Value)>;
 
 fn objects_in(source: &str, bytes: &[u8], console: &Console) -> Vec<Found> {
-    match yaml::read_file(bytes, source, console) {
+    match documents::read_file(bytes, source, console) {
         Ok(documents) => {
             let objects = documents.into_iter().flat_map(kubus_manifest::objects);
             objects.map(|object| Ok((source.to_owned(), object))).collect()

@@ -5,6 +5,8 @@ use crate::error::{CliError, Result};
 use crate::fail;
 use kubus_proto::KindRow;
 
+pub use kubus_formats::internal::closest_match;
+
 #[doc(hidden)]
 pub use crate::compat::resource_args::*;
 
@@ -110,18 +112,6 @@ pub async fn row(name: &str, context: &Context) -> Result<&'static KindRow> {
     let similar = closest_match(&name.to_lowercase(), names.iter().map(String::as_str));
     let hint = similar.map(|other| format!("\nDid you mean {other:?}?")).unwrap_or_default();
     Err(CliError::message(format!("the server doesn't have a resource type {name:?}{hint}")))
-}
-
-/// Minimum Jaro-Winkler similarity of a suggestion.
-const MIN_SIMILARITY: f64 = 0.75;
-
-/// The candidate most similar to `word`, if any is similar enough.
-pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    candidates
-        .map(|candidate| (strsim::jaro_winkler(word, candidate), candidate))
-        .filter(|(similarity, _)| *similarity >= MIN_SIMILARITY)
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]

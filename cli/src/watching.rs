@@ -10,6 +10,8 @@ use kubus_proto::{KindRow, Reason};
 use serde_json::Value;
 use std::time::Duration;
 
+pub use kubus_formats::internal::parse_duration;
+
 /// Maximum number of times that a watch is restarted.
 const RESTART_LIMIT: usize = 1_000;
 /// Delay before a watch is restarted.
@@ -105,30 +107,4 @@ pub async fn wait_for_any(context: &Context, row: &KindRow, namespace: &str, que
         tokio::time::sleep(RESTART_PAUSE).await;
     }
     fail!("no matching {} found", row.plural)
-}
-
-/// Parses the duration of a flag: a Go duration such as `30s` or `1h30m`, or a number of seconds. The sign is ignored.
-pub fn parse_duration(text: &str) -> std::result::Result<Duration, String> {
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
-    let go =
-        || kubus_proto::duration::parse(unsigned).map(|nanoseconds| Duration::from_nanos(nanoseconds.unsigned_abs()));
-    let parsed = unsigned.parse().map(Duration::from_secs).ok().or_else(go);
-    parsed.ok_or_else(|| format!("invalid duration {text:?}, expected something like 30s, 5m or 1h30m"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_read_as_go_reads_them() {
-        for (text, ms) in
-            [("30s", 30_000), ("1m30s", 90_000), ("500ms", 500), ("1.5h", 5_400_000), ("7", 7_000), ("0s", 0)]
-        {
-            assert_eq!(parse_duration(text).map(|d| d.as_millis()), Ok(ms), "{text}");
-        }
-        for text in ["", "s", "5", "5x", "1h5"].into_iter().filter(|t| *t != "5") {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
-    }
 }

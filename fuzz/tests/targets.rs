@@ -14,10 +14,11 @@ const TIME_MS: u64 = 1_000;
 /// Most inputs that are kept for a target, and the largest, in bytes: a checkout holds them all.
 const KEPT_LIMITS: (usize, usize) = (80, 16 * 1024);
 /// Where parsers of what comes from outside are.
-const DIRECTORIES: [&str; 9] = [
+const DIRECTORIES: [&str; 10] = [
     "proto/src",
     "manifest/src",
     "client/src",
+    "formats/src",
     "gateway/src",
     "gateway/http/src",
     "apiserver/src",
@@ -36,6 +37,11 @@ const WITHOUT_ROW: &[(&str, &str, &str)] = &[
     ),
     ("apiserver/storage/src/store/records.rs", "decode", "reads the operator's backups and other members' snapshots"),
     ("client/src/watch/plan.rs", "parse", "only puts together what the rows `addresses` and `selectors` try"),
+    ("formats/src/duration.rs", "parse_duration", "the user's own flag"),
+    ("formats/src/go_template/mod.rs", "parse", "the user's own template"),
+    ("formats/src/go_template/parse.rs", "parse", "the user's own template"),
+    ("formats/src/yaml/parse.rs", "parse_documents", "only calls `parse_text`"),
+    ("formats/src/yaml/parse.rs", "parse_documents_1_2", "only calls `parse_text`"),
     ("manifest/src/stream.rs", "parse_spelled", "has the scanner and the tree of `parse_file`"),
     ("apiserver/validation/src/ca_bundle.rs", "parse", "only calls rustls' parsers"),
     ("client/src/stored.rs", "decode", "reads only objects that the API server validated"),

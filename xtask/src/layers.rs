@@ -15,6 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("testbed", &[]),
     ("http", &[]),
     ("client", &["proto"]),
+    ("formats", &["proto", "manifest", "client"]),
     ("schema", &["proto"]),
     ("validation", &["proto", "schema"]),
     ("storage", &["proto", "client"]),
@@ -28,7 +29,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("gateway", &["proto", "manifest", "client", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
     // `kubus proxy` runs the gateway's own code.
-    ("cli", &["proto", "manifest", "client", "http", "gateway", "why"]),
+    ("cli", &["proto", "manifest", "client", "formats", "http", "gateway", "why"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

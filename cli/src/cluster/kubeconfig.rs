@@ -3,10 +3,10 @@
 
 use super::Home;
 use super::spec::ClusterSpec;
-use crate::kubeconfig::{ADMIN, Kubeconfig, Section};
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
 use serde_json::json;
 
 /// The addresses at which a home's cluster serves HTTPS.
@@ -49,7 +49,7 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         Ok(STANDARD.encode(std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?))
     };
     let server = url(spec).context("the cluster has no gateway")?;
-    let mut config = Kubeconfig::load(&home.kubeconfig())?;
+    let mut config = KubeconfigFile::load(&home.kubeconfig())?;
     let before = config.value().clone();
     fill(&mut config, &spec.name, &server, [&encoded("ca.crt")?, &encoded("admin.crt")?, &encoded("admin.key")?]);
     if *config.value() != before {
@@ -58,7 +58,7 @@ pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn fill(config: &mut Kubeconfig, name: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
+fn fill(config: &mut KubeconfigFile, name: &str, server: &str, [ca, certificate, key]: [&str; 3]) {
     config.set(Section::Clusters, name, json!({"certificate-authority-data": ca, "server": server}));
     config.set(Section::Users, ADMIN, json!({"client-certificate-data": certificate, "client-key-data": key}));
     if config.entry(Section::Contexts, name).is_none() {
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn it_is_a_kubeconfig_and_keeps_what_users_add() {
         let directory = tempfile::tempdir().expect("a directory");
-        let mut config = Kubeconfig::load(&directory.path().join("kubeconfig")).expect("an empty one");
+        let mut config = KubeconfigFile::load(&directory.path().join("kubeconfig")).expect("an empty one");
         fill(&mut config, "kubus", "https://127.0.0.1:6443", ["Y2E=", "Y2VydA==", "a2V5"]);
         let expected = json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "kubus",

@@ -1,7 +1,7 @@
 //! Operational settings of one host. They are saved with the cluster, so every later command uses them.
 
 use super::oidc::{OidcArgs, OidcSettings};
-use crate::commands::history::with_days;
+use kubus_formats::internal::with_days;
 use kubus_proto::credentials::LIFETIME_S;
 use kubus_proto::quantity::Quantity;
 use serde::{Deserialize, Serialize};

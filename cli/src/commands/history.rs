@@ -7,14 +7,13 @@ use crate::printer::tabwriter::TabWriter;
 use crate::printer::{Output, OutputArgs};
 use crate::resource_args::{ResourceArg, ResourceArgs};
 use crate::selection::CHUNK_LIMIT;
-use crate::watching::parse_duration;
 use clap::Args;
 use jiff::Timestamp;
+use kubus_formats::internal::with_days;
 use kubus_proto::history::{Change, FieldChange, HISTORY_OBJECT_PATH, HISTORY_PATH, History, Operation};
 use kubus_proto::status::qualified;
 use kubus_proto::{KindRow, codec};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 /// Changes per request.
 const PAGE_SIZE: usize = 500;
@@ -24,7 +23,6 @@ const DEFAULT_LIMIT: usize = 100;
 const VALUE_WIDTH: usize = 100;
 /// Fields or lines of one change that are shown without `-o wide`.
 const LINE_LIMIT: usize = 20;
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Show who changed an object or a namespace, when, and how
 #[derive(Args, Clone, Debug)]
@@ -136,16 +134,6 @@ fn time(flag: &str, text: &str, context: &Context) -> Result<String> {
     }
 }
 
-/// Reads a duration that may start with days, such as `7d` or `1d12h`.
-pub(crate) fn with_days(text: &str) -> std::result::Result<Duration, String> {
-    let days = text.split_once('d').and_then(|(days, rest)| Some((DAY * days.parse::<u32>().ok()?, rest)));
-    match days {
-        Some((days, "")) => Ok(days),
-        Some((days, rest)) => Ok(days.saturating_add(parse_duration(rest)?)),
-        None => parse_duration(text),
-    }
-}
-
 /// One row per change, newest first, each followed by its diff.
 fn table(changes: &[Change], args: &HistoryArgs, names_objects: bool, wide: bool) -> String {
     let row = |cells: [&str; 6]| {
@@ -250,14 +238,5 @@ mod tests {
             "7                 T      <unknown>   create      configmap/c",
         ];
         assert_eq!(table(&changes, &args, true, false), expected.join("\n") + "\n");
-    }
-
-    #[test]
-    fn a_duration_may_have_days() {
-        let hours = |text| with_days(text).map(|duration| duration.as_secs() / 3_600).ok();
-        assert_eq!(
-            ["7d", "1d12h", "2h", "0", "d", "1dd"].map(hours),
-            [Some(168), Some(36), Some(2), Some(0), None, None]
-        );
     }
 }

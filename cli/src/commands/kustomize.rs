@@ -3,9 +3,9 @@
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::kustomize::build_with_file_names;
-use crate::yaml::to_yaml;
 use clap::Args;
+use kubus_formats::kustomize::build_with_file_names;
+use kubus_formats::yaml::to_yaml;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

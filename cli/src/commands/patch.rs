@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::manifest::{self, FileArgs};
 use crate::merge::{self, NewItems};
 use crate::selection::{Selected, Selection, SelectorArgs, from_files, select};
-use crate::{fail, yaml};
+use crate::{documents, fail};
 use clap::Args;
 use kubus_proto::kinds::custom;
 use kubus_proto::{Reason, merge_keys};
@@ -95,10 +95,10 @@ fn read(args: &PatchArgs, context: &Context) -> Result<(PatchKind, Value)> {
         fail!("--type must be one of [json merge strategic], not {:?}", args.language);
     };
     let (text, documents) = if args.patch_file.is_empty() {
-        (&args.patch, yaml::read_text(&args.patch, "--patch", &context.console))
+        (&args.patch, documents::read_text(&args.patch, "--patch", &context.console))
     } else {
         let bytes = manifest::read_bytes(&args.patch_file, &context.console)?;
-        (&args.patch_file, yaml::read_file(&bytes, &args.patch_file, &context.console))
+        (&args.patch_file, documents::read_file(&bytes, &args.patch_file, &context.console))
     };
     match documents {
         Ok(mut documents) if documents.len() == 1 => Ok((*language, documents.remove(0))),

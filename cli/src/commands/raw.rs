@@ -5,7 +5,7 @@ mod streams;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::manifest::{self, FileArgs};
-use crate::{fail, yaml};
+use crate::{documents, fail};
 use futures::StreamExt;
 use kubus_proto::path::{ResourcePath, asks_to_watch};
 use kubus_proto::proxy::ProxyPath;
@@ -51,7 +51,7 @@ pub async fn send_file(
     }
     checked(address)?;
     let bytes = manifest::read_bytes(file, &context.console)?;
-    let mut documents = yaml::read_file(&bytes, file, &context.console)
+    let mut documents = documents::read_file(&bytes, file, &context.console)
         .map_err(|error| CliError::message(format!("{file}: {error}")))?;
     if documents.len() > 1 {
         fail!("{file}: --raw needs exactly one object, but found {}", documents.len());

@@ -45,7 +45,7 @@ fn node(name: &str) -> Value {
 }
 
 fn deployment() -> Value {
-    let mut object = crate::yaml::parse_documents(NGINX).expect("yaml").remove(0);
+    let mut object = kubus_formats::yaml::parse_documents(NGINX).expect("yaml").remove(0);
     object["metadata"]["namespace"] = json!("default");
     object["metadata"]["uid"] = json!("d1");
     object

@@ -100,7 +100,7 @@ async fn output(exec: &Exec, cluster: &Cluster, is_interactive: bool) -> Result<
 
 /// Reads an ExecCredential. Errors never quote it, because it holds secrets.
 fn read_output(exec: &Exec, output: &[u8]) -> Result<Issued> {
-    let as_yaml = || crate::yaml::parse_documents(std::str::from_utf8(output).ok()?).ok()?.pop();
+    let as_yaml = || kubus_formats::yaml::parse_documents(std::str::from_utf8(output).ok()?).ok()?.pop();
     let credential: Value = serde_json::from_slice(output).ok().or_else(as_yaml).unwrap_or_default();
     if credential["kind"] != "ExecCredential" {
         fail!("decoding stdout: {} did not print an ExecCredential", exec.command);

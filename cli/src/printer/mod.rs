@@ -10,10 +10,11 @@ pub use output_args::OutputArgs;
 pub use table::{TableOptions, TablePrinter, table_of};
 
 use crate::error::{CliError, Result, go_error_text};
+use crate::fail;
 use crate::jsonpath::{self, Missing};
-use crate::yaml::{to_kyaml, to_yaml};
-use crate::{fail, go_template};
 use custom_columns::CustomColumns;
+use kubus_formats::go_template;
+use kubus_formats::yaml::{to_kyaml, to_yaml};
 use kubus_proto::go_format::{quoted, syntax};
 use kubus_proto::{KindRow, kinds};
 use serde_json::Value;

@@ -9,8 +9,8 @@ use crate::fail;
 use crate::manifest::{self, FileArgs};
 use crate::printer::sorted;
 use crate::selection::{Selected, Selection, SelectorArgs, select};
-use crate::yaml::to_yaml;
 use clap::{Args, Subcommand};
+use kubus_formats::yaml::to_yaml;
 use serde_json::{Value, json};
 
 /// The comment at the top of the file in `edit-last-applied`.

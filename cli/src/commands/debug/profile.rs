@@ -4,7 +4,7 @@
 use super::Work;
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::yaml::parse_documents;
+use kubus_formats::yaml::parse_documents;
 use serde_json::{Value, json};
 
 /// One of kubectl's profiles.

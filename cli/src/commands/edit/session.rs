@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
 use crate::printer::{to_json, without_managed_fields};
-use crate::yaml::{parse_documents, to_kyaml, to_yaml};
+use kubus_formats::yaml::{parse_documents, to_kyaml, to_yaml};
 use serde_json::{Value, json};
 
 /// Maximum number of times that an invalid file is reopened.

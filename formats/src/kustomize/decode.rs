@@ -1,7 +1,7 @@
 //! Decodes kustomize's files the way Go does: field names ignore case, and null is a missing field.
 
 use super::{Outcome, Warnings};
-use crate::resource_args::closest_match;
+use crate::suggestion::closest_match;
 use kubus_manifest::Dialect;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};

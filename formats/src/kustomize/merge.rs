@@ -1,4 +1,4 @@
-//! Strategic merge patches as kustomize applies them. It differs from the API server and from [`crate::merge`]: the
+//! Strategic merge patches as kustomize applies them. It differs from the API server and from `kubus apply`: the
 //! patch's items go first, ports merge by number and protocol, and fields without a value are dropped everywhere.
 
 use super::Outcome;

@@ -8,4 +8,3 @@ mod style;
 pub use emit::to_yaml;
 pub use kyaml::to_kyaml;
 pub use parse::{YamlError, parse_documents, parse_documents_1_2};
-pub(crate) use parse::{read_file, read_text};

@@ -1,6 +1,5 @@
 //! Reads YAML and JSON through `kubus_manifest`, with kubectl's error messages.
 
-use crate::console::Console;
 use kubus_manifest::{Dialect, Warning};
 use serde_json::Value;
 
@@ -16,29 +15,10 @@ pub struct YamlError {
     pub reason: String,
 }
 
-impl YamlError {
-    fn of(kubus_manifest::Error { line, column, reason }: kubus_manifest::Error) -> Self {
+impl From<kubus_manifest::Error> for YamlError {
+    fn from(kubus_manifest::Error { line, column, reason }: kubus_manifest::Error) -> Self {
         Self { line: line as u64, column: column as u64, reason: format!("{reason} (column {column})") }
     }
-}
-
-/// Every document of a file that is not empty, as `kubectl -f` reads it. Prints warnings under the name `source`.
-pub(crate) fn read_file(bytes: &[u8], source: &str, console: &Console) -> Result<Vec<Value>, YamlError> {
-    let parsed = kubus_manifest::parse_file(bytes).map_err(YamlError::of)?;
-    Ok(with_warnings(parsed, source, console))
-}
-
-/// Like [`read_file`], for the value of a flag.
-pub(crate) fn read_text(text: &str, source: &str, console: &Console) -> Result<Vec<Value>, YamlError> {
-    let parsed = kubus_manifest::parse_text(text, Dialect::Kubernetes).map_err(YamlError::of)?;
-    Ok(with_warnings(parsed, source, console))
-}
-
-fn with_warnings(parsed: kubus_manifest::Parsed, source: &str, console: &Console) -> Vec<Value> {
-    for warning in &parsed.warnings {
-        console.error_line(&format!("Warning: {source}: line {}: {warning}", warning.line()));
-    }
-    parsed.documents
 }
 
 /// Every document of `text` that is not empty. A repeated key is an error, because the caller cannot warn about it.
@@ -52,10 +32,10 @@ pub fn parse_documents_1_2(text: &str) -> Result<Vec<Value>, YamlError> {
 }
 
 fn parse(text: &str, dialect: Dialect) -> Result<Vec<Value>, YamlError> {
-    let parsed = kubus_manifest::parse_text(text, dialect).map_err(YamlError::of)?;
+    let parsed = kubus_manifest::parse_text(text, dialect)?;
     let loses_text = |warning: &Warning| matches!(warning, Warning::RepeatedKey { .. } | Warning::IgnoredText { .. });
     match parsed.warnings.into_iter().find(loses_text) {
-        Some(warning) => Err(YamlError::of(warning.into_error())),
+        Some(warning) => Err(warning.into_error().into()),
         None => Ok(parsed.documents),
     }
 }

@@ -37,7 +37,8 @@ pub(in crate::kustomize) fn edit(text: &str, change: impl FnOnce(&mut Node) -> O
 
 /// JSON as Go writes it: with sorted keys, and with escapes for the characters that mean something in HTML.
 pub(in crate::kustomize) fn go_json(value: &Value, is_indented: bool) -> String {
-    let value = crate::printer::sorted(value);
+    let mut value = value.clone();
+    value.sort_all_objects();
     let mut text = if is_indented { format!("{value:#}") } else { value.to_string() };
     for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
         text = text.replace(character, &format!("\\u{:04x}", character as u32));

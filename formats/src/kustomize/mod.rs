@@ -140,10 +140,8 @@ pub fn build_unrestricted(directory: &Path) -> Result<Built, KustomizeError> {
 }
 
 /// Builds a kustomization, and also returns the name of each object's file in an output directory.
-pub(crate) fn build_with_file_names(
-    target: &Path,
-    is_unrestricted: bool,
-) -> Result<(Built, Vec<String>), KustomizeError> {
+#[doc(hidden)]
+pub fn build_with_file_names(target: &Path, is_unrestricted: bool) -> Result<(Built, Vec<String>), KustomizeError> {
     let shared = Shared::default();
     let directory = Directory::top(target, is_unrestricted, &shared)?;
     let resources = layer::build(directory.clone())?;
