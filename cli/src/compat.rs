@@ -2,7 +2,6 @@
 
 #![allow(missing_docs)]
 
-use crate::cluster::Home;
 use crate::context::{Context, Target};
 use crate::discovery::Resource;
 use crate::error::Result;
@@ -17,6 +16,7 @@ use std::path::PathBuf;
 
 pub mod root {
     pub use kubus_formats::{go_template, kustomize, yaml};
+    pub use kubus_lifecycle as cluster;
 }
 
 pub mod context {
@@ -108,17 +108,5 @@ impl Diagnosis {
     #[doc(hidden)]
     pub fn told_of(&self, subject: &str, is_terminal: bool) -> String {
         self.render(subject, is_terminal)
-    }
-}
-
-impl Home {
-    #[doc(hidden)]
-    pub fn credentials_folder(&self) -> PathBuf {
-        self.credentials_directory()
-    }
-
-    #[doc(hidden)]
-    pub fn run_folder(&self) -> PathBuf {
-        self.run_directory()
     }
 }

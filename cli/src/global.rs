@@ -1,6 +1,5 @@
 //! Resolves the global flags to a home directory, credentials and a user.
 
-use crate::cluster::Home;
 use crate::connection::{ConnectionFlags, Environment, Selector, Transport};
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -8,6 +7,7 @@ use crate::grammar::GlobalArgs;
 use crate::kubeconfig::{ADMIN, Kubeconfig};
 use crate::server::Caller;
 use kubus_client::Credentials;
+use kubus_lifecycle::Home;
 use kubus_proto::user::UserInfo;
 use std::path::PathBuf;
 

@@ -1,6 +1,5 @@
 //! The command-line grammar: global flags and commands.
 
-use crate::cluster;
 use crate::commands;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -177,7 +176,7 @@ pub enum Command {
     Attach(commands::attach::AttachArgs),
     Auth(commands::auth::AuthArgs),
     Autoscale(commands::autoscale::AutoscaleArgs),
-    Backup(cluster::BackupArgs),
+    Backup(kubus_lifecycle::BackupArgs),
     Certificate(commands::certificate::CertificateArgs),
     ClusterInfo(commands::cluster_info::ClusterInfoArgs),
     Completion(commands::completion::CompletionArgs),
@@ -193,7 +192,7 @@ pub enum Command {
     Diff(commands::diff::DiffArgs),
     /// Run the preflight checks on this host and suggest fixes; changes nothing
     Doctor,
-    Down(cluster::DownArgs),
+    Down(kubus_lifecycle::DownArgs),
     Drain(commands::drain::DrainArgs),
     Edit(commands::edit::EditArgs),
     Events(commands::events::EventsArgs),
@@ -202,25 +201,25 @@ pub enum Command {
     Expose(commands::expose::ExposeArgs),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
-    Join(cluster::JoinArgs),
+    Join(kubus_lifecycle::JoinArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),
-    Leave(cluster::LeaveArgs),
+    Leave(kubus_lifecycle::LeaveArgs),
     Logs(commands::logs::LogsArgs),
-    Member(cluster::MemberArgs),
-    Node(cluster::NodeArgs),
+    Member(kubus_lifecycle::MemberArgs),
+    Node(kubus_lifecycle::NodeArgs),
     /// List the global flags
     Options,
     Plugin(commands::plugin::PluginArgs),
     PortForward(commands::port_forward::PortForwardArgs),
     Proxy(commands::proxy::ProxyArgs),
     Patch(commands::patch::PatchArgs),
-    Recover(cluster::RecoverArgs),
+    Recover(kubus_lifecycle::RecoverArgs),
     Replace(commands::replace::ReplaceArgs),
     /// Restart this host's components one at a time, using the currently installed binaries
     Restart,
     Rollout(commands::rollout::RolloutArgs),
-    Rotate(cluster::RotateArgs),
+    Rotate(kubus_lifecycle::RotateArgs),
     Run(commands::run::RunArgs),
     Scale(commands::scale::ScaleArgs),
     Set(commands::set::SetArgs),
@@ -230,12 +229,12 @@ pub enum Command {
     /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
     Supervise,
     Taint(commands::taint::TaintArgs),
-    Token(cluster::TokenArgs),
+    Token(kubus_lifecycle::TokenArgs),
     Top(commands::top::TopArgs),
     /// Mark nodes schedulable again
     Uncordon(commands::cordon::CordonArgs),
     Undo(commands::undo::UndoArgs),
-    Up(cluster::UpArgs),
+    Up(kubus_lifecycle::UpArgs),
     Version(commands::version::VersionArgs),
     Wait(commands::wait::WaitArgs),
     Why(commands::why::WhyArgs),

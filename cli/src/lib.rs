@@ -1,15 +1,6 @@
-//! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and management of this machine's cluster.
-
-/// Replaces the standard macro, which panics if the write fails: the supervisor's log may be on a full disk.
-macro_rules! eprintln {
-    ($($argument:tt)*) => {{
-        use std::io::Write as _;
-        _ = writeln!(std::io::stderr(), $($argument)*);
-    }};
-}
+//! The `kubus` command: kubectl-compatible commands over NATS or HTTPS, and the command line of `kubus_lifecycle`.
 
 mod arguments;
-pub mod cluster;
 pub mod commands;
 mod compat;
 mod connection;

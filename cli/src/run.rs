@@ -7,9 +7,10 @@ use crate::console::Console;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::grammar::{Cli, Command};
-use crate::{cluster, grammar};
+use crate::{grammar, release};
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use kubus_lifecycle as lifecycle;
 use std::ffi::OsString;
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub fn main() -> i32 {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("error: cannot start the async runtime: {error}");
+            Console::standard().error_line(&format!("error: cannot start the async runtime: {error}"));
             return 1;
         }
     };
@@ -130,7 +131,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Attach(args) => commands::attach::run(args, context).await,
         Command::Auth(args) => commands::auth::run(args, context).await,
         Command::Autoscale(args) => commands::autoscale::run(args, context).await,
-        Command::Backup(args) => process(cluster::run_backup(&args, global.home()?).await),
+        Command::Backup(args) => process(lifecycle::run_backup(&args, global.home()?).await),
         Command::Certificate(args) => commands::certificate::run(args, context).await,
         Command::ClusterInfo(args) => commands::cluster_info::run(args, &global, context).await,
         Command::Completion(args) => commands::completion::run(args, context),
@@ -143,8 +144,8 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Delete(args) => commands::delete::run(args, context).await,
         Command::Describe(args) => commands::describe::run(args, context).await,
         Command::Diff(args) => commands::diff::run(args, context).await,
-        Command::Doctor => process(cluster::run_doctor(global.home()?, &context.console)),
-        Command::Down(args) => process(cluster::run_down(args, global.home()?).await),
+        Command::Doctor => process(lifecycle::internal::run_doctor(global.home()?, |line| context.console.line(line))),
+        Command::Down(args) => process(lifecycle::run_down(args, global.home()?).await),
         Command::Drain(args) => commands::drain::run(args, context).await,
         Command::Edit(args) => commands::edit::run(args, context).await,
         Command::Events(args) => commands::events::run(args, context).await,
@@ -153,34 +154,34 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Expose(args) => commands::expose::run(args, context).await,
         Command::Get(args) => commands::get::run(args, context).await,
         Command::History(args) => commands::history::run(args, context).await,
-        Command::Join(args) => process(cluster::run_join(args, global.home()?).await),
+        Command::Join(args) => process(lifecycle::run_join(args, global.home()?).await),
         Command::Kustomize(args) => commands::kustomize::run(args, context),
         Command::Label(args) => commands::label::run(args, context).await,
-        Command::Leave(args) => process(cluster::run_leave(&args, global.home()?).await),
+        Command::Leave(args) => process(lifecycle::run_leave(&args, global.home()?).await),
         Command::Logs(args) => commands::logs::run(args, context).await,
-        Command::Member(args) => process(cluster::run_member(&args, global.home()?).await),
-        Command::Node(args) => process(cluster::run_node(args, global.home()?).await),
+        Command::Member(args) => process(lifecycle::run_member(&args, global.home()?).await),
+        Command::Node(args) => process(lifecycle::run_node(args, global.home()?).await),
         Command::Options => commands::options::run(context),
         Command::Plugin(args) => commands::plugin::run(args, context),
         Command::PortForward(args) => commands::port_forward::run(args, context).await,
         Command::Proxy(args) => commands::proxy::run(args, &global, context).await,
         Command::Patch(args) => commands::patch::run(args, context).await,
-        Command::Recover(args) => process(args.run(global.home()?).await),
+        Command::Recover(args) => process(lifecycle::internal::run_recover(args, global.home()?).await),
         Command::Replace(args) => commands::replace::run(args, context).await,
-        Command::Restart => process(cluster::run_restart(global.home()?).await),
+        Command::Restart => process(lifecycle::run_restart(global.home()?).await),
         Command::Rollout(args) => commands::rollout::run(args, context).await,
-        Command::Rotate(args) => process(args.run(global.home()?).await),
+        Command::Rotate(args) => process(lifecycle::internal::run_rotate(args, global.home()?).await),
         Command::Run(args) => commands::run::run(args, context).await,
         Command::Scale(args) => commands::scale::run(args, context).await,
         Command::Set(args) => commands::set::run(args, context).await,
-        Command::Status => process(cluster::run_status(global.home()?).await),
-        Command::Supervise => process(cluster::run_supervise(global.home()?).await),
+        Command::Status => process(lifecycle::internal::run_status(global.home()?, release::version()).await),
+        Command::Supervise => process(lifecycle::internal::run_supervise(global.home()?).await),
         Command::Taint(args) => commands::taint::run(args, context).await,
-        Command::Token(args) => process(cluster::run_token(&args, global.home()?).await),
+        Command::Token(args) => process(lifecycle::run_token(&args, global.home()?).await),
         Command::Top(args) => commands::top::run(args, context).await,
         Command::Uncordon(args) => commands::cordon::run(args, false, context).await,
         Command::Undo(args) => commands::undo::run(args, context).await,
-        Command::Up(args) => process(cluster::run_up(args, global.home()?).await),
+        Command::Up(args) => process(lifecycle::run_up(args, global.home()?).await),
         Command::Version(args) => commands::version::run(args, context).await,
         Command::Wait(args) => commands::wait::run(args, context).await,
         Command::Why(args) => commands::why::run(args, context).await,

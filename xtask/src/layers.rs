@@ -28,8 +28,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("nodeagent", &["proto", "client", "runtime"]),
     ("gateway", &["proto", "manifest", "client", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
+    // It starts the components as processes, and links none of them.
+    ("lifecycle", &["proto", "client", "formats"]),
     // `kubus proxy` runs the gateway's own code.
-    ("cli", &["proto", "manifest", "client", "formats", "http", "gateway", "why"]),
+    ("cli", &["proto", "manifest", "client", "formats", "http", "gateway", "why", "lifecycle"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

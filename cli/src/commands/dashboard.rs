@@ -1,6 +1,5 @@
 //! `kubus dashboard`: opens the gateway's dashboard in a browser, signed in as the caller.
 
-use crate::cluster::Home;
 use crate::connection::Client;
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
@@ -10,6 +9,7 @@ use crate::kubeconfig::ADMIN;
 use crate::server::Caller;
 use clap::Args;
 use kubus_gateway::dashboard::{PATH, Sessions, TICKET_LIFETIME_S, TICKETS_PATH};
+use kubus_lifecycle::Home;
 use kubus_proto::request::Method;
 use kubus_proto::user::Credential;
 use kubus_proto::{ApiRequest, Reason, codec};

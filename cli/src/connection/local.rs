@@ -1,7 +1,8 @@
 //! The cluster in the home directory: whether a kubeconfig names it, and whether NATS can stand in for HTTPS.
 
 use super::entries::{Cluster, User};
-use crate::cluster::{ApiAddresses, Home};
+use kubus_lifecycle::Home;
+use kubus_lifecycle::internal::ApiAddresses;
 use kubus_proto::user::{Credential, OnBehalf};
 
 /// The cluster of a control plane's home directory.

@@ -3,7 +3,6 @@
 //! The binding names a group that only this certificate has, instead of the user. So the role expires with the
 //! certificate, no other kubeconfig of the user gains it, and deleting the binding revokes it.
 
-use crate::cluster::write_private;
 use crate::connection::{Client, Cluster};
 use crate::context::{Context, Query, Target};
 use crate::error::{CliError, Result};
@@ -12,6 +11,7 @@ use crate::watching::{parse_duration, wait_until};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use kubus_client::credentials::write_private;
 use kubus_formats::yaml::to_yaml;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::{certificate_signing_request, cluster_role, cluster_role_binding, role, role_binding};

@@ -5,7 +5,6 @@ mod facts;
 
 use super::spec::ClusterSpec;
 use super::{Home, UpArgs, up};
-use crate::console::Console;
 use anyhow::ensure;
 use checks::{Check, Level};
 use facts::Facts;
@@ -19,11 +18,11 @@ pub fn run(spec: &ClusterSpec, home: &Home, is_supervised: bool) -> anyhow::Resu
 }
 
 /// Prints every check, for the cluster in `home` or else for a default one.
-pub fn doctor(home: &Home, console: &Console) -> anyhow::Result<()> {
+pub fn doctor(home: &Home, print: impl Fn(&str)) -> anyhow::Result<()> {
     let mut spec = ClusterSpec::load(home)?.unwrap_or_else(|| ClusterSpec::new(String::new()));
     spec.change(&UpArgs::default(), up::free_port)?;
     let checks = checks::evaluate(&spec, &Facts::gather(&spec, home));
-    checks.iter().for_each(|check| console.line(&check.to_string()));
+    checks.iter().for_each(|check| print(&check.to_string()));
     verdict(&checks)
 }
 

@@ -1,8 +1,8 @@
 //! Evaluates the preflight checks from the facts of a host. Performs no I/O.
 
 use super::facts::Facts;
-use crate::cluster::network::overlap;
-use crate::cluster::spec::ClusterSpec;
+use crate::network::overlap;
+use crate::spec::ClusterSpec;
 use std::io::{self, ErrorKind};
 
 /// Shorter prefixes are default routes, or a VPN's halves of one.
@@ -161,7 +161,7 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::UpArgs;
+    use crate::UpArgs;
 
     fn healthy() -> Facts {
         Facts {

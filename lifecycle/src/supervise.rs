@@ -329,7 +329,7 @@ fn reap() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::spec::{ControlPlane, NodeSpec};
+    use crate::spec::{ControlPlane, NodeSpec};
 
     #[test]
     fn what_runs_follows_the_clusters_file() {

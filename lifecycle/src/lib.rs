@@ -8,9 +8,18 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+/// Replaces the standard macro, which panics if the write fails: the supervisor's log may be on a full disk.
+macro_rules! eprintln {
+    ($($argument:tt)*) => {{
+        use std::io::Write as _;
+        _ = writeln!(std::io::stderr(), $($argument)*);
+    }};
+}
+
 mod apiserver;
 mod backup;
 mod clocks;
+mod compat;
 mod credentials;
 mod down;
 mod encryption;
@@ -18,6 +27,8 @@ mod home;
 mod hosts;
 mod identity;
 mod ingress;
+#[doc(hidden)]
+pub mod internal;
 mod kubeconfig;
 mod logs;
 mod maintenance;
@@ -45,8 +56,6 @@ mod tokens;
 mod up;
 
 pub use home::Home;
-pub(crate) use home::write_private;
-pub(crate) use kubeconfig::ApiAddresses;
 pub use network::{Backend, NetworkArgs};
 pub use recover::RecoverArgs;
 pub use rotate::RotateArgs;
@@ -309,22 +318,6 @@ pub async fn run_member(args: &MemberArgs, home: PathBuf) -> anyhow::Result<()> 
 /// Runs `kubus up`.
 pub async fn run_up(args: UpArgs, home: PathBuf) -> anyhow::Result<()> {
     up::run(args, Home::at(home)).await
-}
-
-/// Runs `kubus doctor`.
-pub(crate) fn run_doctor(home: PathBuf, console: &crate::console::Console) -> anyhow::Result<()> {
-    preflight::doctor(&Home::at(home), console)
-}
-
-/// Runs `kubus status`.
-pub(crate) async fn run_status(home: PathBuf) -> anyhow::Result<()> {
-    status::run(&Home::at(home)).await
-}
-
-/// Runs the background supervisor.
-pub(crate) async fn run_supervise(home: PathBuf) -> anyhow::Result<()> {
-    supervise::run_background(&Home::at(home)).await;
-    Ok(())
 }
 
 /// Runs `kubus down`.

@@ -1,7 +1,7 @@
 //! Reads what the preflight checks need to know about this host.
 
-use crate::cluster::spec::ClusterSpec;
-use crate::cluster::{Home, nats};
+use crate::spec::ClusterSpec;
+use crate::{Home, nats};
 use ipnet::Ipv4Net;
 use kubus_client::host::{self, find_tool};
 use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};

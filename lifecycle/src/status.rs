@@ -14,9 +14,9 @@ const CA_WARNING: Duration = Duration::from_secs(90 * 24 * 3_600);
 const BACKUP_SLACK_S: u64 = 120;
 
 /// Prints the status, and fails with a list of the problems.
-pub async fn run(home: &Home) -> anyhow::Result<()> {
+pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
     let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
-    println!("kubus {}\n", crate::release::version());
+    println!("kubus {version}\n");
     processes(&spec, home, &mut problems)?;
     if spec.is_control_plane() {
         println!();

@@ -11,7 +11,7 @@ use serde_json::json;
 
 /// The addresses at which a home's cluster serves HTTPS.
 #[derive(Debug, Default)]
-pub(crate) struct ApiAddresses {
+pub struct ApiAddresses {
     /// The URL in the home's kubeconfig.
     pub url: String,
     hosts: Vec<String>,
@@ -22,7 +22,7 @@ pub(crate) struct ApiAddresses {
 
 impl ApiAddresses {
     /// No address matches if the home has no readable configuration.
-    pub(crate) fn of(home: &Home) -> Self {
+    pub fn of(home: &Home) -> Self {
         let Ok(Some(spec)) = ClusterSpec::load(home) else { return Self::default() };
         let mut hosts: Vec<String> = spec.control_planes.iter().map(|one| one.address.to_string()).collect();
         hosts.extend(spec.is_on_one_machine().then(|| "localhost".to_owned()));
@@ -32,7 +32,7 @@ impl ApiAddresses {
     }
 
     /// Whether the cluster is at this address.
-    pub(crate) fn contains(&self, host: &str, port: u16) -> bool {
+    pub fn contains(&self, host: &str, port: u16) -> bool {
         let has_host = |hosts: &[String]| hosts.iter().any(|known| known == host);
         has_host(&self.aliases) || (has_host(&self.hosts) && self.ports.contains(&port))
     }
