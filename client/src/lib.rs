@@ -32,6 +32,7 @@ pub mod secondary_connection;
 pub mod stored;
 pub mod stream;
 mod subprocess;
+mod tls;
 pub mod transcode;
 pub mod usage;
 pub mod watch;
@@ -50,6 +51,10 @@ pub mod internal {
 
     pub mod subprocess {
         pub use crate::subprocess::{Group, QUERY_TIMEOUT, output, run, run_with_input, wait};
+    }
+
+    pub mod tls {
+        pub use crate::tls::{CertificateRequest, ClientCa, ServerVerifier, certified_key};
     }
 }
 

@@ -7,7 +7,7 @@ use crate::proxy::{KEEPALIVE_INTERVAL, client_builder};
 use crate::secrets::Contents;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector};
 use hyper_util::client::legacy::Client;
-use kubus_client::insecure_tls::InsecureVerifier;
+use kubus_client::internal::tls::ServerVerifier;
 use rustls::ClientConfig;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -40,7 +40,7 @@ impl BackendTls {
                 .build()
                 .map_err(|error| rustls::Error::General(error.to_string()))?
         } else {
-            Arc::new(InsecureVerifier { provider: provider.clone() })
+            Arc::new(ServerVerifier::insecure())
         };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);

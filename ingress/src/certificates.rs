@@ -1,10 +1,10 @@
 //! Selects the TLS certificate for each handshake by SNI. Certificates come from Secrets, with a self-signed default
 //! for other hosts.
 
-use crate::authority::CertificateRequest;
 use crate::table::{Key, Query, Table};
 use arc_swap::ArcSwap;
 use k8s_openapi::api::core::v1::Secret;
+use kubus_client::internal::tls::{CertificateRequest, certified_key};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
@@ -57,7 +57,7 @@ pub fn read(secret: &Secret) -> Result<CertifiedKey, CertificateError> {
         return Err(CertificateError::Missing("tls.crt"));
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(unreadable("tls.key"))?;
-    Ok(CertifiedKey::from_der(chain, key, &provider())?)
+    Ok(certified_key(chain, key)?)
 }
 
 fn default_certificate() -> Result<CertifiedKey, CertificateError> {
@@ -123,8 +123,10 @@ pub fn configuration(certificates: Arc<Certificates>) -> Result<Arc<ServerConfig
 pub(crate) fn choose(base: &Arc<ServerConfig>, table: &Table, query: &Query<'_>) -> (Arc<ServerConfig>, bool) {
     let of_ingresses = table.candidates(query).filter(|one| one.with_ingresses);
     let mut authorities = of_ingresses.flat_map(|one| &one.paths.client_auth).map(|auth| &auth.authority).peekable();
-    let asking =
-        authorities.peek().is_some().then(|| with_certificate_request(base, CertificateRequest::new(authorities)));
+    let asking = authorities.peek().is_some().then(|| {
+        let hints = authorities.flat_map(|authority| authority.roots.subjects()).collect();
+        with_certificate_request(base, CertificateRequest { hints })
+    });
     let mut own = asking.and_then(Result::ok);
     let asks = own.is_some();
     let certificates = table.listener_certificates(query).unwrap_or_default();

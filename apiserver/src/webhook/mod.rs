@@ -5,7 +5,6 @@ pub mod cache;
 mod client;
 pub mod exchange;
 pub mod tls;
-mod verifier;
 
 #[doc(hidden)]
 pub use crate::compat::webhook::*;

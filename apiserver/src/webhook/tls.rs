@@ -1,13 +1,9 @@
 //! TLS client configurations for webhooks and aggregated API servers.
 
 use super::WebhookError;
-use super::verifier::Verifier;
-use kubus_client::insecure_tls::InsecureVerifier;
+use kubus_client::internal::tls::ServerVerifier;
 use kubus_validation::ca_bundle;
 use rustls::ClientConfig;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -62,12 +58,9 @@ fn trust_error(error: impl std::fmt::Display) -> WebhookError {
 
 fn config(bundle: Option<&[u8]>, client_certificate: Option<&ClientCertificate>) -> Result<ClientConfig, WebhookError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(trust_error)?;
-    let verifier: Arc<dyn ServerCertVerifier> = match bundle {
-        Some(bundle) => Arc::new(verifier(bundle, provider)?),
-        None => Arc::new(InsecureVerifier { provider }),
-    };
+    let verifier = Arc::new(bundle.map_or(Ok(ServerVerifier::insecure()), verifier)?);
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     match client_certificate {
         Some(client_certificate) => builder
@@ -77,7 +70,7 @@ fn config(bundle: Option<&[u8]>, client_certificate: Option<&ClientCertificate>)
     }
 }
 
-fn verifier(bundle: &[u8], provider: Arc<CryptoProvider>) -> Result<Verifier, WebhookError> {
+fn verifier(bundle: &[u8]) -> Result<ServerVerifier, WebhookError> {
     let system;
     let bundle = if bundle.is_empty() {
         system = SYSTEM_BUNDLES.iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
@@ -86,15 +79,14 @@ fn verifier(bundle: &[u8], provider: Arc<CryptoProvider>) -> Result<Verifier, We
         bundle
     };
     let (trusted, roots) = ca_bundle::parse(bundle).map_err(trust_error)?;
-    let authorities =
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(trust_error)?;
-    Ok(Verifier { trusted, authorities })
+    ServerVerifier::trusting(trusted, roots).map_err(trust_error)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, KeyPair, date_time_ymd};
+    use rustls::client::danger::ServerCertVerifier;
     use rustls::pki_types::{ServerName, UnixTime};
     use std::time::Duration;
 
@@ -111,8 +103,7 @@ mod tests {
     fn a_certificate_in_the_bundle_needs_no_ca() {
         const YEAR_SECONDS: u64 = 31_557_600;
         let (hook, stranger) = (client_certificate("hook.ns.svc"), client_certificate("hook.ns.svc"));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = verifier(hook.pem().as_bytes(), provider).expect("bundle");
+        let verifier = verifier(hook.pem().as_bytes()).expect("bundle");
         for (certificate, name, year, is_good) in [
             (&hook, "hook.ns.svc", 2024, true),
             (&hook, "other.ns.svc", 2024, false),

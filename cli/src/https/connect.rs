@@ -10,10 +10,11 @@ use http::Uri;
 use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kubus_client::insecure_tls::InsecureVerifier;
+use kubus_client::internal::tls::{ServerVerifier, certified_key};
 use kubus_http::{Body, BoxError};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -59,10 +60,10 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>> 
 
 fn tls_config(cluster: &Cluster, certificate: &[u8], key: &[u8]) -> Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| invalid("TLS configuration", error))?;
     let builder = if cluster.is_insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureVerifier { provider }))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::insecure()))
     } else {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(match cluster.ca.as_slice() {
@@ -76,7 +77,8 @@ fn tls_config(cluster: &Cluster, certificate: &[u8], key: &[u8]) -> Result<Clien
     }
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| invalid("client-key", error))?;
     let chain = certificates("client-certificate", certificate)?;
-    builder.with_client_auth_cert(chain, key).map_err(|error| invalid("client-certificate or client-key", error))
+    let own = certified_key(chain, key).map_err(|error| invalid("client-certificate or client-key", error))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 /// The cluster's `proxy-url`, or else the proxy in the environment. As in Go, loopback is never proxied by a variable.

@@ -5,10 +5,10 @@
 
 use super::{TlsError, read_certificates};
 use kubus_client::certificate::{REVOKED_FILE, key_id};
+use kubus_client::internal::tls::{CertificateRequest, ClientCa};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::path::{Path, PathBuf};
@@ -39,26 +39,28 @@ pub enum ClientCertificate {
 /// Verifies client certificates against the cluster CA.
 #[derive(Debug)]
 pub struct ClientVerifier {
-    inner: Arc<dyn ClientCertVerifier>,
+    ca: ClientCa,
+    request: CertificateRequest,
     /// The revocation list, read on each handshake.
     revoked: PathBuf,
 }
 
 impl ClientVerifier {
-    /// Trusts the CA certificates in the file `authority`.
-    pub fn new(authority: &Path, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in read_certificates(authority)? {
-            roots.add(certificate)?;
+    /// Trusts the CA certificates in the file `authority`. Signatures are verified with ring, whatever the provider.
+    pub fn new(authority: &Path, _provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
+        let (certificates, mut roots) = (read_certificates(authority)?, RootCertStore::empty());
+        for certificate in &certificates {
+            roots.add(certificate.clone())?;
         }
-        let inner = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
-        Ok(Self { inner, revoked: authority.with_file_name(REVOKED_FILE) })
+        let request = CertificateRequest { hints: roots.subjects() };
+        let ca = ClientCa::new(certificates, Arc::new(roots), &[])?;
+        Ok(Self { ca, request, revoked: authority.with_file_name(REVOKED_FILE) })
     }
 
     /// Verifies the certificate chain of a completed handshake.
     pub fn verify(&self, shown: Option<&[CertificateDer<'_>]>) -> ClientCertificate {
         let Some((own, above)) = shown.and_then(<[_]>::split_first) else { return ClientCertificate::Nothing };
-        if let Err(error) = self.inner.verify_client_cert(own, above, UnixTime::now()) {
+        if let Err(error) = self.ca.check(own, above, UnixTime::now()) {
             return ClientCertificate::Refused(error.to_string());
         }
         match X509Certificate::from_der(own) {
@@ -96,7 +98,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        self.request.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -115,7 +117,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, certificate, signature)
+        self.request.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -124,10 +126,10 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, certificate, signature)
+        self.request.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.request.supported_verify_schemes()
     }
 }

@@ -1,0 +1,107 @@
+//! Verifies client certificates in two steps. The handshake proves that the client has the key, and the chain is
+//! checked afterwards, so that a refusal is an HTTP response rather than a TLS alert.
+
+use super::{algorithms, check_time, parse, signature};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use std::sync::Arc;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::X509Version;
+
+/// The CAs that issue client certificates.
+#[derive(Debug)]
+pub struct ClientCa {
+    certificates: Vec<CertificateDer<'static>>,
+    chains: Arc<dyn ClientCertVerifier>,
+    has_revocations: bool,
+}
+
+impl ClientCa {
+    /// Trusts `certificates`, of which `roots` was made.
+    pub fn new(
+        certificates: Vec<CertificateDer<'static>>,
+        roots: Arc<RootCertStore>,
+        revocations: &[CertificateRevocationListDer<'static>],
+    ) -> Result<Self, VerifierBuilderError> {
+        let chains = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider()))
+            .with_crls(revocations.iter().cloned())
+            .enforce_revocation_expiration()
+            .build()?;
+        Ok(Self { certificates, chains, has_revocations: !revocations.is_empty() })
+    }
+
+    /// Checks the chain of a completed handshake. A version 1 certificate must be issued directly by one of the CAs,
+    /// and is refused if there is a revocation list.
+    pub fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let version_1 = parse(leaf).ok().filter(|leaf| leaf.version() == X509Version::V1 && !self.has_revocations);
+        let Some(leaf) = version_1 else { return self.chains.verify_client_cert(leaf, intermediates, now).map(drop) };
+        check_time(&leaf, now)?;
+        let mut issuers = self.certificates.iter().filter_map(|issuer| parse(issuer).ok());
+        let is_trusted = issuers.any(|issuer| check_time(&issuer, now).is_ok() && has_issued(&issuer, &leaf));
+        if is_trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+    }
+}
+
+/// Tries rustls' algorithms, which exclude SHA-1.
+fn has_issued(issuer: &X509Certificate<'_>, leaf: &X509Certificate<'_>) -> bool {
+    let (key, signed) = (&issuer.public_key().subject_public_key.data, leaf.tbs_certificate.as_ref());
+    issuer.subject() == leaf.issuer()
+        && algorithms().all.iter().any(|one| one.verify_signature(key, signed, &leaf.signature_value.data).is_ok())
+}
+
+/// Asks for a certificate, and accepts none, or any whose key the client has.
+#[derive(Debug)]
+pub struct CertificateRequest {
+    /// The CAs that a client should choose its certificate by.
+    pub hints: Vec<DistinguishedName>,
+}
+
+impl ClientCertVerifier for CertificateRequest {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::tls12(message, certificate, signed, &algorithms())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        signature::tls13(message, certificate, signed, &algorithms())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        algorithms().supported_schemes()
+    }
+}
