@@ -98,7 +98,7 @@ fn named(home: &Home, prefixes: &[&str]) -> Vec<String> {
 /// Runs a node agent subcommand on the containers of the cluster or of one node. The CLI has no Docker client of its
 /// own.
 pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Result<()> {
-    let paths: Vec<String> = spec.settings.host_path_arguments().collect();
+    let paths = spec.settings.variables.host_path_arguments();
     node_agent(
         &[&[action, "--cluster", &spec.id], more, &paths.iter().map(String::as_str).collect::<Vec<_>>()].concat(),
     )

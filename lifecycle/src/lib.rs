@@ -1,8 +1,9 @@
 //! Cluster lifecycle commands: `kubus up`, `down` and `node` for this machine, and `kubus token`, `join`, `leave` and
 //! `member` for multi-host clusters.
 //!
-//! `spec` is the saved configuration. `identity`, `nats` and `pki` derive files from it, `process` starts and stops
-//! processes, `ready` waits for them and finishes the setup, and `supervise` keeps them running.
+//! `spec` is the saved configuration: flags and environment variables only change it, and every command line is derived
+//! from it. `identity`, `nats` and `pki` derive files from it, `process` starts and stops processes, `ready` waits
+//! for them and finishes the setup, and `supervise` keeps them running.
 
 use clap::{Args, Subcommand, ValueEnum};
 use std::net::IpAddr;
@@ -54,6 +55,7 @@ mod status;
 mod supervise;
 mod tokens;
 mod up;
+mod variables;
 
 pub use home::Home;
 pub use network::{Backend, NetworkArgs};

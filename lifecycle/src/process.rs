@@ -186,7 +186,7 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         written => written.with_context(|| format!("cannot write {}", starting.display()))?,
     }
     // Use a separate process group, so that Ctrl-C in the terminal that ran `up` does not reach the cluster.
-    let mut child = super::settings::VARIABLES
+    let mut child = super::variables::NAMES
         .iter()
         .fold(&mut command(&process.program), |command, name| command.env_remove(name))
         .args(&process.arguments)

@@ -26,7 +26,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     let is_supervised = supervise::upgrade(home)?;
     let _lock = up::lock(home)?;
     let mut spec = ClusterSpec::existing(home)?;
-    spec.settings.read_environment()?;
+    spec.settings.variables.read_environment()?;
     spec.save(home)?;
     home.create()?;
     // New binaries may need different files.

@@ -1,35 +1,14 @@
 //! Operational settings of one host. They are saved with the cluster, so every later command uses them.
 
 use super::oidc::{OidcArgs, OidcSettings};
+use super::variables::Variables;
 use kubus_formats::internal::with_days;
 use kubus_proto::credentials::LIFETIME_S;
 use kubus_proto::quantity::Quantity;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-/// Extra arguments for each node agent.
-pub const NODE_ARGUMENTS: &str = "KUBUS_NODE_ARGUMENTS";
-pub const SCHEDULER_CONFIG: &str = "KUBUS_SCHEDULER_CONFIG";
-pub const LOAD_BALANCER_POOL: &str = "KUBUS_LOAD_BALANCER_POOL";
-pub const EVICTION_HARD: &str = "KUBUS_EVICTION_HARD";
-/// Environment variables for the host paths that node agents use, and their flags.
-const HOST_PATHS: [(&str, &str); 3] = [
-    ("KUBUS_KUBELET_DIR", "--kubelet-dir"),
-    ("KUBUS_POD_LOGS_DIR", "--pod-logs-dir"),
-    ("KUBUS_CGROUP_ROOT", "--cgroup-root"),
-];
-/// Environment variables that are saved, and reach the components as arguments.
-pub const VARIABLES: [&str; 7] = [
-    NODE_ARGUMENTS,
-    SCHEDULER_CONFIG,
-    LOAD_BALANCER_POOL,
-    EVICTION_HARD,
-    HOST_PATHS[0].0,
-    HOST_PATHS[1].0,
-    HOST_PATHS[2].0,
-];
 /// Credential lifetimes in seconds: long enough to renew in, and no longer than the CA's.
 const LIFETIMES_S: std::ops::RangeInclusive<u64> = 20..=10 * LIFETIME_S;
 
@@ -107,7 +86,7 @@ pub struct Settings {
     pub credential_lifetime_s: u64,
     pub auto_restart: bool,
     pub oidc: Option<OidcSettings>,
-    pub variables: BTreeMap<String, String>,
+    pub variables: Variables,
 }
 
 impl Default for Settings {
@@ -121,7 +100,7 @@ impl Default for Settings {
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
             oidc: None,
-            variables: BTreeMap::new(),
+            variables: Variables::default(),
         }
     }
 }
@@ -147,32 +126,6 @@ impl Settings {
         self.auto_restart = args.auto_restart.unwrap_or(self.auto_restart);
         self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
         Ok(())
-    }
-
-    /// Saves those of [`VARIABLES`] that are set. An empty one clears its saved value.
-    pub fn read_environment(&mut self) -> std::io::Result<()> {
-        for name in VARIABLES {
-            match std::env::var(name) {
-                // For thresholds, empty means none.
-                Ok(value) if value.is_empty() && name != EVICTION_HARD => self.variables.remove(name),
-                Ok(path) if name == SCHEDULER_CONFIG => {
-                    self.variables.insert(name.to_owned(), std::path::absolute(path)?.display().to_string())
-                }
-                Ok(value) => self.variables.insert(name.to_owned(), value),
-                Err(_) => None,
-            };
-        }
-        Ok(())
-    }
-
-    /// A saved variable as the argument `flag=value`.
-    pub fn argument(&self, flag: &str, variable: &str) -> Option<String> {
-        self.variables.get(variable).map(|value| format!("{flag}={value}"))
-    }
-
-    /// The node agent arguments for the saved host paths.
-    pub fn host_path_arguments(&self) -> impl Iterator<Item = String> {
-        HOST_PATHS.iter().filter_map(|(variable, flag)| self.argument(flag, variable))
     }
 
     pub fn lifetime(&self) -> Duration {

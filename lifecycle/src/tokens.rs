@@ -3,6 +3,7 @@
 use super::network::NetworkSpec;
 use super::settings::Settings;
 use super::spec::ClusterSpec;
+use super::variables::Variables;
 use super::{Home, TokenArgs, TokenCommand, credentials, hosts, pki, up};
 use anyhow::{Context, bail};
 use base64::Engine;
@@ -129,7 +130,7 @@ async fn create(
         runtime: spec.runtime,
         node_grace_ms: spec.node_grace_ms,
         epoch: spec.epoch,
-        settings: Settings { variables: BTreeMap::new(), ..spec.settings },
+        settings: Settings { variables: Variables::default(), ..spec.settings },
         network: NetworkSpec { ingress_address: None, ..spec.network },
         credentials,
     };

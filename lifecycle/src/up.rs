@@ -2,7 +2,6 @@
 
 use super::process::{self, Process, binary_path};
 use super::progress::step;
-use super::settings::{EVICTION_HARD, LOAD_BALANCER_POOL, NODE_ARGUMENTS, SCHEDULER_CONFIG};
 use super::spec::ClusterSpec;
 use super::{
     Home, Runtime, UpArgs, apiserver, down, home, ingress, kubeconfig, nats, pki, preflight, purge, ready, recover,
@@ -95,7 +94,7 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     let (nodes_before, before) = (spec.nodes.len(), processes(&spec, home)?);
     let old = spec.clone();
     spec.change(args, free_port)?;
-    spec.settings.read_environment()?;
+    spec.settings.variables.read_environment()?;
     match &args.restore {
         Some(file) => recover::check_restore(&spec, home, file)?,
         None => recover::check_stores(&spec, home)?,
@@ -243,12 +242,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
     }
     for replica in spec.replicas() {
         let name = format!("scheduler-{replica}");
-        all.push(ours(
-            &name,
-            "kubus-scheduler",
-            &name,
-            Vec::from_iter(spec.settings.argument("--config", SCHEDULER_CONFIG)),
-        ));
+        all.push(ours(&name, "kubus-scheduler", &name, spec.settings.variables.scheduler_arguments()));
         let name = format!("controllers-{replica}");
         let more = [
             ("--node-grace-ms", spec.node_grace_ms.to_string()),
@@ -269,7 +263,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
             .chain(silence)
             .chain(ingress)
             .chain(gateway)
-            .chain(spec.settings.argument("--load-balancer-pool", LOAD_BALANCER_POOL));
+            .chain(spec.settings.variables.controller_arguments());
         all.push(ours(&name, "kubus-controllers", &name, more.collect()));
     }
     all.extend(ingress::process(spec, home));
@@ -308,15 +302,10 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .flat_map(|(flag, value)| [flag.to_owned(), value])
     .chain(spec.network.node_arguments(spec.address))
     .chain(spec.nodes.iter().any(|one| one.name == node && one.own_address).then(|| "--own-address".to_owned()))
-    .chain(spec.settings.host_path_arguments())
-    .chain(saved_node_arguments(spec))
+    .chain(spec.settings.variables.host_path_arguments())
+    .chain(spec.settings.variables.node_arguments())
     .collect();
     Process { name, program: binary_path("kubus-nodeagent"), arguments }
-}
-
-fn saved_node_arguments(spec: &ClusterSpec) -> impl Iterator<Item = String> {
-    let words = spec.settings.variables.get(NODE_ARGUMENTS).into_iter().flat_map(|text| text.split_whitespace());
-    spec.settings.argument("--eviction-hard", EVICTION_HARD).into_iter().chain(words.map(str::to_owned))
 }
 
 /// The node agent for all simulated nodes, which finds their credentials in one directory.
@@ -331,7 +320,7 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
     let arguments = arguments
         .into_iter()
         .flat_map(|(flag, value)| [flag.to_owned(), value])
-        .chain(saved_node_arguments(spec))
+        .chain(spec.settings.variables.node_arguments())
         .collect();
     Process { name: SIM_PROCESS.to_owned(), program: binary_path("kubus-nodeagent"), arguments }
 }
