@@ -1,5 +1,6 @@
 //! Facts about this host that the node agent and the CLI's preflight checks must agree on.
 
+use crate::docker_context::{context_socket, default_socket};
 use std::path::PathBuf;
 
 /// Exists once the `br_netfilter` kernel module is loaded.
@@ -28,10 +29,8 @@ pub fn find_tool(name: &str) -> Option<PathBuf> {
     directories.map(|directory| directory.join(name)).find(|file| file.is_file())
 }
 
-/// The socket of the Docker daemon; `None` if `$DOCKER_HOST` names a remote one.
+/// The socket of the Docker daemon; `None` if `$DOCKER_HOST` or the Docker context names a remote one, or the context
+/// cannot be read.
 pub fn docker_socket() -> Option<PathBuf> {
-    match std::env::var("DOCKER_HOST") {
-        Ok(host) if !host.is_empty() => host.strip_prefix("unix://").map(PathBuf::from),
-        _ => Some(PathBuf::from("/var/run/docker.sock")),
-    }
+    context_socket().ok()?.or_else(default_socket)
 }

@@ -13,6 +13,7 @@ pub mod bus_token;
 pub mod certificate;
 mod compat;
 pub mod credentials;
+mod docker_context;
 pub mod download;
 pub mod election;
 pub mod etag;
@@ -44,6 +45,10 @@ pub use credentials::Credentials;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
+
+    pub mod docker {
+        pub use crate::docker_context::{ContextError, context_socket, default_socket};
+    }
 
     pub mod panics {
         pub use crate::panics::{contain, fatal, fatal_in_threads};

@@ -49,17 +49,17 @@ pub fn stop(purge: bool, force: bool, home: &Home) -> anyhow::Result<()> {
         }
     }
     if purge {
-        purge::run(home).context("the purge is incomplete; fix the cause and run it again")?;
+        purge::run(&spec, home).context("the purge is incomplete; fix the cause and run it again")?;
     }
     Ok(())
 }
 
 /// Removes a node's data directory. Files that containers created as other users go through the node agent's helper container.
-pub fn remove_node_data(home: &Home, node: &str) -> anyhow::Result<()> {
+pub fn remove_node_data(spec: &ClusterSpec, home: &Home, node: &str) -> anyhow::Result<()> {
     let directory = home.data(&format!("nodeagent-{node}"));
     match std::fs::remove_dir_all(&directory) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            node_agent(&["volume-helper", "remove", &directory.to_string_lossy()])
+            node_agent(spec, &["volume-helper", "remove", &directory.to_string_lossy()])
         }
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
@@ -100,13 +100,16 @@ fn named(home: &Home, prefixes: &[&str]) -> Vec<String> {
 pub fn containers(spec: &ClusterSpec, action: &str, more: &[&str]) -> anyhow::Result<()> {
     let paths = spec.settings.variables.host_path_arguments();
     node_agent(
+        spec,
         &[&[action, "--cluster", &spec.id], more, &paths.iter().map(String::as_str).collect::<Vec<_>>()].concat(),
     )
     .context("cannot stop or remove the cluster's containers")
 }
 
-fn node_agent(arguments: &[&str]) -> anyhow::Result<()> {
+fn node_agent(spec: &ClusterSpec, arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = process::command(&process::binary_path("kubus-nodeagent"));
-    command.args(arguments);
+    command
+        .args(arguments)
+        .envs(spec.docker_socket.iter().map(|socket| ("DOCKER_HOST", format!("unix://{}", socket.display()))));
     process::output(command).map(drop)
 }

@@ -73,7 +73,11 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         nodes: node.iter().map(|name| NodeSpec::new(name)).collect(),
         ..ClusterSpec::new(token.cluster.0)
     };
+    spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
     preflight::run(&spec, home, args.supervise)?;
+    if existing.is_none() {
+        spec.adopt_docker_context()?;
+    }
     let progress = step("Joining the cluster");
     let pair = nkeys::KeyPair::new_user();
     let request = JoinRequest {

@@ -71,7 +71,7 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
             spec.save(&home)?;
             up::write_configuration(&spec, &home)?;
             let _ = std::fs::remove_file(home.credentials(&subject::node_identity(&name)));
-            down::remove_node_data(&home, &name)?;
+            down::remove_node_data(&spec, &home, &name)?;
             eprintln!("* Node {name} was successfully deleted.");
             Ok(())
         }

@@ -45,7 +45,8 @@ pub fn binary_path(name: &str) -> PathBuf {
 pub fn command(program: &Path) -> Command {
     let is_missing_component = program.to_str().is_some_and(|name| name.starts_with("kubus-") && !name.contains('/'));
     let mut command = Command::new(if is_missing_component { Path::new("/proc/self/exe") } else { program });
-    command.arg0(program);
+    // The daemon is the one in the spec, whichever context the user has selected since.
+    command.arg0(program).env("DOCKER_CONTEXT", "default");
     command
 }
 

@@ -66,12 +66,12 @@ pub fn confirm(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
 }
 
 /// Removes the cluster's files. `cluster.json` goes last, so the command can be repeated after a failure.
-pub fn run(home: &Home) -> anyhow::Result<()> {
+pub fn run(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let root = home.root();
     std::fs::File::create(root.join(MARKER))?;
     for name in home::names(&home.data(""))? {
         if let Some(node) = name.strip_prefix("nodeagent-") {
-            down::remove_node_data(home, node)?;
+            down::remove_node_data(spec, home, node)?;
         } else if is_component(&name) {
             let (data, files) = (home.data(&name), home::names(&home.data(&name))?);
             files.iter().filter(|file| is_store_file(file)).try_for_each(|file| home::remove(&data.join(file)))?;

@@ -5,6 +5,7 @@ use super::network::NetworkSpec;
 use super::settings::Settings;
 use super::{Home, Runtime, UpArgs};
 use anyhow::{Context, bail};
+use kubus_client::internal::docker::{ContextError, context_socket};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -79,6 +80,10 @@ pub struct ClusterSpec {
     pub name: String,
     /// The container runtime.
     pub runtime: Runtime,
+    /// The socket of the Docker context that was selected when this host was set up, unless that was the default one.
+    /// Selecting another context later must not separate the nodes from their containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker_socket: Option<std::path::PathBuf>,
     /// Listen address of this machine's processes: loopback, unless other hosts may join.
     pub address: IpAddr,
     /// All known control planes; those at `address` are on this machine.
@@ -159,6 +164,7 @@ impl ClusterSpec {
             id,
             name: "kubus".to_owned(),
             runtime: Runtime::Docker,
+            docker_socket: None,
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             control_planes: Vec::new(),
             joined: false,
@@ -273,6 +279,15 @@ impl ClusterSpec {
     /// Whether this machine needs a Docker daemon.
     pub fn runs_containers(&self) -> bool {
         self.runtime == Runtime::Docker && self.nodes.iter().any(|node| !node.stopped)
+    }
+
+    /// Ties a new host to the selected Docker context.
+    pub fn adopt_docker_context(&mut self) -> Result<(), ContextError> {
+        self.docker_socket = match context_socket() {
+            Err(error) if self.runs_containers() => return Err(error),
+            found => found.unwrap_or_default(),
+        };
+        Ok(())
     }
 
     /// Whether this machine has a control plane.

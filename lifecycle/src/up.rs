@@ -100,6 +100,9 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
         None => recover::check_stores(&spec, home)?,
     }
     let is_new = old.control_planes.is_empty();
+    if !home.spec().exists() {
+        spec.adopt_docker_context()?;
+    }
     // Processes read the addresses of the NATS servers only when they start.
     if !is_new && (args.restore.is_some() || old.address != spec.address || old.control_planes != spec.control_planes) {
         down::stop_processes(home)?;
@@ -298,6 +301,7 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     // A workstation's disk may well be nearly full, so do not evict pods on disk pressure.
     .chain(spec.is_on_one_machine().then(|| ("--eviction-hard", "memory.available<100Mi".to_owned())))
     .chain((!spec.is_on_one_machine()).then(|| ("--node-ip", spec.address.to_string())))
+    .chain(spec.docker_socket.clone().map(|socket| ("--docker-socket", text(socket))))
     .chain(spec.gateway_addresses().into_iter().map(|address| ("--gateway", address.to_string())))
     .flat_map(|(flag, value)| [flag.to_owned(), value])
     .chain(spec.network.node_arguments(spec.address))

@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 
 /// Shorter prefixes are default routes, or a VPN's halves of one.
 const SHORTEST_PREFIX: u8 = 8;
+/// How the `Server` header of Podman starts.
+const PODMAN_SERVER: &str = "Libpod";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
@@ -90,7 +92,18 @@ fn firewall(spec: &ClusterSpec, facts: &Facts) -> Option<Check> {
 }
 
 fn docker(version: &io::Result<String>, facts: &Facts) -> Check {
+    if let Some(error) = &facts.context_error {
+        return Level::Error
+            .of("docker", error)
+            .fix("choose one from `docker context ls`, or set DOCKER_CONTEXT=default");
+    }
     let error = match version {
+        Ok(version) if version.starts_with(PODMAN_SERVER) => {
+            let finding = format!("{} belongs to Podman, which is not supported", facts.docker_socket.display());
+            return Level::Error
+                .of("docker", finding)
+                .fix("install Docker Engine (the package is docker.io), or use --runtime sim");
+        }
         Ok(version) => return Level::Ok.of("docker", version),
         Err(error) => error,
     };
@@ -162,12 +175,14 @@ fn kernel(facts: &Facts) -> [Check; 3] {
 mod tests {
     use super::*;
     use crate::UpArgs;
+    use kubus_client::internal::docker::ContextError;
 
     fn healthy() -> Facts {
         Facts {
             nats: Ok("nats-server".into()),
             docker: Some(Ok("28".to_owned())),
             docker_socket: "docker.sock".into(),
+            context_error: None,
             is_privileged: true,
             root_command: "sudo kubus restart".to_owned(),
             missing_packages: Vec::new(),
@@ -185,7 +200,10 @@ mod tests {
     fn each_fault_gives_one_finding_with_its_remedy() {
         let mut spec = ClusterSpec::new("x".into());
         spec.change(&UpArgs { address: Some([10, 0, 0, 1].into()), ..UpArgs::default() }, |port| port).expect("valid");
+        let remote = ContextError::Remote { name: "far".into(), host: "ssh://example.test".into() };
         for (facts, level, remedy) in [
+            (Facts { context_error: Some(remote), ..healthy() }, Level::Error, "docker context ls"),
+            (Facts { docker: Some(Ok("Libpod/4.3.1 (linux)".into())), ..healthy() }, Level::Error, "Podman"),
             (Facts { docker: Some(Err(ErrorKind::PermissionDenied.into())), ..healthy() }, Level::Error, "usermod"),
             (Facts { docker: Some(Err(ErrorKind::NotFound.into())), ..healthy() }, Level::Error, "start docker"),
             (Facts { is_privileged: false, ..healthy() }, Level::Warning, "sudo kubus restart"),

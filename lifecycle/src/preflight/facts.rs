@@ -4,6 +4,7 @@ use crate::spec::ClusterSpec;
 use crate::{Home, nats};
 use ipnet::Ipv4Net;
 use kubus_client::host::{self, find_tool};
+use kubus_client::internal::docker::{ContextError, context_socket, default_socket};
 use kubus_client::internal::subprocess::{self, QUERY_TIMEOUT};
 use std::fs::read_to_string;
 use std::io::{self, Read, Write};
@@ -25,6 +26,8 @@ pub struct Facts {
     /// The daemon's version; `None` if the cluster needs no daemon here.
     pub docker: Option<io::Result<String>>,
     pub docker_socket: PathBuf,
+    /// Why a new cluster cannot use the selected Docker context.
+    pub context_error: Option<ContextError>,
     pub is_privileged: bool,
     /// The shell command that restarts this cluster as root.
     pub root_command: String,
@@ -45,7 +48,11 @@ pub struct Facts {
 impl Facts {
     pub fn gather(spec: &ClusterSpec, home: &Home) -> Self {
         let is_new = !home.spec().exists();
-        let docker_socket = host::docker_socket().unwrap_or_else(|| "/var/run/docker.sock".into());
+        let (selected, context_error) = match if is_new { context_socket() } else { Ok(spec.docker_socket.clone()) } {
+            Ok(socket) => (socket, None),
+            Err(error) => (None, Some(error)),
+        };
+        let docker_socket = selected.or_else(default_socket).unwrap_or_else(|| "/var/run/docker.sock".into());
         let addresses = [("--address", spec.address)]
             .into_iter()
             .chain(spec.network.ingress_address.map(|ip| ("--ingress-address", ip)));
@@ -63,6 +70,7 @@ impl Facts {
             nats,
             docker: spec.runs_containers().then(|| docker_version(&docker_socket)),
             docker_socket,
+            context_error,
             is_privileged: host::can_manage_network(),
             root_command: format!("sudo {variable}{binary} restart --home {}", quoted(home.root())),
             missing_packages: TOOLS

@@ -26,6 +26,16 @@ pub(super) async fn facts(docker: &Docker, data_dir: &Path) -> Result<HostFacts,
     })
 }
 
+/// Podman serves Docker's API, but differs in the parts that pods need.
+pub(super) async fn refuse_podman(docker: &Docker) -> Result<(), RuntimeError> {
+    let version = docker.version().await.map_err(|e| failure("daemon", e))?;
+    if version.components.iter().flatten().any(|component| component.name.starts_with("Podman")) {
+        let reason = "the socket belongs to Podman, which is not supported; install Docker Engine";
+        return Err(RuntimeError::Unreachable(reason.to_owned()));
+    }
+    Ok(())
+}
+
 /// Size of the file system that holds `path`; 0 if unknown.
 fn storage_bytes(path: &Path) -> i64 {
     let Ok(stat) = nix::sys::statvfs::statvfs(path) else { return 0 };

@@ -83,8 +83,14 @@ fn failure(id: &str, error: bollard::errors::Error) -> RuntimeError {
     }
 }
 
-/// Connects to the daemon at `socket` (Docker's default if `None`) and negotiates the API version.
+/// Connects to the daemon at `socket` (if `None`, that of the Docker context) and negotiates the API version.
 pub async fn connect(socket: Option<&Path>) -> Result<Docker, RuntimeError> {
+    let socket = match socket {
+        Some(path) => Some(path.to_owned()),
+        None => {
+            kubus_client::internal::docker::context_socket().map_err(|e| RuntimeError::Unreachable(e.to_string()))?
+        }
+    };
     let docker = match socket {
         Some(path) => {
             Docker::connect_with_unix(&path.display().to_string(), REQUEST_TIMEOUT_S, bollard::API_DEFAULT_VERSION)
@@ -120,8 +126,9 @@ impl DockerRuntime {
         Self { oom_floor, ..self }
     }
 
-    /// Loads the pause image if the daemon lacks it. Needs no registry.
+    /// Checks that the daemon is Docker, and loads the pause image if it lacks it. Needs no registry.
     pub async fn prepare(&self) -> Result<(), RuntimeError> {
+        host::refuse_podman(&self.docker).await?;
         images::ensure_pause(&self.docker).await
     }
 }
