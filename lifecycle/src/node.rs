@@ -1,4 +1,4 @@
-//! `kubus node`: adds, deletes, stops and starts the nodes of this machine. Messages follow minikube's.
+//! `kubus node`: adds, deletes, stops and starts the nodes of this machine.
 
 use super::process::{self, start};
 use super::progress::step;
@@ -32,37 +32,32 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
         NodeCommand::List => Ok(()),
         NodeCommand::Add => {
             let name = spec.add_node()?;
-            eprintln!("* Adding node {} to cluster {}", name.rsplit('-').next().unwrap_or(&name), spec.name);
             spec.save(&home)?;
             up::write_configuration(&spec, &home)?;
-            start_agent(&spec, &home, &name).await?;
-            eprintln!("* Successfully added {} to {}!", name.rsplit('-').next().unwrap_or(&name), spec.name);
-            Ok(())
+            start_agent(&spec, &home, &name).await
         }
         NodeCommand::Start { name } => {
             spec.node_mut(&name)?.stopped = false;
             spec.save(&home)?;
-            start_agent(&spec, &home, &name).await?;
-            eprintln!("* Successfully started node {name}!");
-            Ok(())
+            start_agent(&spec, &home, &name).await
         }
         NodeCommand::Stop { name, graceful } => {
             spec.node_mut(&name)?.stopped = true;
             spec.save(&home)?;
-            eprintln!("* Stopping node {name:?}  ...");
+            let progress = step(format!("Stopping node {name}"));
             if graceful {
                 process::power_off(&home, &[agent(&name)])?;
             }
             process::stop(&home, &[agent(&name)], GRACE)?;
             down::containers(&spec, "halt", &["--node", &name])?;
-            eprintln!("* Successfully stopped node {name}");
+            progress.done(format!("Stopped node {name}"));
             Ok(())
         }
         NodeCommand::Delete { name } => {
             // Mark it stopped first, so that the supervisor does not restart it.
             spec.node_mut(&name)?.stopped = true;
             spec.save(&home)?;
-            eprintln!("* Deleting node {name} from cluster {}", spec.name);
+            let progress = step(format!("Deleting node {name}"));
             process::stop(&home, &[agent(&name)], GRACE)?;
             down::containers(&spec, "purge", &["--node", &name])?;
             delete_object(&home, &name).await?;
@@ -72,7 +67,7 @@ pub async fn run(args: NodeArgs, home: Home) -> anyhow::Result<()> {
             up::write_configuration(&spec, &home)?;
             let _ = std::fs::remove_file(home.credentials(&subject::node_identity(&name)));
             down::remove_node_data(&spec, &home, &name)?;
-            eprintln!("* Node {name} was successfully deleted.");
+            progress.done(format!("Deleted node {name}"));
             Ok(())
         }
     }
@@ -102,14 +97,14 @@ async fn objects(home: &Home) -> anyhow::Result<Value> {
 }
 
 async fn start_agent(spec: &ClusterSpec, home: &Home, name: &str) -> anyhow::Result<()> {
-    let progress = step(format!("Starting node {name} in cluster {}", spec.name));
+    let progress = step(format!("Starting node {name}"));
     start(home, &up::node_process(spec, home, name))?;
     let bus = up::connect(home).await?;
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
         process::check(home, &agent(name))?;
         if ready::ready_nodes(&bus).await.is_ok_and(|ready| ready.iter().any(|r| r == name)) {
-            progress.done(format!("Starting node {name} in cluster {}", spec.name));
+            progress.done(format!("Node {name} is Ready"));
             return Ok(());
         }
         tokio::time::sleep(POLL).await;
