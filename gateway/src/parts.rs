@@ -11,6 +11,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use kubus_client::internal::Parts;
 use kubus_client::transcode::append_json;
+use kubus_formats::yaml::to_yaml;
 use kubus_http::{Body, BoxError};
 use kubus_proto::codec::{self, JSON};
 use kubus_proto::internal::parts::Split;
@@ -101,7 +102,8 @@ impl List {
             let is_first = !std::mem::replace(&mut self.has_elements, true);
             if self.is_yaml {
                 out.extend(is_first.then_some(b'\n'));
-                out.extend(yaml(&[codec::decode::<Value>(element).map_err(|error| encoding_error(&error))?])?);
+                let element = codec::decode(element).map_err(|error| encoding_error(&error))?;
+                out.extend(to_yaml(&Value::Array(vec![element])).bytes());
             } else {
                 out.extend((!is_first).then_some(b','));
                 append_json(element, &mut out).map_err(|error| encoding_error(&error))?;
@@ -116,7 +118,7 @@ impl List {
             codec::decode(&[split.before, &null, split.after].concat()).map_err(|error| encoding_error(&error))?;
         others.remove(&self.field);
         if self.is_yaml {
-            out.extend(yaml(&others)?);
+            out.extend(to_yaml(&others.into()).bytes());
             out.extend(format!("{}:", self.field).bytes());
         } else {
             let fields: String =
@@ -133,10 +135,6 @@ impl List {
             (true, false) => " []\n",
         }
     }
-}
-
-fn yaml(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError> {
-    Ok(serde_saphyr::to_string(value).map_err(|error| encoding_error(&error))?.into_bytes())
 }
 
 #[cfg(test)]
@@ -161,7 +159,7 @@ mod tests {
                     false => String::from_utf8(body).expect("text"),
                 };
                 let read: Value = match format {
-                    Format::Yaml => serde_saphyr::from_str(&text).expect("YAML"),
+                    Format::Yaml => kubus_manifest::from_str(&text).expect("YAML"),
                     _ => serde_json::from_str(&text).expect("JSON"),
                 };
                 assert_eq!(read, list(&parts.concat()), "{text}");

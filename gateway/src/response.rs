@@ -156,7 +156,7 @@ fn encode(response: ApiResponse, format: Format, gzip: bool) -> Result<Encoded, 
         (response.body, response.content_type)
     } else if format == Format::Yaml {
         let value: serde_json::Value = codec::decode(&response.body).map_err(|error| encoding_error(&error))?;
-        (serde_saphyr::to_string(&value).map_err(|error| encoding_error(&error))?.into(), YAML.to_owned())
+        (kubus_formats::yaml::to_yaml(&value).into(), YAML.to_owned())
     } else {
         (to_json(&response.body)?, JSON.to_owned())
     };

@@ -45,7 +45,7 @@ pub fn apply(step: Step, home: &Home) -> anyhow::Result<()> {
     let path = file(home);
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut configuration: Value =
-        serde_saphyr::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
+        kubus_manifest::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
     change(step, &mut configuration, key);
     write(home, &configuration)
 }
@@ -70,7 +70,7 @@ fn key(number: u64) -> Value {
 
 fn write(home: &Home, configuration: &Value) -> anyhow::Result<()> {
     let path = file(home);
-    let text = serde_saphyr::to_string(configuration)?;
+    let text = kubus_formats::yaml::to_yaml(configuration);
     write_private(&path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))
 }
 

@@ -1,4 +1,4 @@
-//! Reads YAML, JSON and env files as kubectl and kube-apiserver do, for the CLI and the gateway. It does no I/O.
+//! Reads YAML, JSON and env files as kubectl and kube-apiserver do, for every component. It does no I/O.
 //!
 //! Text that kubectl reads gives the same values here. Where kubectl loses part of it silently, as with a repeated key,
 //! the result also has a [`Warning`].
@@ -17,6 +17,7 @@ mod limits;
 mod list;
 mod report;
 mod stream;
+mod typed;
 mod yaml;
 
 pub use env_file::{Variable, parse_env_file};
@@ -24,6 +25,7 @@ pub use json::parse_json;
 pub use list::objects;
 pub use report::{Error, Warning};
 pub use stream::{Parsed, parse_body, parse_file, parse_spelled, parse_text};
+pub use typed::{TypedError, from_str};
 pub use yaml::Dialect;
 pub use yaml::spelling::Spelled;
 

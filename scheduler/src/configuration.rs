@@ -96,7 +96,8 @@ fn wrong(field: String, why: impl Into<String>) -> ConfigurationError {
 
 /// Parses the profiles from YAML.
 pub fn parse(text: &str) -> Result<Vec<Profile>, ConfigurationError> {
-    let file: File = serde_saphyr::from_str(text).map_err(|error| ConfigurationError::Malformed(error.to_string()))?;
+    let file: File =
+        kubus_manifest::from_str(text).map_err(|error| ConfigurationError::Malformed(error.to_string()))?;
     for (field, value, expected) in
         [("apiVersion", &file.api_version, API_VERSION), ("kind", &file.kind, "KubeSchedulerConfiguration")]
     {

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use kubus_manifest::{Dialect, Spelled, parse_spelled, parse_text};
 use kubus_proto::pod_defaults::{default_pod_only, default_pod_spec};
 use kubus_proto::{pod_references, static_pod};
 use serde_json::{Value, json};
@@ -63,11 +64,17 @@ pub enum ManifestError {
 
 /// The pods that a manifest asks `node` to run; one that is empty asks for none.
 pub fn read(text: &str, origin: Origin, node: &str, now: Timestamp) -> Result<Vec<Pod>, ManifestError> {
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
-    let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options)
-        .map_err(|error| ManifestError::Syntax(error.without_snippet().to_string()))?;
+    let parsed = parse_text(text, Dialect::Kubernetes).map_err(|error| ManifestError::Syntax(error.to_string()))?;
+    for warning in &parsed.warnings {
+        tracing::warn!(line = warning.line(), %warning, "ambiguous YAML in a static pod manifest");
+    }
+    let spellings = parse_spelled(text).unwrap_or_default();
+    let mut spellings = spellings.iter().filter(|spelled| matches!(spelled, Spelled::Map(_)));
     let mut pods = Vec::new();
-    for mut document in documents.into_iter().filter(|document| !document.is_null()) {
+    for mut document in parsed.documents {
+        if let Some(spelled) = spellings.next() {
+            restore_floats(&mut document, spelled);
+        }
         match document["kind"].as_str().unwrap_or_default() {
             "Pod" => pods.push(pod(document, origin, node, now)?),
             "PodList" | "List" => {
@@ -79,6 +86,28 @@ pub fn read(text: &str, origin: Origin, node: &str, now: Timestamp) -> Result<Ve
         }
     }
     Ok(pods)
+}
+
+/// The reader turns `cpu: 1.0` into an integer. Release 0.2.0 hashed the float, and another hash would restart the pod.
+fn restore_floats(value: &mut Value, spelled: &Spelled) {
+    match (value, spelled) {
+        (Value::Number(number), Spelled::Scalar { text, .. }) if text.contains(['.', 'e', 'E']) => {
+            if let Some(float) = text.parse().ok().and_then(serde_json::Number::from_f64) {
+                *number = float;
+            }
+        }
+        (Value::Array(items), Spelled::List(spellings)) => {
+            items.iter_mut().zip(spellings).for_each(|(item, spelled)| restore_floats(item, spelled));
+        }
+        (Value::Object(fields), Spelled::Map(spellings)) => {
+            for (key, spelled) in spellings {
+                if let Some(field) = fields.get_mut(key) {
+                    restore_floats(field, spelled);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn pod(mut given: Value, origin: Origin, node: &str, now: Timestamp) -> Result<Pod, ManifestError> {
@@ -142,6 +171,16 @@ mod tests {
         assert_eq!(Some(&annotations[static_pod::HASH]), metadata.uid.as_ref());
         assert_eq!(one(text, 2).expect("a pod").metadata.uid, metadata.uid, "the time does not count");
         assert_ne!(one(&text.replace("nginx", "nginx:1"), 1).expect("a pod").metadata.uid, metadata.uid);
+    }
+
+    #[test]
+    fn the_last_of_two_keys_wins_and_a_float_stays_in_the_hash() {
+        let text = "kind: Pod\nmetadata: {name: a}\nspec: {containers: [{name: c, resources: {limits: {cpu: 1.0}}}]}\n";
+        let given = json!({"kind": "Pod", "metadata": {"name": "a"},
+            "spec": {"containers": [{"name": "c", "resources": {"limits": {"cpu": 1.0}}}]}});
+        assert_eq!(one(text, 1).expect("a pod").metadata.uid, Some(hash(&given, Origin::File, "N1")));
+        let repeated = one(&format!("{text}metadata: {{name: b}}\n"), 1).expect("a pod");
+        assert_eq!(repeated.metadata.name.as_deref(), Some("b-n1"));
     }
 
     #[test]

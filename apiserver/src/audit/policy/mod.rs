@@ -138,7 +138,7 @@ impl Policy {
 
     /// Parses and validates a policy.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let policy: Self = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        let policy: Self = kubus_manifest::from_str(text).map_err(|error| error.to_string())?;
         if (policy.api_version.as_str(), policy.kind.as_str()) != (API_VERSION, KIND) {
             return Err(format!("apiVersion must be {API_VERSION} and kind {KIND}"));
         }

@@ -139,7 +139,7 @@ impl Keyring {
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigurationError> {
         let syntax = |reason: String| ConfigurationError::Syntax { file: file.to_owned(), reason };
         let wrong = |field: String, reason: String| ConfigurationError::Field { file: file.to_owned(), field, reason };
-        let read: Configuration = serde_saphyr::from_str(text).map_err(|error| syntax(error.to_string()))?;
+        let read: Configuration = kubus_manifest::from_str(text).map_err(|error| syntax(error.to_string()))?;
         if (read.api_version.as_str(), read.kind.as_str()) != (API_VERSION, KIND) {
             return Err(syntax(format!("apiVersion must be {API_VERSION} and kind {KIND}")));
         }
