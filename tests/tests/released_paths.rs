@@ -630,3 +630,11 @@ const _: () = {
     { use kubus_tests::transcript::{assert_reads_like, reads_like}; }
     { use kubus_tests::tutorial::{Page, Part, follow}; }
 };
+
+// Paths that release 0.2.0 added, and whose items have moved to another crate. cargo-semver-checks cannot follow those.
+#[rustfmt::skip]
+const _: () = {
+    { use kubus_cli::cluster::{Backend, NetworkArgs, RecoverArgs, RotateArgs, SettingsArgs}; }
+    { use kubus_cli::resource_args::closest_match; }
+    { use kubus_runtime::subprocess::{run, run_with_input}; }
+};
