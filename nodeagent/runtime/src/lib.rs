@@ -49,6 +49,18 @@ pub mod label {
     pub const NODE: &str = "kubus.node";
 }
 
+/// For Kubus' own crates; not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    /// The [`propagation`](crate::BindMount::propagation) of a recursively read-only mount, which must be private.
+    pub const RECURSIVE_READ_ONLY: &str = "rro";
+
+    /// The directory in a node's data directory that holds the volumes of the default StorageClass.
+    pub fn local_volumes(data_dir: &std::path::Path) -> std::path::PathBuf {
+        data_dir.join("local-volumes")
+    }
+}
+
 /// The container name of a sandbox.
 pub const SANDBOX: &str = "POD";
 
@@ -276,7 +288,7 @@ pub struct BindMount {
     pub target: String,
     /// Not writable in the container.
     pub read_only: bool,
-    /// `rprivate`, `rslave`, `rshared`.
+    /// `rprivate`, `rslave`, `rshared`, or `rro` for a private mount that is recursively read-only.
     pub propagation: &'static str,
 }
 
@@ -627,6 +639,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Detailed counters of the node's running containers and of their pods.
     fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
         Box::pin(async { Ok(self.counters().await?.into_iter().filter(|c| c.own).map(Statistics::from).collect()) })
+    }
+    /// Whether it can make the mounts below a read-only mount read-only too.
+    #[doc(hidden)]
+    fn has_recursive_read_only(&self) -> bool {
+        false
     }
     /// Writes the files of the image with this id into an existing directory.
     fn unpack_image<'a>(

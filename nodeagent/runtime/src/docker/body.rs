@@ -1,10 +1,8 @@
 //! Builds Docker's create requests for sandboxes and containers.
 
-use super::{pause, volumes};
+use super::{binds, pause, volumes};
 use crate::{ContainerSpec, Owner, Processes, SANDBOX, SandboxSpec, label};
-use bollard::models::{
-    ContainerCreateBody, HostConfig, Mount, MountBindOptions, MountBindOptionsPropagationEnum, MountType, PortBinding,
-};
+use bollard::models::{ContainerCreateBody, HostConfig, Mount, PortBinding};
 use std::collections::HashMap;
 
 /// CPU weight of a sandbox, which is idle.
@@ -113,15 +111,9 @@ pub(super) fn container(
     let joined = format!("container:{}", spec.sandbox_id);
     let positive = |n: i64| Some(n).filter(|n| *n > 0);
     let limits = &spec.limits;
-    let whole = || spec.mounts.iter().filter(|m| m.part.is_empty());
-    let mut mounts: Vec<Mount> = whole().filter(|m| m.propagation != "rprivate").map(mount).collect();
+    let mut mounts: Vec<Mount> = spec.mounts.iter().filter(|m| m.part.is_empty()).map(binds::entry).collect();
     mounts.extend(parts);
     mounts.extend(spec.memory.iter().map(|m| volumes::mount(m, &spec.owner, cluster, node)));
-    // `Binds` creates a missing host directory, which `Mounts` rejects; `Mounts` is needed for propagation.
-    let binds = whole().filter(|m| m.propagation == "rprivate").map(|m| {
-        let mode = if m.read_only { "ro" } else { "rw" };
-        format!("{}:{}:{mode}", m.source, m.target)
-    });
     let pid_mode = match &spec.processes {
         Processes::Own => None,
         Processes::Host => Some("host".to_owned()),
@@ -143,7 +135,6 @@ pub(super) fn container(
             network_mode: Some(joined.clone()),
             ipc_mode: Some(joined),
             pid_mode,
-            binds: some(binds.collect()),
             mounts: some(mounts),
             cpu_shares: positive(limits.cpu_shares),
             cpu_quota: positive(limits.cpu_quota_us),
@@ -163,22 +154,6 @@ pub(super) fn container(
             ..HostConfig::default()
         }),
         ..ContainerCreateBody::default()
-    }
-}
-
-pub(super) fn mount(mount: &crate::BindMount) -> Mount {
-    let propagation = match mount.propagation {
-        "rslave" => MountBindOptionsPropagationEnum::RSLAVE,
-        "rshared" => MountBindOptionsPropagationEnum::RSHARED,
-        _ => MountBindOptionsPropagationEnum::RPRIVATE,
-    };
-    Mount {
-        typ: Some(MountType::BIND),
-        source: Some(mount.source.clone()),
-        target: Some(mount.target.clone()),
-        read_only: Some(mount.read_only),
-        bind_options: Some(MountBindOptions { propagation: Some(propagation), ..MountBindOptions::default() }),
-        ..Mount::default()
     }
 }
 

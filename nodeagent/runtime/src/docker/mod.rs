@@ -14,6 +14,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+mod binds;
 mod body;
 mod cgroup_files;
 mod cgroups;
@@ -224,6 +225,10 @@ impl Runtime for DockerRuntime {
 
     fn statistics(&self) -> BoxFuture<'_, Result<Vec<Statistics>, RuntimeError>> {
         statistics::all(self).boxed()
+    }
+
+    fn has_recursive_read_only(&self) -> bool {
+        self.settings.has_recursive_read_only
     }
 
     fn unpack_image<'a>(&'a self, id: &'a str, directory: &'a Path) -> BoxFuture<'a, Result<(), RuntimeError>> {

@@ -1,7 +1,7 @@
 //! What the node's flags and the daemon's own configuration add to every container.
 
 use super::cgroups::{Cgroup, Hierarchy};
-use super::{DockerRuntime, failure, node_sandbox};
+use super::{DockerRuntime, binds, failure, node_sandbox};
 use crate::host::can_mount;
 use crate::{ContainerSpec, Devices, Limits, RuntimeError, SandboxSpec};
 use bollard::models::{ContainerCreateBody, DeviceMapping, DeviceRequest, HostConfigLogConfig};
@@ -32,6 +32,7 @@ pub struct Settings {
     pub has_app_armor: bool,
     /// It labels them for SELinux.
     pub has_se_linux: bool,
+    pub(super) has_recursive_read_only: bool,
     /// The address of a node that has its own.
     pub node_address: Option<Ipv4Addr>,
     /// The id of the container that holds that address.
@@ -48,6 +49,7 @@ impl Default for Settings {
         Self {
             has_app_armor: false,
             has_se_linux: false,
+            has_recursive_read_only: false,
             node_address: None,
             node_sandbox: None,
             cgroups: None,
@@ -68,6 +70,10 @@ impl DockerRuntime {
         self.settings = Settings {
             has_app_armor: has("name=apparmor"),
             has_se_linux: has("name=selinux"),
+            has_recursive_read_only: binds::has_recursive_read_only(
+                self.docker.client_version(),
+                info.kernel_version.as_deref().unwrap_or_default(),
+            ),
             cgroups: Hierarchy::of(&info, &config.cgroup_root),
             log_rotation: logs_to_files.then_some((config.log_max_bytes, config.log_max_files)),
             pull_progress_deadline: config.pull_progress_deadline,
@@ -126,16 +132,10 @@ impl DockerRuntime {
                 config: Some(config.map(|(key, value)| (key.to_owned(), value)).into()),
             }
         });
-        let binds = host.binds.get_or_insert_default();
-        binds.extend(node_sandbox::resolver_bind(self, spec));
-        if self.settings.has_se_linux {
-            // Only the pod's own directories are relabelled, never a hostPath.
-            let own = format!("/pods/{}/", spec.owner.uid);
-            binds
-                .iter_mut()
-                .filter(|bind| bind.split(':').next().is_some_and(|source| source.contains(&own)))
-                .for_each(|bind| bind.push_str(",z"));
-        }
+        let Settings { has_se_linux, has_recursive_read_only, .. } = self.settings;
+        binds::Daemon { has_se_linux, has_recursive_read_only, data_dir: &self.data_dir }.complete(spec, host);
+        let resolver = node_sandbox::resolver_bind(self, spec);
+        host.binds.get_or_insert_default().extend(resolver.map(|bind| if has_se_linux { bind + ",z" } else { bind }));
         let mapping = |node: &crate::DeviceNode| DeviceMapping {
             path_on_host: Some(node.host_path.clone()),
             path_in_container: Some(node.container_path.clone()),

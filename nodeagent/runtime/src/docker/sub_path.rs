@@ -2,7 +2,7 @@
 //! opened without leaving the volume, and Docker is given a bind mount of the opened file.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>
 
-use super::{DockerRuntime, body, volumes};
+use super::{DockerRuntime, binds, volumes};
 use crate::{BindMount, ContainerSpec, Owner, RuntimeError};
 use bollard::ClientVersion;
 use bollard::models::{Mount, MountVolumeOptions};
@@ -46,7 +46,7 @@ pub(super) async fn open(
         Ok(staging) => {
             let source = |index: usize| staging.0.join(index.to_string()).display().to_string();
             let held = wanted.into_iter().enumerate().map(|(index, part)| BindMount { source: source(index), ..part });
-            let mounts = held.map(|part| body::mount(&part)).collect();
+            let mounts = held.map(|part| binds::entry(&part)).collect();
             Ok((mounts, Some(staging)))
         }
         // An agent that is not root, or runs in a container, may not mount.
