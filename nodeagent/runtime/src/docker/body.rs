@@ -2,7 +2,7 @@
 
 use super::{binds, pause, volumes};
 use crate::{ContainerSpec, Owner, Processes, SANDBOX, SandboxSpec, label};
-use bollard::models::{ContainerCreateBody, HostConfig, Mount, PortBinding};
+use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, Mount, PortBinding};
 use std::collections::HashMap;
 
 /// CPU weight of a sandbox, which is idle.
@@ -130,6 +130,8 @@ pub(super) fn container(
         open_stdin: Some(spec.stdin),
         stdin_once: Some(spec.stdin_once),
         tty: Some(spec.tty),
+        // Kubernetes has probes instead, and never runs an image's HEALTHCHECK.
+        healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() }),
         host_config: Some(HostConfig {
             runtime: runtime(handler),
             network_mode: Some(joined.clone()),
