@@ -24,6 +24,18 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Annotation of a local volume: the directory that its node copies into it before its first use.
 pub const CLONE_SOURCE: &str = "kubus.io/clone-source";
 
+/// The node annotation, set to `local`, of an agent that can create and remove the directory of a `local` volume.
+pub const LOCAL_SOURCE: &str = "kubus.io/local-volume-source";
+/// Annotation of a `local` volume: its node creates the directory if it is missing.
+pub const CREATE_DIRECTORY: &str = "kubus.io/create-directory";
+
+/// The directory of a `local` or `hostPath` volume on its node.
+pub fn directory_of(volume: &PersistentVolume) -> Option<&str> {
+    let spec = volume.spec.as_ref()?;
+    let path = spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path));
+    path.map(String::as_str)
+}
+
 /// The name of the claim that `claim` is a clone of, if its data source is a claim in its own namespace.
 pub fn cloned_claim(claim: &PersistentVolumeClaim) -> Option<&str> {
     let spec = claim.spec.as_ref()?;

@@ -4,7 +4,7 @@
 use super::matching::{reaches, requested, size};
 use super::{PROVISIONED_BY, annotation};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use kubus_proto::storage::{LOCAL_PROVISIONER, cloned_claim};
+use kubus_proto::storage::{LOCAL_PROVISIONER, cloned_claim, directory_of};
 use std::sync::Arc;
 
 /// The directory on `node` that the claim's volume starts as a copy of; `None` for a claim without a data source.
@@ -25,11 +25,10 @@ pub fn source_directory(
     };
     let source =
         volumes.iter().find(is_source).ok_or_else(|| format!("the source claim {name:?} is missing or not bound"))?;
-    let directory = source.spec.as_ref().and_then(|spec| spec.host_path.as_ref());
-    match directory.filter(|_| annotation(&source.metadata, PROVISIONED_BY) == Some(LOCAL_PROVISIONER)) {
+    match directory_of(source).filter(|_| annotation(&source.metadata, PROVISIONED_BY) == Some(LOCAL_PROVISIONER)) {
         None => Err(format!("the source claim {name:?} was not provisioned by {LOCAL_PROVISIONER}")),
         Some(_) if !reaches(source, node) => Err(format!("the source claim {name:?} is on another node")),
         Some(_) if requested(claim) < size(source) => Err(format!("a clone must be at least as large as {name:?}")),
-        Some(directory) => Ok(Some(directory.path.clone())),
+        Some(directory) => Ok(Some(directory.to_owned())),
     }
 }

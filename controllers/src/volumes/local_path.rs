@@ -6,7 +6,9 @@ use crate::plan::Action;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
-use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, class_of_claim};
+use kubus_proto::storage::{
+    CREATE_DIRECTORY, HOSTNAME, LOCAL_DIRECTORY, LOCAL_FINALIZER, LOCAL_PROVISIONER, LOCAL_SOURCE, class_of_claim,
+};
 use serde_json::json;
 
 /// Why a directory cannot satisfy the claim, if so. A volume provisioned anyway would never be bound to it.
@@ -41,11 +43,18 @@ pub fn volume_for(claim: &PersistentVolumeClaim, class: &StorageClass, node: &No
             "persistentVolumeReclaimPolicy": class.reclaim_policy.as_deref().unwrap_or("Delete"),
             "claimRef": {"apiVersion": "v1", "kind": persistent_volume_claim::ROW.kind, "namespace": namespace,
                 "name": claim_name, "uid": uid, "resourceVersion": metadata.resource_version},
-            "hostPath": {"path": format!("{directory}/{namespace}_{claim_name}_{uid}"), "type": "DirectoryOrCreate"},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [
                 {"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [host]}]}]}},
         },
     });
+    let path = format!("{directory}/{namespace}_{claim_name}_{uid}");
+    // File backup tools skip hostPath volumes, but an older node agent creates the directory of no other.
+    if super::annotation(&node.metadata, LOCAL_SOURCE) == Some("local") {
+        object["spec"]["local"] = json!({"path": path});
+        object["metadata"]["annotations"][CREATE_DIRECTORY] = json!("true");
+    } else {
+        object["spec"]["hostPath"] = json!({"path": path, "type": "DirectoryOrCreate"});
+    }
     if let Some(options) = &class.mount_options {
         object["spec"]["mountOptions"] = json!(options);
     }

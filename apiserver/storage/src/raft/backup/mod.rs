@@ -21,7 +21,7 @@ use kubus_proto::codec;
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::join::CONTROL_PLANES;
 use kubus_proto::kinds::{config_map, endpoint_slice, endpoints, persistent_volume};
-use kubus_proto::storage::LOCAL_FINALIZER;
+use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use openraft::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use std::path::{Path, PathBuf};
@@ -110,10 +110,16 @@ fn require_volume_data(key: &Key, object: &mut Arc<Object>) -> anyhow::Result<()
     }
     let mut volume: serde_json::Value = codec::decode(&object.bytes)?;
     let is_local = volume["metadata"]["finalizers"].as_array().is_some_and(|all| all.contains(&LOCAL_FINALIZER.into()));
-    if let Some(kind) = volume.pointer_mut("/spec/hostPath/type").filter(|_| is_local) {
-        *kind = "Directory".into();
-        *object = Draft::encode(&persistent_volume::ROW, &volume)?.complete(object.revision).into();
+    if !is_local {
+        return Ok(());
     }
+    if let Some(kind) = volume.pointer_mut("/spec/hostPath/type") {
+        *kind = "Directory".into();
+    }
+    if let Some(annotations) = volume.pointer_mut("/metadata/annotations").and_then(|all| all.as_object_mut()) {
+        annotations.remove(CREATE_DIRECTORY);
+    }
+    *object = Draft::encode(&persistent_volume::ROW, &volume)?.complete(object.revision).into();
     Ok(())
 }
 
