@@ -69,7 +69,6 @@ pub const POD: &[Field] = &[
     refused("resources.claims", "", NO_DRA),
     refused("containers.resources.claims", "", NO_DRA),
     refused("containers.volumeDevices", "", NO_BLOCK),
-    refused("containers.volumeMounts.recursiveReadOnly", "Enabled", "use IfPossible"),
     refused("containers.env.valueFrom.fileKeyRef", "", "read the file in the container's command"),
     refused("volumes.emptyDir.medium", "HugePages", "nodes do not offer huge pages"),
     refused("volumes.projected.sources.clusterTrustBundle", "", "use a ConfigMap"),
@@ -180,11 +179,11 @@ mod tests {
     fn only_unsupported_values_are_found() {
         let spec = json!({
             "hostUsers": true, "resourceClaims": [], "securityContext": {"windowsOptions": {}},
-            "initContainers": [{}, {"volumeMounts": [{"recursiveReadOnly": "IfPossible"}, {"recursiveReadOnly": "Enabled"}]}],
+            "initContainers": [{}, {"env": [{"name": "a"}, {"valueFrom": {"fileKeyRef": {"key": "k"}}}]}],
             "volumes": [{"emptyDir": {"medium": "Memory"}}, {"emptyDir": {"medium": "HugePages-2Mi"}}, {"iscsi": {}}],
         });
         let paths: Vec<String> = in_pod(&spec).into_iter().map(|found| found.path).collect();
-        let mount = "initContainers[1].volumeMounts[1].recursiveReadOnly";
-        assert_eq!(paths, [mount, "volumes[1].emptyDir.medium", "volumes[2].iscsi"]);
+        let variable = "initContainers[1].env[1].valueFrom.fileKeyRef";
+        assert_eq!(paths, [variable, "volumes[1].emptyDir.medium", "volumes[2].iscsi"]);
     }
 }

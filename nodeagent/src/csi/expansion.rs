@@ -1,5 +1,6 @@
 //! Has drivers grow the file systems of mounted volumes, after their resizers have grown the volumes.
 
+use super::error::{CsiError, cannot};
 use super::messages::{CapacityRange, ExpandRequest, capability};
 use super::publish::text;
 use super::records::{self, Mounted};
@@ -38,7 +39,7 @@ impl Csi {
                 Ok(()) => {
                     (false, "FileSystemResizeSuccessful", format!("The file system was expanded on {}", self.node))
                 }
-                Err(error) => (true, "FileSystemResizeFailed", error),
+                Err(error) => (true, "FileSystemResizeFailed", error.to_string()),
             };
             let about = About {
                 kind: "PersistentVolumeClaim".to_owned(),
@@ -51,9 +52,9 @@ impl Csi {
         }
     }
 
-    async fn expand(&self, mounted: &Mounted, claim: &PersistentVolumeClaim) -> Result<(), String> {
-        let volume = self.api.volume(bound(claim).unwrap_or_default()).await.map_err(|error| error.to_string())?;
-        let volume = volume.and_then(|volume| volume.spec).ok_or("the claim has no volume")?;
+    async fn expand(&self, mounted: &Mounted, claim: &PersistentVolumeClaim) -> Result<(), CsiError> {
+        let volume = self.api.volume(bound(claim).unwrap_or_default()).await.map_err(cannot("read the volume"))?;
+        let volume = volume.and_then(|volume| volume.spec).ok_or(CsiError::NoVolume)?;
         let size = volume.capacity.as_ref().and_then(|capacity| Quantity::parse(&capacity.get("storage")?.0).ok());
         let driver = self.driver(&mounted.record.driver_name).await?;
         let request = ExpandRequest {
@@ -76,10 +77,6 @@ impl Csi {
         });
         let (namespace, name) = mounted.record.claim.clone().unwrap_or_default();
         let path = format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}/status");
-        self.api
-            .request(Method::Patch, path, patch)
-            .await
-            .map(drop)
-            .map_err(|error| format!("cannot update the claim: {error}"))
+        self.api.request(Method::Patch, path, patch).await.map(drop).map_err(cannot("update the claim"))
     }
 }

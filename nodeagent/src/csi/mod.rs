@@ -1,6 +1,7 @@
 //! The node's side of the Container Storage Interface: it registers drivers, and has them stage, publish and expand volumes.
 //! <https://kubernetes-csi.github.io/docs/deploying.html>
 
+mod error;
 mod expansion;
 mod messages;
 mod plan;
@@ -8,6 +9,7 @@ mod publish;
 mod records;
 mod registration;
 
+pub use error::CsiError;
 pub use publish::Request;
 pub use records::abandon;
 
@@ -97,14 +99,10 @@ impl Csi {
         tokio::join!(register, expand);
     }
 
-    async fn driver(&self, name: &str) -> Result<Driver, String> {
+    async fn driver(&self, name: &str) -> Result<Driver, CsiError> {
         let mut drivers = self.drivers.subscribe();
         let _ = tokio::time::timeout(DRIVER_TIMEOUT, drivers.wait_for(|all| all.contains_key(name))).await;
-        self.drivers
-            .borrow()
-            .get(name)
-            .cloned()
-            .ok_or_else(|| format!("driver name {name} not found in the list of registered CSI drivers"))
+        self.drivers.borrow().get(name).cloned().ok_or_else(|| CsiError::NoDriver(name.to_owned()))
     }
 
     /// An object of the storage API; null if there is none.

@@ -1,6 +1,7 @@
 //! What a driver is asked for, from the pod, the PersistentVolume and the CSIDriver. Pure.
 
 use super::Driver;
+use super::error::CsiError;
 use super::messages::{AccessMode, MountVolume, Strings, VolumeCapability, capability};
 use crate::pod::state::spec;
 use k8s_openapi::api::core::v1::{
@@ -35,12 +36,12 @@ pub fn inline(pod: &Pod, name: &str, source: &CSIVolumeSource) -> PersistentVolu
 }
 
 /// Refuses a use that the driver has not declared. Any pod may name an inline volume, with any attributes.
-pub fn check_mode(policy: &CSIDriverSpec, is_inline: bool) -> Result<(), String> {
+pub fn check_mode(policy: &CSIDriverSpec, is_inline: bool) -> Result<(), CsiError> {
     let wanted = if is_inline { "Ephemeral" } else { "Persistent" };
     match policy.volume_lifecycle_modes.as_deref().unwrap_or_default() {
         [] if !is_inline => Ok(()),
         modes if modes.iter().any(|mode| mode == wanted) => Ok(()),
-        _ => Err(format!("volume mode {wanted:?} is not among the CSIDriver's volumeLifecycleModes")),
+        _ => Err(CsiError::LifecycleMode(wanted)),
     }
 }
 

@@ -1,12 +1,11 @@
 //! Stages and publishes a volume for a pod, and undoes both.
 
+use super::error::{CsiError, cannot};
 use super::messages::{PublishRequest, StageRequest, Strings, UnmountRequest, capability};
 use super::records::{self, Mounted, Record};
 use super::{Csi, plan};
 use crate::directories::unless_missing;
 use crate::grpc::OPERATION_TIMEOUT;
-use crate::mounts::Kind;
-use crate::pod::perform::blocking;
 use crate::pod::tokens::TokenNeed;
 use crate::pod::volumes::{self, Claimed};
 use jiff::{SignedDuration, Timestamp};
@@ -30,6 +29,8 @@ pub struct Request<'a> {
     pub pod: &'a Pod,
     pub volume: &'a Volume,
     pub claimed: Option<&'a Claimed>,
+    /// The directory for its record and its mount point.
+    pub directory: PathBuf,
     pub is_read_only: bool,
 }
 
@@ -42,28 +43,23 @@ fn boot_id() -> String {
 }
 
 /// Removes an unmounted mount point. One that still has files is an error, never a reason to delete them.
-fn remove_mount_point(path: &Path) -> Result<(), String> {
-    unless_missing(std::fs::remove_dir(path))
-        .map_err(|error| format!("the driver left {} in use: {error}", path.display()))
+fn remove_mount_point(path: &Path) -> Result<(), CsiError> {
+    unless_missing(std::fs::remove_dir(path)).map_err(|error| CsiError::InUse { path: path.to_owned(), error })
 }
 
 impl Csi {
     /// Makes the volume available, and returns its path. It may be repeated.
     pub async fn set_up(
         &self,
-        Request { pod, volume: in_pod, claimed, is_read_only }: Request<'_>,
-    ) -> Result<PathBuf, String> {
+        Request { pod, volume: in_pod, claimed, directory, is_read_only }: Request<'_>,
+    ) -> Result<PathBuf, CsiError> {
         let inline = in_pod.csi.as_ref().map(|source| plan::inline(pod, &in_pod.name, source));
         let volume = inline.as_ref().or(claimed.and_then(|claimed| claimed.volume.as_ref()?.spec.as_ref()));
         let (volume, source) =
-            volume.and_then(|volume| Some((volume, volume.csi.as_ref()?))).ok_or("not a CSI volume")?;
+            volume.and_then(|volume| Some((volume, volume.csi.as_ref()?))).ok_or(CsiError::NotCsi)?;
         let (uid, is_inline) = (pod.metadata.uid.clone().unwrap_or_default(), inline.is_some());
-        let directory = self.directory.volume(&uid, Kind::Csi, &in_pod.name);
         let driver = self.driver(&source.driver).await?;
-        let policy = self
-            .storage_object("csidrivers", &source.driver)
-            .await
-            .map_err(|error| format!("cannot read the CSIDriver: {error}"))?;
+        let policy = self.storage_object("csidrivers", &source.driver).await.map_err(cannot("read the CSIDriver"))?;
         let policy: CSIDriverSpec = serde_json::from_value(policy["spec"].clone()).unwrap_or_default();
         plan::check_mode(&policy, is_inline)?;
 
@@ -98,9 +94,8 @@ impl Csi {
             volume_context: source.volume_attributes.clone().unwrap_or_default(),
         };
         if let Some(path) = &mounted.record.staging_path {
-            std::fs::create_dir_all(path).or_else(|error| {
-                if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error.to_string()) }
-            })?;
+            std::fs::create_dir_all(path)
+                .or_else(|error| if error.kind() == std::io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })?;
             let PublishRequest {
                 volume_id,
                 publish_context,
@@ -138,11 +133,8 @@ impl Csi {
             let applies = is_writable && !driver.can(capability::MOUNT_GROUP) && plan::applies_group(&policy, volume);
             if let Some(ownership) = ownership.filter(|_| applies) {
                 let target = mounted.target();
-                blocking(move || {
-                    volumes::apply_ownership(&target, ownership)
-                        .map_err(|error| format!("applyFSGroup failed: {error}"))
-                })
-                .await?;
+                let applied = tokio::task::spawn_blocking(move || volumes::apply_ownership(&target, ownership)).await;
+                applied.map_err(std::io::Error::other).flatten().map_err(CsiError::FsGroup)?;
             }
             mounted.record.published_in_boot = Some(boot_id());
             mounted.save()?;
@@ -151,9 +143,9 @@ impl Csi {
     }
 
     /// Returns what the attacher passes on to the node.
-    async fn wait_for_attachment(&self, source: &CSIPersistentVolumeSource) -> Result<Strings, String> {
+    async fn wait_for_attachment(&self, source: &CSIPersistentVolumeSource) -> Result<Strings, CsiError> {
         // First, so that the controller does not detach the volume after the check.
-        self.report_volumes_in_use().await.map_err(|error| format!("cannot report the volume as in use: {error}"))?;
+        self.report_volumes_in_use().await.map_err(cannot("report the volume as in use"))?;
         let (name, deadline) =
             (attachment_name(&source.driver, &source.volume_handle, &self.node), Instant::now() + ATTACH_TIMEOUT);
         loop {
@@ -167,26 +159,23 @@ impl Csi {
                 let cause = status["attachError"]["message"]
                     .as_str()
                     .unwrap_or("check the driver's attacher, and whether another node uses the volume");
-                return Err(format!("the VolumeAttachment {name} is not attached: {cause}"));
+                return Err(CsiError::NotAttached { name, cause: cause.to_owned() });
             }
             tokio::time::sleep(ATTACH_POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn secrets(&self, reference: Option<&SecretReference>) -> Result<Strings, String> {
+    pub(super) async fn secrets(&self, reference: Option<&SecretReference>) -> Result<Strings, CsiError> {
         let Some(SecretReference { name: Some(name), namespace }) = reference else { return Ok(Strings::new()) };
         let namespace = namespace.as_deref().unwrap_or_default();
         let secret =
             self.api.secret(namespace, name).await.and_then(|secret| secret.ok_or(crate::api::ApiFailure::Gone));
-        let data = secret
-            .map_err(|error| format!("cannot read the secret {namespace}/{name}: {error}"))?
-            .data
-            .unwrap_or_default();
+        let data = secret.map_err(cannot(format!("read the secret {namespace}/{name}")))?.data.unwrap_or_default();
         Ok(data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
     }
 
     /// The pod's tokens by audience, as JSON, for a driver that asks for any.
-    async fn tokens(&self, pod: &Pod, policy: &CSIDriverSpec) -> Result<Option<String>, String> {
+    async fn tokens(&self, pod: &Pod, policy: &CSIDriverSpec) -> Result<Option<String>, CsiError> {
         let mut tokens = serde_json::Map::new();
         for request in policy.token_requests.iter().flatten() {
             let need = TokenNeed {
@@ -194,18 +183,15 @@ impl Csi {
                 seconds: request.expiration_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS),
             };
             let expiry = Timestamp::now() + SignedDuration::from_secs(need.seconds.min(i32::MAX.into()));
-            let token = self
-                .api
-                .service_account_token(pod, &need)
-                .await
-                .map_err(|error| format!("cannot get a token for the driver: {error}"))?;
+            let token =
+                self.api.service_account_token(pod, &need).await.map_err(cannot("get a token for the driver"))?;
             tokens.insert(need.audience, json!({"token": token, "expirationTimestamp": format!("{expiry:.0}")}));
         }
         Ok((!tokens.is_empty()).then(|| json!(tokens).to_string()))
     }
 
     /// Unpublishes a pod's volumes, and unstages those that no other pod uses.
-    pub async fn tear_down(&self, uid: &str) -> Result<(), String> {
+    pub async fn tear_down(&self, uid: &str) -> Result<(), CsiError> {
         let mut result = Ok(());
         for mounted in records::of_pod(&self.directory, uid)? {
             result = result.and(self.unmount(&mounted).await);
@@ -213,7 +199,7 @@ impl Csi {
         result
     }
 
-    async fn unmount(&self, mounted: &Mounted) -> Result<(), String> {
+    async fn unmount(&self, mounted: &Mounted) -> Result<(), CsiError> {
         let driver = self.driver(&mounted.record.driver_name).await?;
         let lock = self.operations.get(&mounted.record.unique_name(), Default::default);
         let _operation = lock.lock().await;

@@ -1,5 +1,6 @@
 //! The file beside each published volume. It is written before the first call, and holds what the teardown needs after a restart.
 
+use super::CsiError;
 use crate::mounts::{Kind, KubeletDir};
 use crate::record_file;
 use kubus_proto::storage::unique_volume_name;
@@ -34,8 +35,8 @@ pub struct Mounted {
     pub record: Record,
 }
 
-pub fn read(directory: &Path) -> Result<Option<Record>, String> {
-    record_file::read(&directory.join(FILE))
+pub fn read(directory: &Path) -> Result<Option<Record>, CsiError> {
+    record_file::read(&directory.join(FILE)).map_err(CsiError::Record)
 }
 
 impl Mounted {
@@ -44,8 +45,8 @@ impl Mounted {
         self.directory.join("mount")
     }
 
-    pub fn save(&self) -> Result<(), String> {
-        record_file::write(&self.directory.join(FILE), &self.record)
+    pub fn save(&self) -> Result<(), CsiError> {
+        record_file::write(&self.directory.join(FILE), &self.record).map_err(CsiError::Record)
     }
 
     /// Removes the record, after the volume was unmounted.
@@ -65,7 +66,7 @@ impl Mounted {
 }
 
 /// The volumes of one pod.
-pub fn of_pod(directory: &KubeletDir, uid: &str) -> Result<Vec<Mounted>, String> {
+pub fn of_pod(directory: &KubeletDir, uid: &str) -> Result<Vec<Mounted>, CsiError> {
     let mounted = |directory: PathBuf| {
         Some(read(&directory).transpose()?.map(|record| Mounted { uid: uid.to_owned(), directory, record }))
     };

@@ -1,11 +1,14 @@
 //! Mounts and unmounts tmpfs, NFS exports and directories. Each call may be repeated.
 
+use super::table::Table;
 use k8s_openapi::api::core::v1::NFSVolumeSource;
 use kubus_runtime::subprocess;
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use std::fs;
 use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,28 +28,26 @@ const BIND_OPTIONS: [(&str, MsFlags); 11] = [
     ("bind", MsFlags::empty()),
 ];
 
-/// Reads the mount table, since a `stat` would hang on an NFS server that is down.
-fn is_mounted(target: &Path) -> io::Result<bool> {
-    let escaped = target.to_string_lossy().replace('\\', "\\134").replace(' ', "\\040");
-    Ok(String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?)
-        .lines()
-        .any(|line| line.split(' ').nth(4) == Some(&escaped)))
-}
-
 /// Creates the mount point; false if it is in use already.
 fn prepare(target: &Path) -> io::Result<bool> {
-    if is_mounted(target)? {
+    if Table::read()?.is_mount_point(target) {
         return Ok(false);
     }
     fs::create_dir_all(target).map(|()| true)
 }
 
-/// Mounts an empty tmpfs. Blocks.
-pub fn tmpfs(target: &Path) -> io::Result<()> {
-    if prepare(target)? {
-        mount(Some("tmpfs"), target, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some("mode=755"))?;
+/// Mounts an empty, world-writable tmpfs, whose new files belong to `group`. Blocks.
+pub fn tmpfs(target: &Path, size_bytes: Option<i64>, group: Option<u32>) -> io::Result<()> {
+    if !prepare(target)? {
+        return Ok(());
     }
-    Ok(())
+    let mut options = group.map_or_else(|| "mode=1777".to_owned(), |group| format!("mode=3777,gid={group}"));
+    options.extend(size_bytes.map(|bytes| format!(",size={bytes}")));
+    let mount_with = |options: &str| mount(Some("tmpfs"), target, Some("tmpfs"), MsFlags::empty(), Some(options));
+    // Linux has `noswap` since 6.4.
+    mount_with(&format!("{options},noswap"))
+        .or_else(|_| mount_with(&options))
+        .map_err(|error| io::Error::other(format!("cannot mount a tmpfs: {error}")))
 }
 
 fn bind_flags(options: &[String]) -> io::Result<MsFlags> {
@@ -59,13 +60,45 @@ fn bind_flags(options: &[String]) -> io::Result<MsFlags> {
     })
 }
 
+/// Whether both paths exist and lead to one inode.
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
 /// Mounts a directory with `options`. Blocks.
 pub fn bind(source: &Path, target: &Path, options: &[String]) -> io::Result<()> {
     let flags = bind_flags(options)?;
-    if prepare(target)? {
+    if !is_same_file(source, target) {
+        // The source may have been replaced since it was mounted, for example from a backup.
+        unmount(target)?;
+        fs::create_dir_all(target)?;
         mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     }
-    Ok(mount(None::<&str>, target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | flags, None::<&str>)?)
+    // Without options, the mount keeps the flags of its source.
+    if !options.is_empty() {
+        mount(None::<&str>, target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | flags, None::<&str>)?;
+    }
+    Ok(())
+}
+
+/// Puts `directory` on a shared mount, which mount propagation to and from containers needs. Blocks.
+pub fn share(directory: &Path) -> io::Result<()> {
+    // The lock orders the agents of one machine.
+    let covered = fs::File::open(directory)?;
+    covered.lock()?;
+    let table = Table::read()?;
+    if table.holding(directory).is_some_and(|mount| mount.is_shared) {
+        return Ok(());
+    }
+    if !table.is_mount_point(directory) {
+        mount(Some(directory), directory, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)?;
+        // That copied the mounts of running pods. Their originals, now covered, would keep the mount points busy forever.
+        for point in table.inside(directory) {
+            unmount(&Path::new("/proc/self/fd").join(covered.as_raw_fd().to_string()).join(point))?;
+        }
+    }
+    Ok(mount(None::<&str>, directory, None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)?)
 }
 
 fn nfs_arguments(export: &NFSVolumeSource, options: &[String]) -> Vec<String> {
@@ -118,9 +151,35 @@ pub fn unmount(target: &Path) -> io::Result<()> {
     }
 }
 
+/// Unmounts what containers have propagated into `directory`, so that a recursive removal does not reach it. Blocks.
+pub fn unmount_inside(directory: &Path) -> io::Result<()> {
+    let Some(directory) = directory.canonicalize().ok().filter(|_| !directory.is_symlink()) else { return Ok(()) };
+    Table::read()?.inside(&directory).into_iter().try_for_each(|point| unmount(&directory.join(point)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sharing_a_directory_keeps_its_mounts_and_lets_them_be_removed() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let private = temporary.path().canonicalize().expect("a path");
+        let (directory, volume) = (private.join("kubelet"), private.join("kubelet/volume"));
+        tmpfs(&private, None, None).expect("this test needs root, to mount");
+        let shared = (|| -> io::Result<_> {
+            mount(None::<&str>, &private, None::<&str>, MsFlags::MS_PRIVATE, None::<&str>)?;
+            tmpfs(&volume, None, None)?;
+            fs::write(volume.join("file"), "kept")?;
+            share(&directory)?;
+            let is_shared = Table::read()?.holding(&directory).is_some_and(|mount| mount.is_shared);
+            let content = fs::read_to_string(volume.join("file"))?;
+            unmount_inside(&directory)?;
+            fs::remove_dir(&volume).map(|()| (is_shared, content))
+        })();
+        unmount(&private).expect("unmounted");
+        assert_eq!(shared.expect("shared and removed"), (true, "kept".to_owned()));
+    }
 
     #[test]
     fn options_reach_the_mount_or_are_refused() {

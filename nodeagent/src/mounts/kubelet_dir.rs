@@ -1,6 +1,6 @@
 //! The pods' directories below the kubelet directory, which all nodes of a machine share.
 
-use super::file_systems::unmount;
+use super::file_systems::{unmount, unmount_inside};
 use crate::directories::{entries, unless_missing};
 use std::fs;
 use std::io;
@@ -10,19 +10,37 @@ use std::path::{Path, PathBuf};
 /// The file in a pod's directory that names its cluster and node.
 const OWNER: &str = "kubus-owner";
 
-/// What is mounted.
+/// The kubelet's volume plugins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    Memory,
+    ConfigMap,
+    Secret,
+    DownwardApi,
+    Projected,
+    EmptyDir,
     Nfs,
     Local,
     Csi,
 }
 
 impl Kind {
+    /// The volumes whose files the agent writes.
+    const FILES: [Self; 4] = [Self::ConfigMap, Self::Secret, Self::DownwardApi, Self::Projected];
+    /// The other volumes that it mounts itself.
+    const STORAGE: [Self; 3] = [Self::EmptyDir, Self::Nfs, Self::Local];
+
+    /// The directory of a volume in a pod's directory.
+    pub fn volume(self, pod_dir: &Path, name: &str) -> PathBuf {
+        pod_dir.join("volumes").join(self.directory()).join(name)
+    }
+
     fn directory(self) -> &'static str {
         match self {
-            Self::Memory => "kubernetes.io~projected",
+            Self::ConfigMap => "kubernetes.io~configmap",
+            Self::Secret => "kubernetes.io~secret",
+            Self::DownwardApi => "kubernetes.io~downward-api",
+            Self::Projected => "kubernetes.io~projected",
+            Self::EmptyDir => "kubernetes.io~empty-dir",
             Self::Nfs => "kubernetes.io~nfs",
             Self::Local => "kubernetes.io~local-volume",
             Self::Csi => "kubernetes.io~csi",
@@ -56,7 +74,7 @@ impl KubeletDir {
 
     /// Creates a pod's directory.
     pub fn create_pod(&self, uid: &str) -> io::Result<PathBuf> {
-        fs::create_dir_all(self.pod(uid))?;
+        fs::DirBuilder::new().recursive(true).mode(0o750).create(self.pod(uid))?;
         if !self.owns(uid) {
             fs::write(self.pod(uid).join(OWNER), &self.owner)?;
         }
@@ -79,7 +97,7 @@ impl KubeletDir {
 
     /// The directory of a volume.
     pub fn volume(&self, uid: &str, kind: Kind, name: &str) -> PathBuf {
-        self.pod(uid).join("volumes").join(kind.directory()).join(name)
+        kind.volume(&self.pod(uid), name)
     }
 
     /// The directories of a pod's volumes of one kind.
@@ -89,12 +107,12 @@ impl KubeletDir {
 
     /// Unmounts a pod's volumes, except those of CSI drivers. Blocks.
     pub fn unmount(&self, uid: &str) -> io::Result<()> {
-        for kind in [Kind::Memory, Kind::Nfs, Kind::Local] {
+        for kind in Kind::FILES.into_iter().chain(Kind::STORAGE) {
             for volume in self.volumes(uid, kind) {
                 unmount(&volume)?;
-                // Storage is never removed recursively. A token may have been renewed since the unmount.
-                unless_missing(if kind == Kind::Memory {
-                    fs::remove_dir_all(&volume)
+                // Storage is never removed recursively.
+                unless_missing(if Kind::FILES.contains(&kind) {
+                    unmount_inside(&volume).and_then(|()| fs::remove_dir_all(&volume))
                 } else {
                     fs::remove_dir(&volume)
                 })?;

@@ -3,8 +3,9 @@
 
 mod file_systems;
 mod kubelet_dir;
+mod table;
 
-pub use file_systems::{bind, nfs, tmpfs};
+pub use file_systems::{bind, is_same_file, nfs, share, tmpfs, unmount_inside};
 pub use kubelet_dir::{Kind, KubeletDir, purge};
 
 use std::path::Path;
@@ -18,7 +19,7 @@ pub async fn check_visible(root: &Path, socket: Option<&Path>) -> std::io::Resul
         .peer_cred()?
         .pid();
     let probe = root.join(format!("probe-{}", uuid::Uuid::new_v4()));
-    let seen = tmpfs(&probe).and_then(|()| {
+    let seen = tmpfs(&probe, None, None).and_then(|()| {
         std::fs::write(probe.join("marker"), "")?;
         std::fs::metadata(format!("/proc/{}/root{}/marker", daemon.unwrap_or_default(), probe.display()))
     });

@@ -5,7 +5,7 @@ use crate::runtime::Runtime;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::storage::{LOCAL_FINALIZER, VOLUME_PROTECTION};
+use kubus_proto::storage::{LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The directory that holds the local volumes.
 pub fn directory(data_dir: &Path) -> PathBuf {
-    data_dir.join("local-volumes")
+    crate::runtime::internal::local_volumes(data_dir)
 }
 
 /// Watches local volumes and removes the directories of deleted ones.
@@ -63,7 +63,7 @@ fn is_removable(volume: &PersistentVolume) -> bool {
 /// The directory to remove with a volume: `None` unless Kubus provisioned it and its reclaim policy is `Delete`.
 fn volume_path(volume: &PersistentVolume, directory: &Path) -> Option<PathBuf> {
     let spec = volume.spec.as_ref()?;
-    let path = PathBuf::from(&spec.host_path.as_ref()?.path);
+    let path = PathBuf::from(directory_of(volume)?);
     let own = path.parent() == Some(directory) && path.file_name().is_some_and(|name| name != "..");
     (own && spec.persistent_volume_reclaim_policy.as_deref() == Some("Delete")).then_some(path)
 }
@@ -75,7 +75,7 @@ async fn remove(
     directory: &Path,
 ) -> Result<(), String> {
     if let Some(volume_path) = volume_path(volume, directory) {
-        crate::pod::volumes::helper::remove(runtime, &volume_path).await?;
+        crate::pod::volumes::helper::remove(runtime, &volume_path).await.map_err(|error| error.to_string())?;
     }
     let others = volume.metadata.finalizers.iter().flatten().filter(|finalizer| *finalizer != LOCAL_FINALIZER);
     let patch = json!({"metadata": {"uid": volume.metadata.uid, "resourceVersion": volume.metadata.resource_version,
@@ -101,12 +101,14 @@ mod tests {
             ("/data/local-volumes/a/b", false),
             ("/etc", false),
         ] {
-            let goes = |policy: &str| {
-                let spec = json!({"hostPath": {"path": path}, "persistentVolumeReclaimPolicy": policy});
+            let goes = |source: &str, policy: &str| {
+                let spec = json!({source: {"path": path}, "persistentVolumeReclaimPolicy": policy});
                 let volume = serde_json::from_value(json!({"spec": spec})).expect("a volume");
                 volume_path(&volume, &directory(Path::new("/data"))).is_some()
             };
-            assert_eq!((goes("Delete"), goes("Retain")), (own, false), "{path}");
+            for source in ["hostPath", "local"] {
+                assert_eq!((goes(source, "Delete"), goes(source, "Retain")), (own, false), "{path}");
+            }
         }
     }
 

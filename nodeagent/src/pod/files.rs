@@ -84,8 +84,8 @@ fn sources(followed: &mut [Followed], tokens: &BTreeMap<tokens::TokenNeed, Strin
 
 /// Writes what has changed. A volume whose sources are gone keeps its files.
 async fn write(context: &Context, pod: &Pod, sources: Sources) {
-    let (downward, directory, ownership) =
-        (context.downward_values(&SandboxInfo::default()), pod_directory(context, pod), volumes::ownership(pod));
+    let (downward, directory) = (context.downward_values(&SandboxInfo::default()), pod_directory(context, pod));
+    let owners = volumes::Owners::of(pod, &directory);
     let mut plan = BTreeMap::new();
     // The tmpfs of a finished pod is gone.
     let is_present = |name: &str| volumes::volume_directory(&directory, name).exists();
@@ -95,7 +95,7 @@ async fn write(context: &Context, pod: &Pod, sources: Sources) {
             Err(error) => tracing::debug!(%error, "cannot update a volume; keeping its files"),
         }
     }
-    let written = blocking(move || volumes::apply(&directory, &plan, ownership).map_err(|e| e.to_string())).await;
+    let written = blocking(move || volumes::apply_with(&directory, &plan, &owners).map_err(|e| e.to_string())).await;
     if let Err(error) = written {
         let name = pod.metadata.name.as_deref().unwrap_or_default();
         tracing::warn!(pod = name, %error, "cannot write the files of a volume");

@@ -94,7 +94,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Makes the pod's directories and files.
 pub async fn prepare_volumes(context: &Context, pod: &Pod) -> Result<(), String> {
-    volumes::setup::set_up(context, &Managers::default(), pod).await
+    volumes::setup::set_up(context, &Managers::default(), pod).await.map_err(|error| error.to_string())
 }
 
 /// Makes the sandbox.
@@ -107,6 +107,10 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
         Err(why) => return Event::SandboxStarted(Err(why)),
     };
     let mut spec = SandboxSpec { handler, ..container::sandbox(pod, attempt) };
+    if volumes::Layout::of(&pod_directory(context, pod)).is_kubelet() {
+        // The agent mounts them itself.
+        spec.memory.clear();
+    }
     // Static pods must start without the API, and so without a list of policies.
     let is_gated = !spec.host_network && !context.mirrors.is_static(uid(pod));
     if is_gated && let Err(refusal) = context.network.admit(pod).await {
@@ -275,13 +279,17 @@ async fn try_start(
     };
     let downward = context.downward_values(&start.sandbox);
     let env = env::resolve(pod, container, &sources, &downward).map_err(|e| config(e.to_string()))?;
+    volumes::setup::set_up_late(context, managers, pod, container).await.map_err(|e| config(e.to_string()))?;
     let (mounts, memory) = {
+        let has_recursive = context.runtime.has_recursive_read_only();
         let (pod, container, env) = (pod.clone(), container.clone(), env.clone());
         let (directory, attempt, addresses) = (pod_directory(context, &pod), start.attempt, downward.pod_ips.clone());
         let prepare = move || {
-            let (mut mounts, memory) = mounts(&pod, &container, &directory, &env, attempt)?;
+            let (mut mounts, mut memory) = mounts(&pod, &container, &directory, &env, attempt, has_recursive)?;
             let hosts = etc_hosts::mount(&pod, &container, &directory, &addresses);
             mounts.extend(hosts.map_err(|error| format!("cannot write the pod's /etc/hosts: {error}"))?);
+            volumes::arrange_mounts(&pod, &directory, &mut mounts, &mut memory)
+                .map_err(|error| format!("cannot create a mount point inside a volume: {error}"))?;
             Ok((mounts, memory))
         };
         blocking(prepare).await.map_err(config)?
@@ -326,9 +334,11 @@ fn mounts(
     directory: &Path,
     env: &[(String, String)],
     attempt: u32,
+    has_recursive: bool,
 ) -> Result<(Vec<BindMount>, Vec<MemoryMount>), String> {
     use std::os::unix::fs::PermissionsExt;
-    let (mut mounts, memory) = volumes::mounts(pod, container, directory, env).map_err(|e| e.to_string())?;
+    let (mut mounts, memory) =
+        volumes::mounts_with(pod, container, directory, env, has_recursive).map_err(|e| e.to_string())?;
     if let Some(target) = container.termination_message_path.as_ref().filter(|p| !p.is_empty()) {
         let log = volumes::termination_log(directory, &container.name, attempt);
         let make = || {

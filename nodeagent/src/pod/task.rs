@@ -307,7 +307,12 @@ impl Task {
         }
         let future: BoxFuture<'static, Event> = match command {
             Command::PrepareVolumes => {
-                let setup = async move { Event::Volumes(volumes::setup::set_up(&context, &managers, &pod).await) };
+                // The sandbox starts at the same time. The setup repeats this, and reports a failure.
+                _ = volumes::setup::create_directories(&context, &managers, &pod);
+                let setup = async move {
+                    let result = volumes::setup::set_up(&context, &managers, &pod).await;
+                    Event::Volumes(result.map_err(|error| error.to_string()))
+                };
                 self.volume_setup
                     .clone()
                     .run_until_cancelled_owned(setup)

@@ -24,10 +24,10 @@ pub(in crate::pod) async fn remove_sandbox_with(
     context.network.leave(uid(pod)).await;
     let mut emptied = Ok(());
     if is_last {
+        emptied = release(context, managers, pod).await;
         for directory in volumes::scratch_directories(pod, &pod_directory(context, pod)) {
             emptied = emptied.and(remove_directory(context, pod, &directory).await);
         }
-        emptied = emptied.and(release(context, managers, pod).await);
     }
     let removed = context.runtime.remove(id).await.map_err(|error| error.to_string());
     Event::SandboxRemoved(removed.and(emptied))
@@ -60,18 +60,19 @@ pub(in crate::pod) async fn remove_pod_with(context: &Context, managers: &Manage
 async fn release(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
     let Some(host) = &managers.host else { return Ok(()) };
     host.devices.release(uid(pod)).await;
-    volumes::setup::tear_down(host, uid(pod)).await.inspect_err(|error| report_unmount(context, pod, error))
+    volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))
 }
 
 async fn remove_directory(context: &Context, pod: &Pod, directory: &Path) -> Result<(), String> {
     volumes::helper::remove(context.runtime.as_ref(), directory)
         .await
-        .inspect_err(|error| report_unmount(context, pod, error))
+        .map_err(|error| report_unmount(context, pod, error))
 }
 
 /// A failure to remove a volume holds up the pod's deletion, so it is reported.
-fn report_unmount(context: &Context, pod: &Pod, error: &str) {
+fn report_unmount(context: &Context, pod: &Pod, error: impl std::fmt::Display) -> String {
     tracing::warn!(uid = uid(pod), %error, "cannot remove the pod's volumes");
-    let (reason, message) = ("FailedUnmount", error.to_owned());
+    let (reason, message) = ("FailedUnmount", error.to_string());
     context.record(pod, Record { warning: true, reason, message, field_path: String::new() });
+    error.to_string()
 }

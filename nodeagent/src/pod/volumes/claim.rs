@@ -4,7 +4,7 @@
 use super::Backing;
 use crate::pod::env::Sources;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod, Volume};
-use kubus_proto::storage::LOCAL_FINALIZER;
+use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
 use std::path::PathBuf;
 
 /// A claim and the volume it is bound to, as far as there is one.
@@ -32,28 +32,41 @@ pub fn bound(claim: &PersistentVolumeClaim) -> Option<&str> {
     volume.filter(|name| !name.is_empty() && phase == Some("Bound"))
 }
 
-/// The backing of a claim's volume. An fsGroup does not apply to a hostPath volume that an administrator created.
-pub fn backing(pod: &Pod, claim: &str, sources: &Sources) -> Result<Backing, String> {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let failed = |why: String| format!("error processing PVC {namespace}/{claim}: {why}");
-    let Some(found) = sources.claims.get(claim).and_then(Option::as_ref) else {
-        let why = format!("failed to fetch PVC from API server: persistentvolumeclaims {claim:?} not found");
-        return Err(failed(why));
+/// A claim has no volume that is a directory.
+#[derive(Debug, thiserror::Error)]
+pub enum ClaimError {
+    #[error("failed to fetch PVC from API server: persistentvolumeclaims {0:?} not found")]
+    NoClaim(String),
+    #[error("PVC is not bound")]
+    Unbound,
+    #[error("failed to fetch PV {0} from API server: persistentvolumes {0:?} not found")]
+    NoVolume(String),
+    #[error("no volume plugin matched the volume {0}: nodes mount hostPath, local, nfs and csi volumes")]
+    NoPlugin(String),
+}
+
+/// Whether a volume is `local`, or a hostPath that the default provisioner of an earlier release created.
+pub fn is_local(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| spec.local.is_some())
+        || volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == LOCAL_FINALIZER)
+}
+
+/// The backing of the pod's volume `in_pod`. An fsGroup applies only to a local volume that the pod may write to.
+pub fn backing(in_pod: &Volume, claim: &str, sources: &Sources) -> Result<Backing, ClaimError> {
+    let found = sources.claims.get(claim).and_then(Option::as_ref);
+    let found = found.ok_or_else(|| ClaimError::NoClaim(claim.to_owned()))?;
+    let name = bound(&found.claim).ok_or(ClaimError::Unbound)?;
+    let Some(volume @ PersistentVolume { spec: Some(spec), metadata, .. }) = &found.volume else {
+        return Err(ClaimError::NoVolume(name.to_owned()));
     };
-    let Some(name) = bound(&found.claim) else { return Err(failed("PVC is not bound".to_owned())) };
-    let finalizers = found.volume.iter().flat_map(|volume| volume.metadata.finalizers.iter().flatten());
-    let made_here = finalizers.into_iter().any(|finalizer| finalizer == LOCAL_FINALIZER);
-    let Some(volume) = found.volume.as_ref().and_then(|volume| volume.spec.as_ref()) else {
-        return Err(failed(format!("failed to fetch PV {name} from API server: persistentvolumes {name:?} not found")));
-    };
-    if let Some(host) = &volume.host_path {
-        let kind = host.type_.clone().unwrap_or_default();
-        Ok(Backing::Host { path: PathBuf::from(&host.path), kind, open: true, given: made_here })
-    } else if let Some(local) = &volume.local {
-        Ok(Backing::Host { path: PathBuf::from(&local.path), kind: "Directory".to_owned(), open: true, given: true })
+    let (path, kind) = if let Some(host) = &spec.host_path {
+        (&host.path, host.type_.as_deref().unwrap_or_default())
+    } else if let Some(local) = &spec.local {
+        let creates = metadata.annotations.as_ref().is_some_and(|all| all.contains_key(CREATE_DIRECTORY));
+        (&local.path, if creates { "DirectoryOrCreate" } else { "Directory" })
     } else {
-        Err(failed(format!(
-            "no volume plugin matched the volume {name}: nodes mount hostPath, local, nfs and csi volumes"
-        )))
-    }
+        return Err(ClaimError::NoPlugin(name.to_owned()));
+    };
+    let given = is_local(volume) && !super::mounts::is_read_only(in_pod);
+    Ok(Backing::Host { path: PathBuf::from(path), kind: kind.to_owned(), open: true, given })
 }

@@ -1,12 +1,12 @@
 //! Fills the directory of a cloned claim with a copy of its source, before its first use.
 
+use super::error::{Cause, blocking};
 use super::helper;
 use crate::node::local_volumes;
 use crate::pod::context::Context;
-use crate::pod::perform::blocking;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kubus_proto::storage::CLONE_SOURCE;
+use kubus_proto::storage::{CLONE_SOURCE, directory_of};
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown, symlink};
@@ -20,9 +20,9 @@ const DEPTH_LIMIT: usize = 256;
 static COPIES: LazyLock<WeakMap<tokio::sync::Mutex<()>>> = LazyLock::new(WeakMap::default);
 
 /// Copies the source of `volume`, if it is a clone whose directory does not exist yet.
-pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), String> {
+pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), Cause> {
     let source = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLONE_SOURCE)).map(PathBuf::from);
-    let target = volume.spec.as_ref().and_then(|spec| spec.host_path.as_ref()).map(|host| PathBuf::from(&host.path));
+    let target = directory_of(volume).map(PathBuf::from);
     let Some((source, target)) = source.zip(target) else { return Ok(()) };
     let lock = COPIES.get(&target.to_string_lossy(), Default::default).lock_owned().await;
     if target.exists() {
@@ -30,32 +30,28 @@ pub async fn fill(context: &Context, volume: &PersistentVolume) -> Result<(), St
     }
     let own = local_volumes::directory(&context.node.data_dir);
     if [&source, &target].iter().any(|path| path.parent() != Some(&own) || path.file_name().is_none()) {
-        return Err(format!("the clone source {} is not a volume of this node", source.display()));
+        return Err(Cause::ForeignCloneSource(source));
     }
     if !source.is_dir() {
-        return Err(format!("the clone source {} was deleted, or no pod has used it yet", source.display()));
+        return Err(Cause::NoCloneSource(source));
     }
     // A task of its own keeps the lock until the copy is over, even if the pod is deleted meanwhile.
     let runtime = Arc::clone(&context.runtime);
     let copying = tokio::spawn(async move {
         let partial = target.with_extension("partial");
         helper::remove(runtime.as_ref(), &partial).await?;
-        fs::create_dir(&partial).map_err(|error| error.to_string())?;
+        fs::create_dir(&partial)?;
         let pair = [source, partial.clone()];
         if helper::is_needed() {
             helper::run(runtime.as_ref(), "copy", &pair).await?;
         } else {
-            blocking(move || copy(&pair[0], &pair[1]).map_err(|error| error.to_string())).await?;
+            blocking(move || copy(&pair[0], &pair[1])).await?;
         }
-        let renamed = fs::rename(partial, target).map_err(|error| error.to_string());
+        let renamed = fs::rename(partial, target).map_err(Cause::Io);
         drop(lock);
         renamed
     });
-    copying
-        .await
-        .map_err(|error| error.to_string())
-        .flatten()
-        .map_err(|error| format!("cannot copy the clone source: {error}"))
+    copying.await.map_err(io::Error::other)?.map_err(|cause| Cause::Copy(Box::new(cause)))
 }
 
 /// Copies directories, files and symbolic links with their owners, modes and times. Blocks.

@@ -1,6 +1,7 @@
 //! Volume operations for a node agent that is not root. A short-lived container runs this binary as root, with only the
 //! affected directories mounted writable.
 
+use super::error::{Cause, blocking};
 use super::ownership::{self, Ownership};
 use super::{Backing, host_path, volume_directory, write};
 use crate::runtime::Runtime;
@@ -40,7 +41,7 @@ impl Operation {
         match self {
             Self::Remove { directory } => {
                 let runtime = DockerRuntime::new(docker::connect(None).await?, "", "", &directory);
-                remove(&runtime, &directory).await.map_err(anyhow::Error::msg)?;
+                remove(&runtime, &directory).await?;
             }
             Self::Empty { directory } => empty(&directory)?,
             Self::Copy { source, target } => super::clone::copy(&source, &target)?,
@@ -68,16 +69,20 @@ pub fn is_needed() -> bool {
     !nix::unistd::Uid::effective().is_root()
 }
 
-pub(super) async fn run(runtime: &dyn Runtime, operation: &str, directories: &[PathBuf]) -> Result<(), String> {
+pub(super) async fn run(runtime: &dyn Runtime, operation: &str, directories: &[PathBuf]) -> Result<(), Cause> {
     if directories.is_empty() {
         return Ok(());
     }
     let arguments = [COMMAND].into_iter().chain(operation.split_whitespace()).map(str::to_owned).collect();
-    runtime.run_helper(arguments, directories).await.map_err(|error| error.to_string())
+    Ok(runtime.run_helper(arguments, directories).await?)
 }
 
 /// Removes a directory, including files that containers created as other users. A missing directory is not an error.
-pub async fn remove(runtime: &dyn Runtime, directory: &Path) -> Result<(), String> {
+pub async fn remove(runtime: &dyn Runtime, directory: &Path) -> Result<(), Cause> {
+    if !is_needed() {
+        let directory = directory.to_owned();
+        blocking(move || crate::mounts::unmount_inside(&directory)).await?;
+    }
     let removed = match tokio::fs::remove_dir_all(directory).await {
         // Docker would follow a symbolic link and mount its target.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && is_needed() && !directory.is_symlink() => {
@@ -87,9 +92,7 @@ pub async fn remove(runtime: &dyn Runtime, directory: &Path) -> Result<(), Strin
         other => other,
     };
     match removed {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(format!("cannot remove {}: {error}", directory.display()))
-        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(Cause::Remove { path: directory.to_owned(), error }),
         _ => Ok(()),
     }
 }
@@ -100,14 +103,14 @@ pub async fn apply_ownership(
     pod_dir: &Path,
     plan: &mut BTreeMap<String, Backing>,
     Ownership { group, trusts_top }: Ownership,
-) -> Result<(), String> {
+) -> Result<(), Cause> {
     let (mut inheriting, mut owned) = (Vec::new(), Vec::new());
     for (name, backing) in plan.iter_mut() {
         let directory = volume_directory(pod_dir, name);
         match backing {
             // Files inherit the group from then on, so token rotation needs no helper.
             Backing::Files(_) => {
-                fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
+                fs::create_dir_all(&directory)?;
                 inheriting.push(directory);
             }
             Backing::Scratch => {

@@ -1,6 +1,7 @@
 //! Creates and checks hostPath volumes by their `type`.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#hostpath-volume-types>
 
+use super::error::Cause;
 use std::fs::{FileType, Permissions};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
@@ -12,30 +13,34 @@ const OPEN: u32 = 0o777;
 type Wanted = (fn(&FileType) -> bool, &'static str);
 
 /// Makes what may be made and checks that it is what it must be.
-pub fn check(path: &Path, kind: &str, open: bool) -> Result<(), String> {
-    let text = |error: std::io::Error| error.to_string();
+pub fn check(path: &Path, kind: &str, open: bool) -> Result<(), Cause> {
     let wanted: Wanted = match kind {
-        // Docker makes a directory where nothing is, as Kubernetes does with no type.
-        "" => return Ok(()),
-        "DirectoryOrCreate" if !path.exists() => {
-            std::fs::create_dir_all(path).map_err(text)?;
-            if open {
-                std::fs::set_permissions(path, Permissions::from_mode(OPEN)).map_err(text)?;
+        // The runtime creates a missing directory, but before Docker 23 not one with a colon in its path.
+        "" => {
+            if path.to_string_lossy().contains(':') && !path.exists() {
+                _ = std::fs::create_dir_all(path);
             }
             return Ok(());
         }
-        "FileOrCreate" if !path.exists() => return std::fs::File::create(path).map(drop).map_err(text),
+        "DirectoryOrCreate" if !path.exists() => {
+            std::fs::create_dir_all(path)?;
+            if open {
+                std::fs::set_permissions(path, Permissions::from_mode(OPEN))?;
+            }
+            return Ok(());
+        }
+        "FileOrCreate" if !path.exists() => return Ok(std::fs::File::create(path).map(drop)?),
         "Directory" | "DirectoryOrCreate" => (FileType::is_dir, "directory"),
         "File" | "FileOrCreate" => (FileType::is_file, "file"),
         "Socket" => (FileTypeExt::is_socket, "socket file"),
         "CharDevice" => (FileTypeExt::is_char_device, "character device"),
         "BlockDevice" => (FileTypeExt::is_block_device, "block device"),
-        other => return Err(format!("{other} is an invalid volume type")),
+        other => return Err(Cause::HostPathType(other.to_owned())),
     };
-    let (is, what) = wanted;
+    let (is, expected) = wanted;
     match std::fs::metadata(path) {
         Ok(found) if is(&found.file_type()) => Ok(()),
-        Ok(_) | Err(_) => Err(format!("hostPath type check failed: {} is not a {what}", path.display())),
+        Ok(_) | Err(_) => Err(Cause::HostPathMismatch { path: path.to_owned(), expected }),
     }
 }
 
@@ -65,14 +70,14 @@ mod tests {
             ("file", "CharDevice", "a character device"),
             ("file", "BlockDevice", "a block device"),
         ] {
-            let answer = check(&at(name), kind, false);
+            let answer = check(&at(name), kind, false).map_err(|error| error.to_string());
             let expected = match problem {
                 "" => Ok(()),
                 what => Err(format!("hostPath type check failed: {} is not {what}", at(name).display())),
             };
             assert_eq!(answer, expected, "{name} {kind}");
         }
-        assert_eq!(check(Path::new("/dev/null"), "CharDevice", false), Ok(()));
+        check(Path::new("/dev/null"), "CharDevice", false).expect("a device");
         check(&at("claim"), "DirectoryOrCreate", true).expect("made");
         assert_eq!(std::fs::metadata(at("claim")).expect("there").permissions().mode() & 0o777, OPEN);
     }

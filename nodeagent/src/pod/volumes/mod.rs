@@ -3,9 +3,12 @@
 
 mod claim;
 mod clone;
+mod error;
 pub(crate) mod helper;
 mod host_path;
+mod layout;
 mod mounts;
+mod nesting;
 mod ownership;
 mod payload;
 pub(crate) mod setup;
@@ -13,8 +16,11 @@ mod write;
 
 pub use claim::{Claimed, bound};
 pub use kubus_runtime::{disk_usage as size, host::pod_directory};
+pub(crate) use layout::Layout;
 pub use mounts::{MountError, mounts};
-pub(crate) use ownership::give as apply_ownership;
+pub(crate) use mounts::{mounts_with, report_mounts};
+pub(crate) use nesting::arrange as arrange_mounts;
+pub(crate) use ownership::{Owners, give as apply_ownership};
 pub use ownership::{Ownership, of as ownership};
 pub use payload::File;
 
@@ -22,6 +28,7 @@ use super::env::{DownwardValues, Needs, Sources};
 use super::state::spec;
 use super::tokens::TokenNeed;
 use crate::runtime::MemoryVolume;
+use error::Cause;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
@@ -58,7 +65,7 @@ pub enum VolumeError {
 pub enum Backing {
     /// An empty directory of the pod's own.
     Scratch,
-    /// In memory: the runtime makes it, see [`in_memory`].
+    /// A tmpfs, see [`in_memory`].
     Memory,
     /// A directory with these files, replaced all at once.
     Files(BTreeMap<PathBuf, File>),
@@ -78,6 +85,18 @@ pub enum Backing {
 /// Where a volume is, or a link to where it is.
 pub fn volume_directory(pod_dir: &Path, volume: &str) -> PathBuf {
     pod_dir.join("volumes").join(volume)
+}
+
+/// The path of a volume that containers mount.
+fn host_directory(pod_dir: &Path, volume: &str) -> PathBuf {
+    let directory = volume_directory(pod_dir, volume);
+    std::fs::read_link(&directory).unwrap_or_else(|_| match Layout::of(pod_dir) {
+        // Only the kubelet directory is known to be a shared mount.
+        Layout::Kubelet(pod) => Some(crate::mounts::Kind::EmptyDir.volume(&pod, volume))
+            .filter(|mounted| crate::mounts::is_same_file(mounted, &directory))
+            .unwrap_or(directory),
+        Layout::Legacy | Layout::Private => directory,
+    })
 }
 
 /// Where the termination message of a container's attempt is.
@@ -112,8 +131,12 @@ pub(crate) fn scratch_directories(pod: &Pod, pod_dir: &Path) -> Vec<PathBuf> {
 
 /// The objects that the volumes of `pod` refer to.
 pub fn needs(pod: &Pod) -> Needs {
+    needs_of(pod, spec(pod).volumes.iter().flatten())
+}
+
+fn needs_of<'a>(pod: &Pod, volumes: impl Iterator<Item = &'a Volume>) -> Needs {
     let mut needs = Needs::default();
-    for volume in spec(pod).volumes.iter().flatten() {
+    for volume in volumes {
         needs.config_maps.extend(volume.config_map.iter().map(|m| m.name.clone()));
         needs.secrets.extend(volume.secret.iter().filter_map(|s| s.secret_name.clone()));
         needs.claims.extend(claim::name(pod, volume));
@@ -146,23 +169,29 @@ pub fn plan(
 }
 
 fn backing(pod: &Pod, volume: &Volume, sources: &Sources, downward: &DownwardValues) -> Result<Backing, VolumeError> {
-    let named = || volume.name.clone();
     if let Some(empty) = &volume.empty_dir {
-        let memory = empty.medium.as_deref() == Some("Memory");
-        return Ok(if memory { Backing::Memory } else { Backing::Scratch });
+        return match empty.medium.as_deref().unwrap_or_default() {
+            "" => Ok(Backing::Scratch),
+            "Memory" => Ok(Backing::Memory),
+            other => Err(Cause::Medium(other.to_owned()).of(&volume.name)),
+        };
     }
     if let Some(host) = &volume.host_path {
         let kind = host.type_.clone().unwrap_or_default();
         return Ok(Backing::Host { path: PathBuf::from(&host.path), kind, open: false, given: false });
     }
     if let Some(claim) = claim::name(pod, volume) {
-        return claim::backing(pod, &claim, sources).map_err(|reason| VolumeError::Claim { volume: named(), reason });
+        return claim::backing(volume, &claim, sources).map_err(|error| {
+            let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+            let reason = format!("error processing PVC {namespace}/{claim}: {error}");
+            VolumeError::Claim { volume: volume.name.clone(), reason }
+        });
     }
     let files = payload::files(pod, volume, sources, downward);
-    files.map(Backing::Files).map_err(|reason| VolumeError::SetUp { volume: named(), reason })
+    files.map(Backing::Files).map_err(|cause| cause.of(&volume.name))
 }
 
-/// The volumes of `pod` that are in memory. They live as long as its sandbox, which holds them.
+/// The volumes of `pod` that are in memory. Unless the agent mounts them, its sandbox holds them.
 pub fn in_memory(pod: &Pod) -> Vec<MemoryVolume> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let group = ownership(pod).map(|ownership| ownership.group);
@@ -179,11 +208,17 @@ pub fn in_memory(pod: &Pod) -> Vec<MemoryVolume> {
     memory.collect()
 }
 
-/// Validates a relative path without `..`.
+/// Validates and normalizes a relative path without `..`.
 pub fn relative(path: &str) -> Result<PathBuf, String> {
-    let path = PathBuf::from(path);
-    let fine = path.components().all(|c| matches!(c, Component::Normal(_) | Component::CurDir));
-    if fine && path.components().next().is_some() { Ok(path) } else { Err(format!("invalid path {path:?}")) }
+    descending(path).map_err(|error| error.to_string())
+}
+
+fn descending(path: &str) -> Result<PathBuf, Cause> {
+    let names: Vec<Component<'_>> = Path::new(path).components().filter(|c| *c != Component::CurDir).collect();
+    if path.is_empty() || !names.iter().all(|name| matches!(name, Component::Normal(_))) {
+        return Err(Cause::Path(path.into()));
+    }
+    Ok(if names.is_empty() { ".".into() } else { names.into_iter().collect() })
 }
 
 /// Makes what `plan` says; files that changed are replaced. Blocks: run it where blocking is allowed.
@@ -192,22 +227,28 @@ pub fn apply(
     plan: &BTreeMap<String, Backing>,
     ownership: Option<Ownership>,
 ) -> Result<(), VolumeError> {
-    let group = ownership.map(|ownership| ownership.group);
-    for (name, backing) in plan {
-        let directory = volume_directory(pod_dir, name);
-        let made = match backing {
-            Backing::Scratch => write::scratch(&directory, group),
-            Backing::Memory => Ok(()),
-            Backing::Files(files) => write::files(&directory, files, group).map(drop),
-            Backing::Host { path, kind, open, given } => host_path::check(path, kind, *open)
-                .and_then(|()| match ownership.filter(|_| *given) {
-                    Some(ownership) => ownership::give(path, ownership)
-                        .map_err(|error| format!("applyFSGroup failed for vol {}: {error}", path.display())),
-                    None => Ok(()),
-                })
-                .and_then(|()| write::link(&directory, path)),
-        };
-        made.map_err(|reason| VolumeError::SetUp { volume: name.clone(), reason })?;
+    apply_with(pod_dir, plan, &Owners { ownership, ..Owners::default() })
+}
+
+/// The same with the owners of tokens.
+pub(crate) fn apply_with(pod_dir: &Path, plan: &BTreeMap<String, Backing>, owners: &Owners) -> Result<(), VolumeError> {
+    plan.iter()
+        .try_for_each(|(name, backing)| apply_one(pod_dir, name, backing, owners).map_err(|cause| cause.of(name)))
+}
+
+fn apply_one(pod_dir: &Path, name: &str, backing: &Backing, owners: &Owners) -> Result<(), Cause> {
+    let directory = volume_directory(pod_dir, name);
+    match backing {
+        Backing::Scratch => write::scratch(&directory, owners.group())?,
+        Backing::Memory => {}
+        Backing::Files(files) => drop(write::files(&directory, files, &|path, file| owners.access(name, path, file))?),
+        Backing::Host { path, kind, open, given } => {
+            host_path::check(path, kind, *open)?;
+            if let Some(ownership) = owners.ownership.filter(|_| *given) {
+                ownership::give(path, ownership).map_err(|error| Cause::FsGroup { path: path.clone(), error })?;
+            }
+            write::link(&directory, path)?;
+        }
     }
     Ok(())
 }

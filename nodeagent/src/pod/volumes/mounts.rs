@@ -1,18 +1,22 @@
 //! A container's volume mounts, including subPaths.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/#using-subpath>
 
-use super::{has_files, in_memory, relative, volume_directory};
+use super::error::Cause;
+use super::{Layout, descending, has_files, host_directory, in_memory, write};
 use crate::pod::expansion::expand;
-use crate::pod::state::spec;
+use crate::pod::runtime_class;
+use crate::pod::state::{containers, spec};
+use crate::runtime::internal::RECURSIVE_READ_ONLY;
 use crate::runtime::{BindMount, MemoryMount};
-use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, Volume, VolumeMount, VolumeMountStatus};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Files that the runtime mounts into `/etc` of every container. Where a read-only volume takes that place, there must be
-/// something for them to be mounted on.
-const UNDER_ETC: [&str; 3] = ["hosts", "hostname", "resolv.conf"];
+const MEMORY_SUB_PATH: &str =
+    "a subPath of an emptyDir with medium Memory needs a node agent that runs as root; if it does, recreate the pod";
 
 /// A volume cannot be mounted as a container wants it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,55 +50,57 @@ pub fn mounts(
     pod_dir: &Path,
     env: &[(String, String)],
 ) -> Result<(Vec<BindMount>, Vec<MemoryMount>), MountError> {
+    mounts_with(pod, container, pod_dir, env, false)
+}
+
+/// The same for a runtime that may have recursive read-only mounts.
+pub(crate) fn mounts_with(
+    pod: &Pod,
+    container: &Container,
+    pod_dir: &Path,
+    env: &[(String, String)],
+    has_recursive: bool,
+) -> Result<(Vec<BindMount>, Vec<MemoryMount>), MountError> {
     if let Some(device) = container.volume_devices.iter().flatten().next() {
         return Err(MountError::Device(device.name.clone()));
     }
-    let memory = in_memory(pod);
+    let layout = Layout::of(pod_dir);
+    let memory = if layout.is_kubelet() { Vec::new() } else { in_memory(pod) };
     let (mut binds, mut in_memory) = (Vec::new(), Vec::new());
     for mount in container.volume_mounts.iter().flatten() {
-        if mount.recursive_read_only.as_deref() == Some("Enabled") {
+        let is_recursive = is_recursive(pod, mount, has_recursive);
+        if mount.recursive_read_only.as_deref() == Some("Enabled") && !is_recursive {
             return Err(MountError::Recursive(mount.name.clone()));
         }
-        let sub_path = |reason: String| MountError::SubPath {
+        let sub_path = |reason: &dyn ToString| MountError::SubPath {
             volume: mount.name.clone(),
             container: container.name.clone(),
-            reason,
+            reason: reason.to_string(),
         };
-        let part = part(mount, env);
+        let part = part(mount, env, &layout).map_err(|cause| sub_path(&cause))?;
         if let Some(volume) = memory.iter().find(|volume| volume.name == mount.name) {
             if part.is_some() {
-                return Err(sub_path(
-                    "the runtime cannot mount a subPath of an emptyDir with medium Memory".to_owned(),
-                ));
+                return Err(sub_path(&MEMORY_SUB_PATH));
             }
             let read_only = mount.read_only == Some(true);
             in_memory.push(MemoryMount { volume: volume.clone(), target: mount.mount_path.clone(), read_only });
             continue;
         }
-        let volumes = spec(pod).volumes.iter().flatten();
-        let volume = volumes.into_iter().find(|volume| volume.name == mount.name);
+        let volume = spec(pod).volumes.iter().flatten().find(|volume| volume.name == mount.name);
         let volume = volume.ok_or_else(|| MountError::NoVolume(mount.name.clone()))?;
-        let at = volume_directory(pod_dir, &mount.name);
-        // What is elsewhere on the host is linked to.
-        let mut source = std::fs::read_link(&at).unwrap_or(at);
-        let part = match part {
+        let root = host_directory(pod_dir, &mount.name);
+        let (source, part) = match part {
             // Only the agent writes to these volumes, so it can resolve the subPath safely.
-            Some(part) if has_files(volume) => {
-                source = below(&source, &part).map_err(sub_path)?;
-                String::new()
-            }
-            Some(part) => relative(&part).map_err(sub_path)?.display().to_string(),
-            None => String::new(),
+            Some(part) if has_files(volume) => (below(&root, &part).map_err(|cause| sub_path(&cause))?, PathBuf::new()),
+            part => (root, part.unwrap_or_default()),
         };
-        if has_files(volume) && Path::new(&mount.mount_path) == Path::new("/etc") {
-            make_room(&source).map_err(sub_path)?;
-        }
         binds.push(BindMount {
             source: source.display().to_string(),
-            part,
+            part: part.display().to_string(),
             target: mount.mount_path.clone(),
             read_only: mount.read_only == Some(true) || is_read_only(volume),
             propagation: match mount.mount_propagation.as_deref() {
+                _ if is_recursive => RECURSIVE_READ_ONLY,
                 Some("HostToContainer") => "rslave",
                 Some("Bidirectional") => "rshared",
                 _ => "rprivate",
@@ -102,6 +108,37 @@ pub fn mounts(
         });
     }
     Ok((binds, in_memory))
+}
+
+/// Whether the mounts below a mount are read-only too.
+fn is_recursive(pod: &Pod, mount: &VolumeMount, has_recursive: bool) -> bool {
+    let is_wanted = match mount.recursive_read_only.as_deref() {
+        Some("Enabled") => true,
+        // Another OCI runtime may lack them, and Docker would then refuse the container.
+        Some("IfPossible") => runtime_class::named(pod).is_none(),
+        _ => false,
+    };
+    is_wanted && has_recursive && mount.read_only == Some(true)
+}
+
+/// Adds the mounts to the status of each init and app container.
+pub(crate) fn report_mounts(pod: &Pod, status: &mut PodStatus, has_recursive: bool) {
+    let report = |mount: &VolumeMount| {
+        let read_only = mount.read_only.filter(|read_only| *read_only);
+        let mode = if is_recursive(pod, mount, has_recursive) { "Enabled" } else { "Disabled" };
+        VolumeMountStatus {
+            name: mount.name.clone(),
+            mount_path: mount.mount_path.clone(),
+            read_only,
+            recursive_read_only: read_only.map(|_| mode.to_owned()),
+            ..VolumeMountStatus::default()
+        }
+    };
+    for reported in status.init_container_statuses.iter_mut().chain(&mut status.container_statuses).flatten() {
+        let container = containers(pod).find(|(container, _)| container.name == reported.name);
+        let mounts = container.and_then(|(container, _)| container.volume_mounts.as_ref());
+        reported.volume_mounts = mounts.filter(|all| !all.is_empty()).map(|all| all.iter().map(report).collect());
+    }
 }
 
 /// Whether no container may write to the volume.
@@ -114,39 +151,45 @@ pub(super) fn is_read_only(volume: &Volume) -> bool {
     flags.contains(&Some(true)) || volume.image.is_some() || has_files(volume)
 }
 
-fn make_room(source: &Path) -> Result<(), String> {
-    for file in UNDER_ETC.map(|name| source.join(name)).iter().filter(|file| !file.exists()) {
-        std::fs::File::create(file).map_err(|error| error.to_string())?;
+/// The mount's subPath, with variables expanded; `None` for the whole volume.
+fn part(mount: &VolumeMount, env: &[(String, String)], layout: &Layout) -> Result<Option<PathBuf>, Cause> {
+    let missing = RefCell::new(BTreeSet::new());
+    let lookup = |name: &str| {
+        let value = env.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone());
+        if value.as_ref().is_none_or(String::is_empty) {
+            missing.borrow_mut().insert(name.to_owned());
+        }
+        value
+    };
+    let path = match (&mount.sub_path, &mount.sub_path_expr) {
+        (Some(path), _) if !path.is_empty() => path.clone(),
+        (_, Some(expression)) if !expression.is_empty() => expand(expression, lookup),
+        _ => return Ok(None),
+    };
+    let missing = Vec::from_iter(missing.into_inner());
+    // Pods that were to get a directory each would share one.
+    if !missing.is_empty() && *layout != Layout::Legacy {
+        return Err(Cause::NoVariable(missing.join(", ")));
     }
-    Ok(())
-}
-
-/// The mount's subPath, with variables expanded.
-fn part(mount: &VolumeMount, env: &[(String, String)]) -> Option<String> {
-    let lookup = |name: &str| env.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone());
-    match (&mount.sub_path, &mount.sub_path_expr) {
-        (Some(path), _) if !path.is_empty() => Some(path.clone()),
-        (_, Some(expression)) if !expression.is_empty() => Some(expand(expression, lookup)),
-        _ => None,
-    }
+    Ok(Some(descending(&path)?).filter(|path| path != Path::new(".")))
 }
 
 /// Resolves the subPath `part` in the volume `root`. The result is never outside the volume.
-fn below(root: &Path, part: &str) -> Result<PathBuf, String> {
-    let text = |error: std::io::Error| error.to_string();
-    let part = relative(part)?;
-    let root = root.canonicalize().map_err(text)?;
-    let mode = std::fs::metadata(&root).map_err(text)?.permissions().mode();
-    let mut at = root.clone();
-    for name in part.components() {
+fn below(root: &Path, part: &Path) -> Result<PathBuf, Cause> {
+    let root = root.canonicalize()?;
+    let mode = std::fs::metadata(&root)?.permissions().mode();
+    // A mount point may have taken the place of an item's link.
+    let data = root.join(write::DATA);
+    let mut at = if data.join(part).exists() { data } else { root.clone() };
+    for name in part {
         let next = at.join(name);
         if std::fs::symlink_metadata(&next).is_err() {
-            std::fs::create_dir(&next).map_err(text)?;
-            std::fs::set_permissions(&next, Permissions::from_mode(mode)).map_err(text)?;
+            std::fs::create_dir(&next)?;
+            std::fs::set_permissions(&next, Permissions::from_mode(mode))?;
         }
-        at = next.canonicalize().map_err(text)?;
+        at = next.canonicalize()?;
         if !at.starts_with(&root) {
-            return Err(format!("{} leads out of the volume", part.display()));
+            return Err(Cause::Escapes(part.to_owned()));
         }
     }
     Ok(at)
@@ -165,7 +208,10 @@ mod tests {
         for (link, target) in [("out", "/etc"), ("up", "../other"), ("in", "real"), ("gone", "nowhere")] {
             std::os::unix::fs::symlink(target, root.join(link)).expect("linked");
         }
-        let at = |part: &str| below(&root, part).map(|path| path.strip_prefix(&root).expect("inside").to_owned());
+        let at = |part: &str| {
+            let found = descending(part).and_then(|part| below(&root, &part)).map_err(|cause| cause.to_string());
+            found.map(|path| path.strip_prefix(&root).expect("inside").to_owned())
+        };
         assert_eq!(at("new/deep"), Ok("new/deep".into()));
         assert_eq!(at("in/x"), Ok("real/x".into()));
         for bad in ["out", "out/x", "up", "gone", "../other", "/etc", ""] {

@@ -1,6 +1,7 @@
 //! Files of volumes that are made of ConfigMaps, Secrets, the pod itself and tokens.
 
-use super::relative;
+use super::error::Cause;
+use super::{descending, write};
 use crate::pod::env::{DownwardValues, EnvError, Sources, field, resource};
 use crate::pod::state::{containers, spec};
 use crate::pod::tokens::TokenNeed;
@@ -20,17 +21,13 @@ pub struct File {
     pub mode: u32,
 }
 
-/// What a missing key of a kind is called.
-const CONFIG_KEY: &str = "configmap references non-existent config key";
-const SECRET_KEY: &str = "references non-existent secret key";
-
 /// The files of a volume by their paths in it.
 pub fn files(
     pod: &Pod,
     volume: &Volume,
     sources: &Sources,
     values: &DownwardValues,
-) -> Result<BTreeMap<PathBuf, File>, String> {
+) -> Result<BTreeMap<PathBuf, File>, Cause> {
     let mut files = Files { files: BTreeMap::new(), mode: DEFAULT_MODE, pod, sources, values };
     if let Some(map) = &volume.config_map {
         files.mode = map.default_mode.unwrap_or(DEFAULT_MODE);
@@ -45,7 +42,7 @@ pub fn files(
         files.mode = projected.default_mode.unwrap_or(DEFAULT_MODE);
         projected.sources.iter().flatten().try_for_each(|source| files.projection(source))?;
     } else {
-        return Err("this type of volume is not supported by the node".to_owned());
+        return Err(Cause::UnsupportedType);
     }
     Ok(files.files)
 }
@@ -59,9 +56,13 @@ struct Files<'a> {
 }
 
 impl Files<'_> {
-    fn put(&mut self, path: &str, content: &[u8], mode: Option<i32>) -> Result<(), String> {
-        let path = relative(path)?;
-        let mode = u32::try_from(mode.unwrap_or(self.mode)).map_err(|_| "invalid mode".to_owned())?;
+    fn put(&mut self, path: &str, content: &[u8], mode: Option<i32>) -> Result<(), Cause> {
+        let path = descending(path)?;
+        if write::is_reserved(&path) {
+            return Err(Cause::Path(path));
+        }
+        let mode = mode.unwrap_or(self.mode);
+        let mode = u32::try_from(mode).map_err(|_| Cause::Mode(mode))?;
         self.files.insert(path, File { content: content.to_vec(), mode });
         Ok(())
     }
@@ -71,8 +72,8 @@ impl Files<'_> {
         all: &BTreeMap<String, Vec<u8>>,
         items: Option<&[KeyToPath]>,
         optional: bool,
-        missing: &str,
-    ) -> Result<(), String> {
+        missing: fn(String) -> Cause,
+    ) -> Result<(), Cause> {
         let Some(items) = items.filter(|i| !i.is_empty()) else {
             return all.iter().try_for_each(|(key, content)| self.put(key, content, None));
         };
@@ -80,48 +81,48 @@ impl Files<'_> {
             match all.get(&item.key) {
                 Some(content) => self.put(&item.path, content, item.mode)?,
                 None if optional => {}
-                None => return Err(format!("{missing}: {}", item.key)),
+                None => return Err(missing(item.key.clone())),
             }
         }
         Ok(())
     }
 
-    fn config_map(&mut self, name: &str, items: Option<&[KeyToPath]>, optional: Option<bool>) -> Result<(), String> {
+    fn config_map(&mut self, name: &str, items: Option<&[KeyToPath]>, optional: Option<bool>) -> Result<(), Cause> {
         let optional = optional == Some(true);
         match self.sources.config_maps.get(name).and_then(Option::as_ref) {
             Some(map) => {
                 let text = map.data.iter().flatten().map(|(k, v)| (k.clone(), v.clone().into_bytes()));
                 let binary = map.binary_data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone()));
-                self.keys(&text.chain(binary).collect(), items, optional, CONFIG_KEY)
+                self.keys(&text.chain(binary).collect(), items, optional, Cause::ConfigMapKey)
             }
             None if optional => Ok(()),
-            None => Err(EnvError::ConfigMap(name.to_owned()).to_string()),
+            None => Err(EnvError::ConfigMap(name.to_owned()).into()),
         }
     }
 
-    fn secret(&mut self, name: &str, items: Option<&[KeyToPath]>, optional: Option<bool>) -> Result<(), String> {
+    fn secret(&mut self, name: &str, items: Option<&[KeyToPath]>, optional: Option<bool>) -> Result<(), Cause> {
         let optional = optional == Some(true);
         match self.sources.secrets.get(name).and_then(Option::as_ref) {
             Some(secret) => {
                 let all = secret.data.iter().flatten().map(|(k, v)| (k.clone(), v.0.clone())).collect();
-                self.keys(&all, items, optional, SECRET_KEY)
+                self.keys(&all, items, optional, Cause::SecretKey)
             }
             None if optional => Ok(()),
-            None => Err(EnvError::Secret(name.to_owned()).to_string()),
+            None => Err(EnvError::Secret(name.to_owned()).into()),
         }
     }
 
-    fn downward(&mut self, items: Option<&[DownwardAPIVolumeFile]>) -> Result<(), String> {
+    fn downward(&mut self, items: Option<&[DownwardAPIVolumeFile]>) -> Result<(), Cause> {
         for item in items.into_iter().flatten() {
             let text = if let Some(reference) = &item.field_ref {
                 field(self.pod, &reference.field_path, self.values)
-                    .ok_or_else(|| EnvError::Field(reference.field_path.clone()).to_string())?
+                    .ok_or_else(|| EnvError::Field(reference.field_path.clone()))?
             } else if let Some(selector) = &item.resource_field_ref {
                 let name = selector.container_name.as_deref().unwrap_or_default();
                 let named = containers(self.pod).map(|(c, _)| c).find(|c| c.name == name);
                 let container = named.or(spec(self.pod).containers.first());
-                let container = container.ok_or_else(|| format!("cannot find container {name}"))?;
-                resource(self.pod, container, selector, self.values).map_err(|e| e.to_string())?
+                let container = container.ok_or_else(|| Cause::NoContainer(name.to_owned()))?;
+                resource(self.pod, container, selector, self.values)?
             } else {
                 continue;
             };
@@ -130,9 +131,9 @@ impl Files<'_> {
         Ok(())
     }
 
-    fn projection(&mut self, source: &VolumeProjection) -> Result<(), String> {
+    fn projection(&mut self, source: &VolumeProjection) -> Result<(), Cause> {
         if source.cluster_trust_bundle.is_some() || source.pod_certificate.is_some() {
-            return Err("clusterTrustBundle and podCertificate are not supported by the node".to_owned());
+            return Err(Cause::UnsupportedProjection);
         }
         if let Some(map) = &source.config_map {
             self.config_map(&map.name, map.items.as_deref(), map.optional)?;
@@ -145,7 +146,7 @@ impl Files<'_> {
         }
         if let Some(token) = &source.service_account_token {
             let known = self.sources.tokens.get(&TokenNeed::of(token));
-            let text = known.ok_or("there is no token of the service account")?;
+            let text = known.ok_or(Cause::NoToken)?;
             self.put(&token.path, text.as_bytes(), None)?;
         }
         Ok(())

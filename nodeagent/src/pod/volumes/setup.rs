@@ -1,64 +1,108 @@
 //! Sets up and tears down all volumes of a pod. Those that are mounted elsewhere are linked from the pod's directory.
 
-use super::{Backing, Claimed, VolumeError, claim, clone, helper, volume_directory, write};
+use super::error::{Cause, SetupError, blocking};
+use super::{Backing, Claimed, Layout, claim, clone, has_files, helper, host_path, volume_directory, write};
 use crate::csi;
 use crate::managers::{HostManagers, Managers};
 use crate::mounts::{self, Kind};
 use crate::pod::context::Context;
 use crate::pod::env::Sources;
 use crate::pod::message::Record;
-use crate::pod::perform::{self, blocking, pod_directory};
-use crate::pod::state::{spec, uid};
+use crate::pod::perform::{self, pod_directory};
+use crate::pod::state::{containers, spec, uid};
 use crate::runtime::SandboxInfo;
-use k8s_openapi::api::core::v1::{ImageVolumeSource, NFSVolumeSource, PersistentVolumeSpec, Pod, Volume};
+use k8s_openapi::api::core::v1::{
+    Container, ImageVolumeSource, NFSVolumeSource, PersistentVolume, PersistentVolumeSpec, Pod, Volume,
+};
 use kubus_proto::unsupported::{self, Effect};
+use std::io;
 use std::path::{Path, PathBuf};
-
-const NEEDS_ROOT: &str = "this volume needs a node agent that runs as root on the Docker host";
 
 /// One volume of a pod, with what its claim is bound to.
 struct Setup<'a> {
     context: &'a Context,
     host: Option<&'a HostManagers>,
+    layout: &'a Layout,
     pod: &'a Pod,
     volume: &'a Volume,
     claimed: Option<&'a Claimed>,
 }
 
-/// Creates, fills and mounts the pod's volumes. It may be repeated.
-pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), String> {
-    let sources = perform::sources(context, pod, super::needs(pod))
-        .await
-        .map_err(|error| format!("Unable to attach or mount volumes: {error}"))?;
-    let (directory, host) = (pod_directory(context, pod), managers.host.as_ref());
+/// Creates the pod's directories. This must precede the start of its sandbox, which depends on the layout.
+pub fn create_directories(context: &Context, managers: &Managers, pod: &Pod) -> io::Result<Layout> {
+    let kubelet_dir = managers.host.as_ref().map(|host| &host.kubelet_dir);
     // First, because a restarted agent finds the pods that have mounts by this directory.
-    if let Some(host) = host {
-        let created = std::fs::create_dir_all(&directory).and_then(|()| host.kubelet_dir.create_pod(uid(pod)));
-        created.map_err(|error| format!("cannot create the pod's directory: {error}"))?;
+    let layout = Layout::choose(&pod_directory(context, pod), kubelet_dir.map(|root| root.pod(uid(pod))))?;
+    kubelet_dir.map(|root| root.create_pod(uid(pod))).transpose()?;
+    Ok(layout)
+}
+
+fn is_mounted_by(container: &Container, volume: &Volume) -> bool {
+    container.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name)
+}
+
+fn is_needed(pod: &Pod, volume: &Volume) -> bool {
+    containers(pod).any(|(container, _)| is_mounted_by(container, volume))
+}
+
+/// Creates, fills and mounts the pod's volumes. It may be repeated.
+pub async fn set_up(context: &Context, managers: &Managers, pod: &Pod) -> Result<(), SetupError> {
+    let (needed, unused): (Vec<&Volume>, Vec<&Volume>) =
+        spec(pod).volumes.iter().flatten().partition(|volume| is_needed(pod, volume));
+    set_up_volumes(context, managers, pod, &needed).await?;
+    // As in the kubelet, a volume that no container mounts never holds up the pod.
+    for volume in unused.into_iter().filter(|volume| has_files(volume) || volume.empty_dir.is_some()) {
+        if let Err(error) = set_up_volumes(context, managers, pod, &[volume]).await {
+            tracing::debug!(%error, "cannot set up an unused volume");
+        }
     }
+    Ok(())
+}
+
+/// Sets up the volumes of an ephemeral container that no other container mounts.
+pub async fn set_up_late(
+    context: &Context,
+    managers: &Managers,
+    pod: &Pod,
+    container: &Container,
+) -> Result<(), SetupError> {
     let volumes = spec(pod).volumes.iter().flatten();
-    let all: Vec<Setup<'_>> =
-        volumes.map(|volume| Setup { context, host, pod, volume, claimed: claimed(pod, volume, &sources) }).collect();
+    let late: Vec<&Volume> = volumes.filter(|one| is_mounted_by(container, one) && !is_needed(pod, one)).collect();
+    if late.is_empty() { Ok(()) } else { set_up_volumes(context, managers, pod, &late).await }
+}
+
+async fn set_up_volumes(
+    context: &Context,
+    managers: &Managers,
+    pod: &Pod,
+    volumes: &[&Volume],
+) -> Result<(), SetupError> {
+    let layout = &create_directories(context, managers, pod).map_err(SetupError::Directory)?;
+    let needs = super::needs_of(pod, volumes.iter().copied());
+    let sources = perform::sources(context, pod, needs).await.map_err(SetupError::Sources)?;
+    let (directory, host) = (pod_directory(context, pod), managers.host.as_ref());
+    let mut all = Vec::new();
+    for volume in volumes {
+        all.push(Setup { context, host, layout, pod, volume, claimed: claimed(pod, volume, &sources) });
+    }
     let is_plain = |volume: &Volume| all.iter().any(|one| one.volume.name == volume.name && !one.is_external());
     let downward = context.downward_values(&SandboxInfo::default());
-    let mut plan = super::plan(pod, is_plain, &sources, &downward).map_err(|error| error.to_string())?;
+    let mut plan = super::plan(pod, is_plain, &sources, &downward)?;
     for one in &all {
-        one.prepare(&directory, plan.get_mut(&one.volume.name))
-            .await
-            .map_err(|reason| VolumeError::SetUp { volume: one.volume.name.clone(), reason }.to_string())?;
+        one.prepare(&directory, plan.get_mut(&one.volume.name)).await.map_err(|cause| cause.of(&one.volume.name))?;
     }
-    let mut ownership = super::ownership(pod);
-    if let Some(group) = ownership.take_if(|_| helper::is_needed()) {
-        helper::apply_ownership(context.runtime.as_ref(), &directory, &mut plan, group).await?;
+    if let Some(ownership) = super::ownership(pod).filter(|_| helper::is_needed()) {
+        helper::apply_ownership(context.runtime.as_ref(), &directory, &mut plan, ownership).await?;
     }
-    blocking(move || super::apply(&directory, &plan, ownership).map_err(|error| error.to_string())).await
+    let owners = super::Owners::of(pod, &directory);
+    Ok(blocking(move || Ok(super::apply_with(&directory, &plan, &owners))).await??)
 }
 
 /// Unmounts the volumes of a pod whose containers have exited.
-pub async fn tear_down(host: &HostManagers, uid: &str) -> Result<(), String> {
+pub async fn tear_down(host: &HostManagers, uid: &str) -> Result<(), Cause> {
     let (directory, pod) = (host.kubelet_dir.clone(), uid.to_owned());
-    let unmounted = blocking(move || directory.unmount(&pod).map_err(|error| error.to_string())).await;
-    host.csi.tear_down(uid).await.and(unmounted)
+    let unmounted = blocking(move || directory.unmount(&pod)).await;
+    host.csi.tear_down(uid).await.map_err(Cause::Csi).and(unmounted)
 }
 
 fn claimed<'a>(pod: &Pod, volume: &Volume, sources: &'a Sources) -> Option<&'a Claimed> {
@@ -66,8 +110,12 @@ fn claimed<'a>(pod: &Pod, volume: &Volume, sources: &'a Sources) -> Option<&'a C
 }
 
 impl Setup<'_> {
+    fn persistent_volume(&self) -> Option<&PersistentVolume> {
+        self.claimed?.volume.as_ref()
+    }
+
     fn persistent(&self) -> Option<&PersistentVolumeSpec> {
-        self.claimed?.volume.as_ref()?.spec.as_ref()
+        self.persistent_volume()?.spec.as_ref()
     }
 
     fn nfs(&self) -> Option<&NFSVolumeSource> {
@@ -87,78 +135,127 @@ impl Setup<'_> {
         self.persistent().and_then(|spec| spec.mount_options.clone()).unwrap_or_default()
     }
 
-    fn mount_point(&self, kind: Kind) -> Result<PathBuf, String> {
-        Ok(self.host.ok_or(NEEDS_ROOT)?.kubelet_dir.volume(uid(self.pod), kind, &self.volume.name))
+    /// The name of its directory in the kubelet directory.
+    fn directory_name(&self) -> String {
+        let name = self.persistent_volume().and_then(|volume| volume.metadata.name.clone());
+        let Some(name) = name.filter(|_| self.layout.is_kubelet()) else { return self.volume.name.clone() };
+        // An inline volume of the same name and plugin must not be mistaken for it.
+        let is_inline = |other: &&Volume| other.nfs.is_some() || other.csi.is_some();
+        let is_taken = spec(self.pod).volumes.iter().flatten().filter(is_inline).any(|other| other.name == name);
+        if is_taken && self.is_external() { format!("{name}~claim") } else { name }
+    }
+
+    fn mount_point(&self, kind: Kind) -> Result<PathBuf, Cause> {
+        Ok(self.host.ok_or(Cause::NeedsRoot)?.kubelet_dir.volume(uid(self.pod), kind, &self.directory_name()))
+    }
+
+    /// Whether the volume is to appear at the kubelet's path.
+    fn has_kubelet_path(&self) -> bool {
+        self.layout.is_kubelet() && self.host.is_some()
+    }
+
+    fn group(&self) -> Option<u32> {
+        super::ownership(self.pod).map(|ownership| ownership.group)
     }
 
     /// Does what the plan cannot express, and points `backing` to the result.
-    async fn prepare(&self, pod_dir: &Path, backing: Option<&mut Backing>) -> Result<(), String> {
+    async fn prepare(&self, pod_dir: &Path, backing: Option<&mut Backing>) -> Result<(), Cause> {
         let link = volume_directory(pod_dir, &self.volume.name);
         let found = unsupported::in_volume(&serde_json::json!(self.persistent()));
         if let Some(refused) = found.iter().find(|found| found.field.effect == Effect::Refused) {
-            return Err(format!("the PersistentVolume's spec.{refused}"));
+            return Err(Cause::UnsupportedField(refused.to_string()));
         }
         if let Some(image) = &self.volume.image {
             return self.unpack(image, &link).await;
         }
         let target = match backing {
-            Some(Backing::Host { path, kind, open, .. }) => {
-                if let Some(volume) = self.claimed.and_then(|claimed| claimed.volume.as_ref()) {
-                    clone::fill(self.context, volume).await?;
+            Some(Backing::Host { path, kind, open, .. }) => return self.prepare_directory(path, kind, *open).await,
+            Some(Backing::Scratch) if self.has_kubelet_path() => {
+                // The data stays on the disk that the node reports and eviction watches.
+                let target = self.mount_point(Kind::EmptyDir)?;
+                let mount = move || std::fs::create_dir_all(&link).and_then(|()| mounts::bind(&link, &target, &[]));
+                return blocking(mount).await;
+            }
+            Some(Backing::Memory) if self.layout.is_kubelet() => self.mount_memory(Kind::EmptyDir).await?,
+            // Running containers may have mounted a directory that is already there.
+            Some(Backing::Files(_)) if link.is_symlink() || !link.exists() => match self.kind_of_files() {
+                Some(Kind::ConfigMap) => {
+                    let target = self.mount_point(Kind::ConfigMap)?;
+                    write::scratch(&target, self.group())?;
+                    target
                 }
-                let options = self.mount_options();
-                if !options.is_empty() {
-                    super::host_path::check(path, kind, *open)?;
-                    let (source, target) = (path.clone(), self.mount_point(Kind::Local)?);
-                    path.clone_from(&target);
-                    blocking(move || mounts::bind(&source, &target, &options).map_err(|error| error.to_string()))
-                        .await?;
-                }
-                return Ok(());
-            }
-            // A pod that an older agent started keeps the directory that its containers have mounted.
-            Some(Backing::Files(_))
-                if self.is_secret() && self.host.is_some() && (link.is_symlink() || !link.exists()) =>
-            {
-                let target = self.mount_point(Kind::Memory)?;
-                blocking(move || {
-                    mounts::tmpfs(&target).map(|()| target).map_err(|error| format!("cannot mount a tmpfs: {error}"))
-                })
-                .await?
-            }
-            // The tmpfs of an agent that could mount is gone.
-            Some(Backing::Files(_)) if link.is_symlink() && !link.exists() => {
-                return std::fs::remove_file(link).map_err(|error| error.to_string());
-            }
+                Some(kind) => self.mount_memory(kind).await?,
+                // The tmpfs of an agent that could mount is gone.
+                None if link.is_symlink() && !link.exists() => return Ok(std::fs::remove_file(link)?),
+                None => return Ok(()),
+            },
             Some(_) => return Ok(()),
             None => self.mount_shared().await?,
         };
-        write::link(&link, &target)
+        Ok(write::link(&link, &target)?)
     }
 
-    fn is_secret(&self) -> bool {
-        self.volume.secret.is_some() || self.volume.projected.is_some()
+    /// Fills a claim's directory if it is a clone, and mounts it where backup tools look or to apply its options.
+    async fn prepare_directory(&self, path: &mut PathBuf, kind: &str, open: bool) -> Result<(), Cause> {
+        let Some(volume) = self.persistent_volume() else { return Ok(()) };
+        clone::fill(self.context, volume).await?;
+        let options = self.mount_options();
+        if !options.is_empty() || (self.has_kubelet_path() && claim::is_local(volume)) {
+            host_path::check(path, kind, open)?;
+            let target = self.mount_point(Kind::Local)?;
+            let source = std::mem::replace(path, target.clone());
+            blocking(move || mounts::bind(&source, &target, &options)).await?;
+        }
+        Ok(())
     }
 
-    async fn mount_shared(&self) -> Result<PathBuf, String> {
+    /// Where projected files are in the kubelet directory; `None` if they stay in the data directory.
+    fn kind_of_files(&self) -> Option<Kind> {
+        let volume = self.volume;
+        if !self.has_kubelet_path() {
+            let is_secret = volume.secret.is_some() || volume.projected.is_some();
+            return (is_secret && self.host.is_some()).then_some(Kind::Projected);
+        }
+        Some(match volume {
+            Volume { config_map: Some(_), .. } => Kind::ConfigMap,
+            Volume { secret: Some(_), .. } => Kind::Secret,
+            Volume { downward_api: Some(_), .. } => Kind::DownwardApi,
+            _ => Kind::Projected,
+        })
+    }
+
+    async fn mount_memory(&self, kind: Kind) -> Result<PathBuf, Cause> {
+        let own = super::in_memory(self.pod).into_iter().find(|memory| memory.name == self.volume.name);
+        let limits = own.map(|memory| memory.size_bytes).into_iter().chain([self.context.node.memory_bytes]);
+        let (size_bytes, group) = (limits.filter(|bytes| *bytes > 0).min(), self.group());
+        let target = self.mount_point(kind)?;
+        blocking(move || mounts::tmpfs(&target, size_bytes, group).map(|()| target)).await
+    }
+
+    async fn mount_shared(&self) -> Result<PathBuf, Cause> {
         if let Some(export) = self.nfs() {
             let target = self.mount_point(Kind::Nfs)?;
-            return mounts::nfs(export, &target, &self.mount_options())
-                .await
-                .map(|()| target)
-                .map_err(|error| error.to_string());
+            mounts::nfs(export, &target, &self.mount_options()).await?;
+            return Ok(target);
         }
+        // The pod's volumes that name one claim share one publication.
+        let claim = claim::name(self.pod, self.volume).filter(|_| self.layout.is_kubelet());
+        let is_writable = spec(self.pod).volumes.iter().flatten().any(|other| {
+            let is_same = other.name == self.volume.name || (claim.is_some() && claim::name(self.pod, other) == claim);
+            is_same && !super::mounts::is_read_only(other)
+        });
         let request = csi::Request {
             pod: self.pod,
             volume: self.volume,
             claimed: self.claimed,
-            is_read_only: super::mounts::is_read_only(self.volume),
+            directory: self.mount_point(Kind::Csi)?,
+            is_read_only: !is_writable,
         };
-        self.host.ok_or(NEEDS_ROOT)?.csi.set_up(request).await
+        self.host.ok_or(Cause::NeedsRoot)?.csi.set_up(request).await.map_err(Cause::Csi)
     }
 
     /// Copies an image's files once, so that they stay the same for the life of the pod.
-    async fn unpack(&self, image: &ImageVolumeSource, directory: &Path) -> Result<(), String> {
+    async fn unpack(&self, image: &ImageVolumeSource, directory: &Path) -> Result<(), Cause> {
         if directory.exists() {
             return Ok(());
         }
@@ -170,12 +267,12 @@ impl Setup<'_> {
             (perform::logins(context, self.pod).await, image.pull_policy.as_deref().unwrap_or_default());
         let fetched =
             context.images.fetch(name, policy, &logins, || record("Pulling", format!("Pulling image {name:?}"))).await;
-        let fetched = fetched.map_err(|failure| format!("{}: {}", failure.reason, failure.message))?;
+        let fetched = fetched.map_err(|failure| Cause::Pull { reason: failure.reason, message: failure.message })?;
         record("Pulled", fetched.message);
         let partial = directory.with_extension("partial");
         helper::remove(context.runtime.as_ref(), &partial).await?;
-        std::fs::create_dir_all(&partial).map_err(|error| error.to_string())?;
-        context.runtime.unpack_image(&fetched.image.id, &partial).await.map_err(|error| error.to_string())?;
-        std::fs::rename(partial, directory).map_err(|error| error.to_string())
+        std::fs::create_dir_all(&partial)?;
+        context.runtime.unpack_image(&fetched.image.id, &partial).await?;
+        Ok(std::fs::rename(partial, directory)?)
     }
 }

@@ -97,6 +97,61 @@ fn every_volume_is_planned() {
 }
 
 #[test]
+fn item_paths_are_normalized() {
+    let item = |path: &str| planned(json!({"configMap": {"name": "m", "items": [{"key": "k", "path": path}]}}));
+    for path in ["./a/b", "a//b", "a/./b/"] {
+        let Ok(Backing::Files(files)) = item(path) else { panic!("{path}") };
+        assert_eq!(files.keys().map(|key| key.to_str()).collect::<Vec<_>>(), [Some("a/b")]);
+    }
+    assert!(item("./..data").is_err());
+}
+
+#[test]
+fn recursive_read_only_follows_the_runtime_and_is_reported() {
+    let pod_dir = Path::new("/absent");
+    for (mode, has_recursive, expected) in [
+        ("Enabled", true, Some("rro")),
+        ("Enabled", false, None),
+        ("IfPossible", true, Some("rro")),
+        ("IfPossible", false, Some("rprivate")),
+        ("Disabled", true, Some("rprivate")),
+    ] {
+        let mount = json!([{"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": mode}]);
+        let pod = pod(json!([{"name": "v", "hostPath": {"path": "/"}}]), mount);
+        let found = mounts_with(&pod, &spec(&pod).containers[0], pod_dir, &[], has_recursive);
+        assert_eq!(found.ok().map(|(binds, _)| binds[0].propagation), expected, "{mode}");
+        let mut status = of(json!({"containerStatuses": [{"name": "c"}]}));
+        report_mounts(&pod, &mut status, has_recursive);
+        let reported = &json!(status)["containerStatuses"][0]["volumeMounts"][0]["recursiveReadOnly"];
+        assert_eq!(reported, if expected == Some("rro") { "Enabled" } else { "Disabled" }, "{mode}");
+    }
+}
+
+#[test]
+fn a_pod_of_an_earlier_release_keeps_its_paths_and_token_modes() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (old, new) = (root.path().join("old"), root.path().join("new"));
+    std::fs::create_dir(&old).expect("created");
+    let mut pod = pod(
+        json!([
+            {"name": "memory", "emptyDir": {"medium": "Memory"}},
+            {"name": "disk", "emptyDir": {}},
+            {"name": "token", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}]),
+        json!([{"name": "memory", "mountPath": "/m"}, {"name": "disk", "mountPath": "/d", "subPathExpr": "$(UNSET)"}]),
+    );
+    pod.spec.as_mut().expect("a spec").security_context = Some(of(json!({"runAsUser": 5})));
+    let mounted = |pod_dir: &Path| {
+        Layout::choose(pod_dir, Some(root.path().join("kubelet"))).expect("a layout");
+        mounts(&pod, &spec(&pod).containers[0], pod_dir, &[])
+    };
+    let (binds, memory) = mounted(&old).expect("mounted");
+    assert_eq!((Path::new(&binds[0].source), binds[0].part.as_str()), (old.join("volumes/disk").as_path(), "$(UNSET)"));
+    assert_eq!(memory[0].volume.id, "kubus_u_memory");
+    assert!(Owners::of(&pod, &old).tokens.is_empty());
+    assert!(mounted(&new).expect_err("no variable").to_string().ends_with("missing value for UNSET"));
+}
+
+#[test]
 fn what_is_missing_or_wrong_is_named() {
     let set_up = |reason: &str| format!("MountVolume.SetUp failed for volume \"v\" : {reason}");
     let claim = |reason: &str| {
