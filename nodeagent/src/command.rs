@@ -270,6 +270,9 @@ async fn host_managers(
         format!("cannot create {}; choose another with KUBUS_KUBELET_DIR", options.kubelet_dir.display())
     })?;
     mounts::check_visible(kubelet_dir.root(), arguments.docker_socket.as_deref()).await?;
+    if let Err(error) = mounts::share(kubelet_dir.root()) {
+        tracing::warn!(%error, "cannot make the kubelet directory a shared mount; mount propagation will fail in it");
+    }
     Ok(HostManagers {
         csi: Arc::new(Csi::new(api, node, kubelet_dir.clone())),
         devices: Arc::new(Devices::open(kubelet_dir.clone(), data_dir, !options.own_address)),
