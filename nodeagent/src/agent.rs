@@ -18,7 +18,7 @@ use crate::sync::{self, Pods};
 use crate::{static_pods, usage};
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
-use kubus_proto::storage::LOCAL_DIRECTORY;
+use kubus_proto::storage::{LOCAL_DIRECTORY, LOCAL_SOURCE};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -108,7 +108,11 @@ impl Agent {
             name: config.node.clone(),
             ip: config.node_ip,
             labels: config.labels,
-            annotations: [(LOCAL_DIRECTORY.to_owned(), volumes.display().to_string())].into(),
+            annotations: [
+                (LOCAL_DIRECTORY.to_owned(), volumes.display().to_string()),
+                (LOCAL_SOURCE.to_owned(), "local".to_owned()),
+            ]
+            .into(),
             max_pods: config.max_pods,
             host,
             reserved,
