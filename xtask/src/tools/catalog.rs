@@ -139,6 +139,14 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
     &TRAEFIK,
     &KUBERNETES,
     &any_conda("etcd", &["etcd"], "the store of that reference"),
+    // An entry counts as installed once its first binary is, so these are not part of `KUBERNETES`.
+    &conda("kubernetes-server=1.34", &["kubelet", "kube-proxy"], "the node that pods and Services are compared with"),
+    &debian("containerd", &["containerd", "ctr"], "the container runtime of that node"),
+    &Tool {
+        probe: Probe::Check(|| Path::new("/usr/lib/cni/bridge").exists()),
+        ..debian("containernetworking-plugins", &[], "the pod network of that node")
+    },
+    &conda("coredns", &["coredns"], "the reference that cluster DNS is compared with"),
     &conda("python=3.13", &["python3.13"], "verifies certificates strictly"),
     &conda("python=3.12 grpcio-tools ruff", &["python3.12", "ruff"], "run and lint a CSI driver and a device plugin"),
     // A version that includes the `mongo` shell.
