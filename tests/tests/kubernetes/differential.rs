@@ -3,13 +3,12 @@
 //! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
 
 use super::cases::{self, Mutation};
-use super::{reference, stop_controllers};
+use super::{known_differences, reference, setting, stop_controllers};
 use kubus_proto::path::ResourcePath;
 use kubus_tests::Cluster;
 use kubus_tests::https::{Answer, Connection, Https, request};
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
-use regex::RegexSet;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -157,9 +156,8 @@ async fn writes_agree_with_kube_apiserver() {
     let mut all: Vec<_> = mutations
         .flat_map(|(object, mutation)| OPERATIONS.map(|operation| (object, mutation.clone(), operation)))
         .collect();
-    let setting = |name: &str| std::env::var(name).ok().map(|text| text.parse::<usize>().expect("a number"));
-    all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(setting("KUBUS_SEED").unwrap_or(1) as u64));
-    all.truncate(setting("KUBUS_CASES").unwrap_or(CASES));
+    all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(setting("KUBUS_SEED").unwrap_or(1)));
+    all.truncate(setting("KUBUS_CASES").map_or(CASES, |cases| cases as usize));
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
     // Creates first, while the names are free.
@@ -192,10 +190,7 @@ async fn writes_agree_with_kube_apiserver() {
         );
     }
     println!("{} cases over {} kinds; {differing_cases} differ", all.len(), objects.len());
-    let known = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/known_differences.txt"))
-        .expect("the list");
-    let known =
-        RegexSet::new(known.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))).expect("valid patterns");
+    let known = known_differences("known_differences.txt");
     let unknown: Vec<String> = found.into_iter().filter(|line| !known.is_match(line)).collect();
     assert!(unknown.is_empty(), "{} unknown differences:\n{}", unknown.len(), unknown.join("\n"));
 }

@@ -1,14 +1,18 @@
-//! Kubus against the real control plane of Kubernetes: as a reference, as a client, and as an aggregated API server.
+//! Kubus against the real Kubernetes: as a reference, as a client, and as an aggregated API server.
 
 mod aggregation;
 mod cases;
 mod controllers;
 mod differential;
+mod node;
+mod pods;
 mod stored_objects;
 
 use kubus_tests::https::{Answer, Https};
 use kubus_tests::{Cluster, require, tools};
+use regex::RegexSet;
 use serde_json::Value;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
@@ -21,17 +25,14 @@ struct Process(Child);
 
 impl Process {
     fn start(cluster: &Cluster, name: &str, arguments: &str) -> Self {
+        Self::spawn(cluster, name, Command::new(tools::require(name)).args(arguments.split_whitespace()))
+    }
+
+    fn spawn(cluster: &Cluster, name: &str, command: &mut Command) -> Self {
         require::sandbox();
         let log = std::fs::File::create(cluster.home().join(format!("logs/{name}.log"))).expect("a log file");
-        let mut command = Command::new(tools::require(name));
-        Self(
-            command
-                .args(arguments.split_whitespace())
-                .current_dir(cluster.home())
-                .stderr(log)
-                .spawn()
-                .expect("it starts"),
-        )
+        let output = log.try_clone().expect("a log file");
+        Self(command.current_dir(cluster.home()).stdout(output).stderr(log).spawn().expect("it starts"))
     }
 }
 
@@ -76,4 +77,20 @@ fn stop_controllers(cluster: &Cluster) {
     for name in ["scheduler-1", "scheduler-2", "controllers-1", "controllers-2"] {
         cluster.signal(name, nix::sys::signal::Signal::SIGKILL);
     }
+}
+
+/// A file of this directory.
+fn source(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kubernetes").join(name)
+}
+
+/// The regular expressions in a file of this directory, one on each line that is not a comment.
+fn known_differences(name: &str) -> RegexSet {
+    let text = std::fs::read_to_string(source(name)).expect("the list of known differences");
+    RegexSet::new(text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))).expect("valid patterns")
+}
+
+/// A number from the environment, such as `KUBUS_CASES`.
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
