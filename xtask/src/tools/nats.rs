@@ -14,15 +14,16 @@ pub fn install() -> anyhow::Result<()> {
     wheels::NATS_SERVER.install()
 }
 
-/// Major and minor version after the last `v`.
-fn version_in(text: &str) -> Option<(u32, u32)> {
+/// The version after the last `v`.
+fn version_in(text: &str) -> Option<[u32; 3]> {
     let text = text.trim();
     let mut parts = text.rsplit_once('v').map_or(text, |(_, version)| version).split(['.', '-', '+']);
-    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+    let mut number = || parts.next()?.parse().ok();
+    Some([number()?, number()?, number()?])
 }
 
-fn new_enough(version: (u32, u32)) -> bool {
-    version >= (2, 10)
+fn new_enough(version: [u32; 3]) -> bool {
+    version >= [2, 10, 10]
 }
 
 #[cfg(test)]
@@ -32,10 +33,10 @@ mod tests {
     #[test]
     fn versions_are_read() {
         for (text, expected) in
-            [("nats-server: v2.15.1\n", Some((2, 15))), ("nats-server: v2.9.10", Some((2, 9))), ("", None)]
+            [("nats-server: v2.15.1\n", Some([2, 15, 1])), ("nats-server: v2.9.10", Some([2, 9, 10])), ("", None)]
         {
             assert_eq!(version_in(text), expected, "{text}");
         }
-        assert!(new_enough((2, 10)) && !new_enough((2, 9)));
+        assert!(new_enough([2, 10, 10]) && !new_enough([2, 10, 9]));
     }
 }
