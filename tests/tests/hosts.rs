@@ -19,9 +19,6 @@ const NOTICED: Duration = Duration::from_secs(8);
 const LONG_ENOUGH: Duration = Duration::from_secs(8);
 /// Variable for how many seconds a host stays cut off after it counts as lost.
 const CUT_SECONDS: &str = "KUBUS_CUT_SECONDS";
-/// Variable for the folder with an earlier release's programs and `host.sh`, from which those of this one take over. Without
-/// it a cluster of this release starts anew, program by program.
-const LAST_RELEASE: &str = "KUBUS_LAST_RELEASE";
 
 fn programs() -> PathBuf {
     program("kubus").parent().unwrap().to_owned()
@@ -47,8 +44,7 @@ async fn nothing_is_lost_while_hosts_fail() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_planes_come_and_go_and_no_write_fails() {
-    let last = std::env::var_os(LAST_RELEASE).map_or_else(programs, PathBuf::from);
-    let testbed = Testbed::up(Size { control_planes: 3, workers: 1, ..Size::default() }, &last).unwrap();
+    let testbed = testbed(3, 1, false);
     let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };
     let workload = Workload::start(&chaos::credentials(&testbed, 2).unwrap()).await.unwrap();
     let members = |host: &Host| {
@@ -56,15 +52,13 @@ async fn control_planes_come_and_go_and_no_write_fails() {
         list.lines().skip(1).filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok()).collect::<Vec<_>>()
     };
     assert_eq!(members(first), [1, 2, 3]);
-    if last == programs() {
-        // The first host's agent finds the others by itself, though they came later.
-        let credentials = first.home().join("credentials").join(format!("node:{}.json", first.name));
-        let knows_others = || {
-            let text = std::fs::read_to_string(&credentials)?;
-            Ok([second, third].iter().all(|host| text.contains(&host.address.to_string())))
-        };
-        testbed.wait("what the first host's agent knows", knows_others).unwrap();
-    }
+    // The first host's agent finds the others by itself, though they came later.
+    let credentials = first.home().join("credentials").join(format!("node:{}.json", first.name));
+    let knows_others = || {
+        let text = std::fs::read_to_string(&credentials)?;
+        Ok([second, third].iter().all(|host| text.contains(&host.address.to_string())))
+    };
+    testbed.wait("what the first host's agent knows", knows_others).unwrap();
 
     // A new release: every program of every host starts anew.
     for host in [first, second, third, worker] {

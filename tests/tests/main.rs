@@ -47,5 +47,6 @@ mod team;
 mod traces;
 mod tutorials;
 mod unprivileged;
+mod upgrade;
 mod watch_over_bad_bus;
 mod why;

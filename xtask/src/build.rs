@@ -52,28 +52,43 @@ pub fn programs(profile: Profile) -> anyhow::Result<PathBuf> {
 /// Runs cargo in the project, with the tools that were installed for it in `PATH`.
 pub fn cargo(arguments: &[&str]) -> anyhow::Result<()> {
     eprintln!("+ cargo {}", arguments.join(" "));
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    run(Command::new(cargo).args(arguments))
+    run(Command::new(cargo_binary()).args(arguments))
 }
 
 /// The same with clippy as the compiler of the workspace's crates. A separate `cargo clippy` would compile everything
 /// twice.
 pub fn strict_cargo(arguments: &[&str]) -> anyhow::Result<()> {
+    run(&mut strict_command(arguments)?)
+}
+
+/// The command that [`strict_cargo`] runs.
+pub fn strict_command(arguments: &[&str]) -> anyhow::Result<Command> {
     eprintln!("+ cargo {}    # with clippy as the compiler", arguments.join(" "));
-    let cargo = std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from);
+    let cargo = cargo_binary();
     let checker = cargo.with_file_name("clippy-driver");
     if !checker.exists() {
         bail!("no clippy beside {}; install it with: rustup component add clippy", cargo.display());
     }
-    let version = Command::new(&cargo).arg("--version").output().context("cannot run cargo")?;
-    let lints = if is_release_toolchain(&String::from_utf8_lossy(&version.stdout)) {
+    let lints = if is_release_toolchain(&cargo_version()?) {
         CLIPPY_ARGUMENTS
     } else {
         eprintln!("This is not Rust {TOOLCHAIN}, so warnings are not errors");
         ""
     };
     let checker = [("RUSTC_WORKSPACE_WRAPPER", checker.as_os_str()), ("CLIPPY_ARGS", lints.as_ref())];
-    run(Command::new(cargo).args(arguments).envs(checker))
+    let mut command = Command::new(cargo);
+    command.args(arguments).envs(checker);
+    Ok(command)
+}
+
+/// The cargo that started xtask.
+pub fn cargo_binary() -> PathBuf {
+    std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from)
+}
+
+/// What `cargo --version` prints.
+pub fn cargo_version() -> anyhow::Result<String> {
+    kubus_testbed::command::output(Command::new(cargo_binary()).arg("--version"))
 }
 
 /// Another toolchain has other lints, which must not fail the suite.

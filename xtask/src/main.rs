@@ -1,6 +1,7 @@
 //! `cargo xtask`: set up, start, test and measure Kubus from a clone.
 
 mod build;
+mod compat;
 mod dist;
 mod features;
 mod fuzz;
@@ -58,6 +59,8 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Check compatibility with the last release, which is built from git once: its Rust API, and an upgrade from it
+    Compat { only: Option<compat::Check> },
     /// Write the release archive, the Debian package and their checksums to target/dist
     Dist,
     /// Test the packages on another kind of host, built from Debian unstable; needs root
@@ -72,6 +75,9 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
+    if let Some(directory) = std::env::var_os(compat::RUSTDOC_OUTPUT) {
+        return compat::rustdoc(&directory);
+    }
     match Arguments::parse().command {
         Command::Up { arguments } => {
             if !arguments.join("=").contains("--runtime=sim") {
@@ -99,11 +105,12 @@ fn main() -> anyhow::Result<()> {
         Command::Testbed { command } => testbed::run(&command),
         Command::Chaos { arguments } => {
             tools::ensure(&[tools::SANDBOX, tools::FAULTS].concat())?;
-            // Development builds have debug assertions.
+            // Development builds check for overflows.
             let directory = build::programs(build::Profile::Dev)?;
             build::run(std::process::Command::new(directory.join("kubus-chaos")).args(arguments))
         }
         Command::Fuzz { arguments } => fuzz::run(&arguments),
+        Command::Compat { only } => compat::run(only),
         Command::Dist => dist::run().map(drop),
         Command::Hosts { host } => hosts::run(host),
         Command::Tables { sources } => tables::run(&sources),

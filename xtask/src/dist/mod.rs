@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-const BINARIES: [&str; 7] = [
+pub const BINARIES: [&str; 7] = [
     "kubus",
     "kubus-apiserver",
     "kubus-controllers",

@@ -23,7 +23,7 @@ const fn any_conda(package: &'static str, binaries: &'static [&'static str], why
 }
 
 pub const NATS_SERVER: Tool = Tool {
-    name: "nats-server 2.10 or newer",
+    name: "nats-server 2.10.10 or newer",
     why: "the message bus between all components",
     probe: Probe::Check(nats::is_present),
     source: Source::Other(nats::install),
@@ -63,6 +63,12 @@ pub const NEXTEST: Tool = Tool {
     why: "runs the tests",
     probe: Probe::InPath(&["cargo-nextest"]),
     source: Source::Other(install::nextest),
+};
+pub const SEMVER_CHECKS: Tool = Tool {
+    name: "cargo-semver-checks",
+    why: "compares the Rust API with the last release",
+    probe: Probe::Installed("cargo-semver-checks"),
+    source: Source::Other(install::semver_checks),
 };
 /// What the static checks of the full suite need.
 pub const CHECKS: &[&Tool] = &[

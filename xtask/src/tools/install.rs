@@ -64,6 +64,14 @@ pub fn nextest() -> anyhow::Result<()> {
     build::cargo(&["install", "--locked", "cargo-nextest"])
 }
 
+/// conda-forge lacks it. Optimizing it would take longer than all its runs.
+pub fn semver_checks() -> anyhow::Result<()> {
+    let mut command = Command::new(build::cargo_binary());
+    command.args(["install", "--locked", "--no-track", "cargo-semver-checks@0.51.0", "--root"]).arg(folder());
+    build::run(command.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0").env("CARGO_PROFILE_RELEASE_LTO", "off"))?;
+    Ok(std::fs::rename(folder().join("bin/cargo-semver-checks"), folder().join("cargo-semver-checks"))?)
+}
+
 /// The package `busybox` has the same path, but its binary needs libraries that the test images lack.
 pub fn has_static_busybox() -> bool {
     let libraries = Command::new("ldd").arg("/bin/busybox").output();

@@ -1,0 +1,104 @@
+//! `cargo xtask compat`: checks this tree against the last release, which it builds from git.
+
+mod api;
+mod merge;
+
+pub use api::{RUSTDOC_OUTPUT, rustdoc};
+
+use crate::{build, tools};
+use anyhow::{Context, ensure};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// The commit of the last release, 0.2.0.
+const LAST_RELEASE: &str = "e413fca";
+
+/// What to check.
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub enum Check {
+    /// Compare the public Rust API with cargo-semver-checks
+    Api,
+    /// Upgrade four hosts one at a time, under load and with running pods; needs root
+    Upgrade,
+}
+
+/// Runs one check, or both.
+pub fn run(only: Option<Check>) -> anyhow::Result<()> {
+    let is_selected = |check| only.is_none_or(|only| only == check);
+    ensure!(
+        !is_selected(Check::Upgrade) || tools::is_root(),
+        "the upgrade needs root; without root, run `cargo xtask compat api`"
+    );
+    if is_selected(Check::Api) {
+        api::check()?;
+    }
+    if is_selected(Check::Upgrade) {
+        upgrade()?;
+    }
+    Ok(())
+}
+
+fn upgrade() -> anyhow::Result<()> {
+    tools::ensure(&[tools::SANDBOX, &[&tools::NEXTEST]].concat())?;
+    let binaries = cached("binaries", |directory| {
+        // With examples, the libraries get the features that they have in tests, and are not compiled again.
+        build::run(&mut released_cargo(&["build", "--workspace", "--bins", "--examples"])?)?;
+        let sources = released_sources()?;
+        let binaries = crate::dist::BINARIES.map(|name| sources.join("target/debug").join(name));
+        for file in binaries.into_iter().chain([sources.join("deploy/vm/host.sh")]) {
+            fs::copy(&file, directory.join(file.file_name().unwrap_or_default()))?;
+        }
+        Ok(())
+    })?;
+    let scope = ["-p", "kubus-tests", "-p", "kubus", "-p", crate::features::CRATE];
+    build::strict_cargo(&[&["build", "--tests", "--bins"], &scope[..]].concat())?;
+    let test = ["--run-ignored=only", "--no-capture", "--filterset=kind(test) & test(/^upgrade::/)"];
+    let mut nextest = build::strict_command(&[&["nextest", "run"], &scope[..], &test].concat())?;
+    build::run(nextest.env("KUBUS_LAST_RELEASE", binaries))
+}
+
+/// The sources of the last release.
+fn released_sources() -> anyhow::Result<PathBuf> {
+    cached("sources", |directory| {
+        let archive = directory.with_extension("tar");
+        build::run(Command::new("git").args(["archive", LAST_RELEASE, "--output"]).arg(&archive))
+            .with_context(|| format!("this clone lacks commit {LAST_RELEASE}; run `git fetch --unshallow`"))?;
+        build::run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(directory))?;
+        fs::remove_file(archive)?;
+        // With this tree's profiles, the release shares its compiled libraries.
+        let [ours, theirs] = [&build::root(), directory].map(|root| fs::read_to_string(root.join("Cargo.toml")));
+        let (ours, theirs) = (ours?, theirs?);
+        let profiles = |manifest: &str| manifest.find("\n[profile.").context("Cargo.toml has no profiles");
+        Ok(fs::write(
+            directory.join("Cargo.toml"),
+            [&theirs[..profiles(&theirs)?], &ours[profiles(&ours)?..]].concat(),
+        )?)
+    })
+}
+
+/// A directory with something of the last release, which `fill` creates on first use.
+fn cached(name: &str, fill: impl FnOnce(&Path) -> anyhow::Result<()>) -> anyhow::Result<PathBuf> {
+    let directory = build::target().join("compat").join(LAST_RELEASE).join(name);
+    if !directory.exists() {
+        let partial = directory.with_extension("partial");
+        _ = fs::remove_dir_all(&partial);
+        fs::create_dir_all(&partial)?;
+        fill(&partial)?;
+        fs::rename(&partial, &directory)?;
+    }
+    Ok(directory)
+}
+
+/// Cargo for the last release. Its intermediate files go beside this tree's, and its binaries beside its sources.
+fn released_cargo(arguments: &[&str]) -> anyhow::Result<Command> {
+    eprintln!(
+        "Building {LAST_RELEASE}. This is done once, and takes about 5 minutes on 2 cores after the suite's build"
+    );
+    let sources = released_sources()?;
+    let mut command = Command::new(build::cargo_binary());
+    command.args(arguments).arg("--locked").arg("--manifest-path").arg(sources.join("Cargo.toml"));
+    command.env("CARGO_TARGET_DIR", sources.join("target")).env("CARGO_BUILD_BUILD_DIR", build::target());
+    command.env("CARGO_INCREMENTAL", "0");
+    Ok(command)
+}
