@@ -31,6 +31,53 @@ fn secrets_and_tokens_are_in_memory_and_go_with_their_pod() {
 }
 
 #[test]
+fn nested_mounts_survive_updates_and_volumes_are_at_the_kubelet_paths() {
+    let cluster = cluster(&[]);
+    cluster.run("kubus create configmap c --from-literal=a=1 --from-literal=covered=1");
+    cluster.run("kubus create secret generic s --from-literal=key=s");
+    create(&cluster, &claim("data", json!({})));
+    let missing = sandbox_path("TMPDIR").join("pci-0000:00,1");
+    let volumes = json!([
+        {"name": "c", "configMap": {"name": "c"}},
+        {"name": "s", "secret": {"secretName": "s"}},
+        {"name": "disk", "emptyDir": {}},
+        {"name": "memory", "emptyDir": {"medium": "Memory"}},
+        {"name": "host", "hostPath": {"path": missing}},
+        {"name": "unused", "secret": {"secretName": "absent"}},
+        merged(json!({"name": "claim"}), claimed("data")),
+    ]);
+    let mounts = json!([
+        {"name": "c", "mountPath": "etc/app"},
+        {"name": "s", "mountPath": "/etc/app/tls"},
+        {"name": "s", "mountPath": "/etc/app/covered", "subPath": "key"},
+        {"name": "s", "mountPath": "/var/run/secrets"},
+        {"name": "disk", "mountPath": "/disk:1"},
+        {"name": "memory", "mountPath": "/memory", "subPath": "sub"},
+        {"name": "host", "mountPath": "/host", "mountPropagation": "HostToContainer"},
+        {"name": "claim", "mountPath": "/claim"},
+    ]);
+    let container = container("c", IDLE, json!({"volumeMounts": mounts}));
+    create(&cluster, &pod("p", &[container], json!({"volumes": volumes, "securityContext": {"runAsUser": 5}})));
+    reaches(&cluster, "p", "Running");
+    cluster.run(r#"kubus patch configmap c -p '{"data":{"a":"2"}}'"#);
+    cluster.wait_for("kubus exec p -- cat /etc/app/a /etc/app/tls/key /etc/app/covered", LIMIT, |all| all == "2ss");
+    let token = "/var/run/secrets/kubernetes.io/serviceaccount/token";
+    assert_eq!(cluster.run(&format!("kubus exec p -- busybox stat -L -c %a:%u {token}")), "600:5\n");
+
+    cluster.run("kubus exec p -- touch /disk:1/file /memory/file /claim/file");
+    let volume = cluster.run("kubus get pv -o 'jsonpath={.items[?(@.spec.local)].metadata.name}'");
+    let uid = cluster.run("kubus get pod p -o 'jsonpath={.metadata.uid}'");
+    let directory = sandbox_path("KUBUS_KUBELET_DIR").join("pods").join(uid.trim());
+    let claim = format!("local-volume/{}/file", volume.trim());
+    for file in ["configmap/c/a", "secret/s/key", "empty-dir/disk/file", "empty-dir/memory/sub/file", &claim] {
+        assert!(directory.join(format!("volumes/kubernetes.io~{file}")).exists(), "{file}");
+    }
+    cluster.run("kubus delete pod p");
+    assert!(!directory.exists() && missing.is_dir());
+    assert_eq!(output_of(&cluster, &pod_with_volume("next", "ls /v", claimed("data"), json!({}))), "file\n");
+}
+
+#[test]
 fn an_image_volume_has_the_files_of_its_image_and_is_read_only() {
     let cluster = cluster(&[]);
     let script = "cat /v/www/index.html; touch /v/new 2>/dev/null || echo read-only";
