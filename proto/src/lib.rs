@@ -9,6 +9,7 @@ pub mod codec;
 mod compat;
 pub mod convert;
 pub mod credentials;
+mod cron;
 pub mod defaulting;
 pub mod duration;
 pub mod endpoints;
@@ -65,6 +66,9 @@ pub use status::{ApiError, Reason};
 /// For Kubus' own crates; not part of the API.
 #[doc(hidden)]
 pub mod internal {
+    pub mod cron {
+        pub use crate::cron::*;
+    }
     pub mod json {
         pub use crate::json::*;
     }

@@ -1,7 +1,6 @@
 //! The CronJob strategy.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/>
 
-use super::cron_schedule::check_schedule;
 use super::job_spec::{CRON_JOB_NAME_LIMIT, validate_job_spec};
 use super::metadata::check;
 use super::path::FieldPath;
@@ -11,6 +10,7 @@ use super::{Strategy, WITH_STATUS, prepare, schema_of, warnings};
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
 use kubus_proto::defaulting::{object_or_new, put, put_empty, put_filled};
+use kubus_proto::internal::cron::check_schedule;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};

@@ -39,7 +39,6 @@ mod conditions;
 mod config_map;
 mod controller_revision;
 mod cron_job;
-mod cron_schedule;
 mod csi_driver;
 mod csi_node;
 mod csi_storage_capacity;

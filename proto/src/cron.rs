@@ -105,7 +105,7 @@ pub fn check_schedule(text: &str) -> Result<(), ScheduleError> {
 
 fn check_word(text: &str) -> Result<(), ScheduleError> {
     match text.strip_prefix("@every ") {
-        Some(duration) if kubus_proto::duration::parse(duration).is_some() => Ok(()),
+        Some(duration) if crate::duration::parse(duration).is_some() => Ok(()),
         Some(_) => Err(ScheduleError::Duration(text.to_owned())),
         None if DESCRIPTORS.contains(&text) => Ok(()),
         None => Err(ScheduleError::Descriptor(text.to_owned())),
