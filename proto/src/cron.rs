@@ -1,5 +1,7 @@
-//! Validation of cron schedules: five fields, or a descriptor such as `@daily`.
+//! Parses cron schedules, for validation and for the CronJob controller: five fields, or a descriptor such as `@daily`.
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#schedule-syntax>
+
+use std::collections::BTreeSet;
 
 /// A cron field's range, and the names of its values starting at `least`.
 struct Field {
@@ -19,7 +21,33 @@ const FIELDS: [Field; 5] = [
     },
     Field { least: 0, most: 6, words: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] },
 ];
-const DESCRIPTORS: &[&str] = &["@yearly", "@annually", "@monthly", "@weekly", "@daily", "@midnight", "@hourly"];
+const DESCRIPTORS: [(&str, &str); 7] = [
+    ("@yearly", "0 0 1 1 *"),
+    ("@annually", "0 0 1 1 *"),
+    ("@monthly", "0 0 1 * *"),
+    ("@weekly", "0 0 * * 0"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@hourly", "0 * * * *"),
+];
+
+/// A valid schedule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Schedule {
+    /// Minutes, hours, days of the month, months and days of the week.
+    Fields(Vec<Values>),
+    /// An interval in nanoseconds, which may be zero or negative.
+    Every(i64),
+}
+
+/// The values that one field selects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Values {
+    /// The values. A field of only commas has none.
+    pub all: BTreeSet<u32>,
+    /// Whether the field has `*` or `?` with a step of one. Unless one of the two day fields does, either may match.
+    pub is_wildcard: bool,
+}
 
 /// Why a schedule is invalid. The messages match Kubernetes' parser.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,59 +113,60 @@ pub enum ScheduleError {
     Step(String),
 }
 
-/// Validates a schedule.
-pub fn check_schedule(text: &str) -> Result<(), ScheduleError> {
+/// Parses a schedule.
+pub fn parse(text: &str) -> Result<Schedule, ScheduleError> {
     if text.is_empty() {
         return Err(ScheduleError::Empty);
     }
     if text.starts_with('@') {
-        return check_word(text);
+        return descriptor(text);
     }
     let parts: Vec<&str> = text.split_whitespace().collect();
     if parts.len() != FIELDS.len() {
         return Err(ScheduleError::Count { found: parts.len(), all: parts.join(" ") });
     }
-    let ranges = parts.iter().zip(&FIELDS).flat_map(|(part, field)| {
-        part.split(',').filter(|range| !range.is_empty()).map(move |range| check_range(range, field))
+    let fields = parts.iter().zip(&FIELDS).map(|(part, field)| {
+        let (mut values, mut ranges) = (Values::default(), part.split(',').filter(|range| !range.is_empty()));
+        ranges.try_for_each(|range| add_range(range, field, &mut values)).map(|()| values)
     });
-    ranges.collect()
+    fields.collect::<Result<_, _>>().map(Schedule::Fields)
 }
 
-fn check_word(text: &str) -> Result<(), ScheduleError> {
-    match text.strip_prefix("@every ") {
-        Some(duration) if crate::duration::parse(duration).is_some() => Ok(()),
-        Some(_) => Err(ScheduleError::Duration(text.to_owned())),
-        None if DESCRIPTORS.contains(&text) => Ok(()),
-        None => Err(ScheduleError::Descriptor(text.to_owned())),
+fn descriptor(text: &str) -> Result<Schedule, ScheduleError> {
+    if let Some(duration) = text.strip_prefix("@every ") {
+        let every = crate::duration::parse(duration).map(Schedule::Every);
+        return every.ok_or_else(|| ScheduleError::Duration(text.to_owned()));
     }
+    let found = DESCRIPTORS.iter().find(|(name, _)| *name == text);
+    parse(found.ok_or_else(|| ScheduleError::Descriptor(text.to_owned()))?.1)
 }
 
-/// Validates `*`, `5` or `1-5`, each with an optional `/step`.
-fn check_range(text: &str, field: &Field) -> Result<(), ScheduleError> {
+/// Adds the values of `*`, `5` or `1-5`, each with an optional `/step`.
+fn add_range(text: &str, field: &Field, values: &mut Values) -> Result<(), ScheduleError> {
     let whole = || text.to_owned();
     let mut parts = text.split('/');
     let (range, step, more) = (parts.next().unwrap_or_default(), parts.next(), parts.next());
     let mut ends = range.split('-');
     let (first, last, beyond) = (ends.next().unwrap_or_default(), ends.next(), ends.next());
+    // Kubernetes ignores the end of a range that begins with a wildcard.
+    let is_wildcard = matches!(first, "*" | "?");
     let (start, mut end) = match (first, last) {
-        ("*" | "?", None) => (field.least, field.most),
+        _ if is_wildcard => (field.least, field.most),
         (first, None) => (number(first, field)?, number(first, field)?),
         (first, Some(last)) => (number(first, field)?, number(last, field)?),
     };
-    if beyond.is_some() {
+    if beyond.is_some() && !is_wildcard {
         return Err(ScheduleError::Hyphens(whole()));
     }
     if more.is_some() {
         return Err(ScheduleError::Slashes(whole()));
     }
-    if let Some(step) = step {
-        let step: u32 = step.parse().map_err(|_| ScheduleError::Number(step.to_owned()))?;
-        if last.is_none() {
-            end = field.most;
-        }
-        if step == 0 {
-            return Err(ScheduleError::Step(whole()));
-        }
+    if step.is_some() && last.is_none() {
+        end = field.most;
+    }
+    let step: usize = step.map_or(Ok(1), |step| step.parse().map_err(|_| ScheduleError::Number(step.to_owned())))?;
+    if step == 0 {
+        return Err(ScheduleError::Step(whole()));
     }
     if start < field.least {
         return Err(ScheduleError::Below { start, least: field.least, text: whole() });
@@ -148,6 +177,8 @@ fn check_range(text: &str, field: &Field) -> Result<(), ScheduleError> {
     if start > end {
         return Err(ScheduleError::Backwards { start, end, text: whole() });
     }
+    values.all.extend((start..=end).step_by(step));
+    values.is_wildcard |= is_wildcard && step == 1;
     Ok(())
 }
 
@@ -174,7 +205,7 @@ mod tests {
             "@every 1h30m",
             "@every 1.5s",
         ] {
-            assert_eq!(check_schedule(text), Ok(()), "{text}");
+            assert_eq!(parse(text).err(), None, "{text}");
         }
         for (text, expected) in [
             ("", "empty spec string"),
@@ -191,7 +222,7 @@ mod tests {
             ("@sometimes", "unrecognized descriptor: @sometimes"),
             ("@every long", "failed to parse duration @every long: time: invalid duration"),
         ] {
-            assert_eq!(check_schedule(text).map_err(|e| e.to_string()), Err(expected.to_owned()), "{text}");
+            assert_eq!(parse(text).map_err(|e| e.to_string()), Err(expected.to_owned()), "{text}");
         }
     }
 }

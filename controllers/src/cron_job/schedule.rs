@@ -5,9 +5,12 @@ use croner::Cron;
 use croner::parser::CronParser;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
+use kubus_proto::internal::cron::{self, Values};
 
 /// Shortest time between two moments.
 const SHORTEST: SignedDuration = SignedDuration::from_secs(1);
+/// An expression for a day that does not exist.
+const NEVER: &str = "0 0 31 2 *";
 
 /// A parsed schedule.
 pub enum Schedule {
@@ -42,20 +45,21 @@ impl Schedule {
     /// Reads a schedule. Without a zone it is UTC: replicas on several hosts may have several local times.
     pub fn parse(text: &str, zone: Option<&str>) -> Result<Self, ScheduleError> {
         let unreadable = |reason: String| ScheduleError::Schedule { schedule: text.to_owned(), reason };
-        if let Some(duration) = text.trim().strip_prefix("@every ") {
-            let every: SignedDuration = duration.trim().parse().map_err(|e: jiff::Error| unreadable(e.to_string()))?;
-            return Ok(Self::Every(every.max(SHORTEST)));
-        }
+        let fields = match cron::parse(text).map_err(|error| unreadable(error.to_string()))? {
+            cron::Schedule::Fields(fields) => fields,
+            cron::Schedule::Every(nanoseconds) => {
+                let whole_seconds = SignedDuration::from_secs(SignedDuration::from_nanos(nanoseconds).as_secs());
+                return Ok(Self::Every(whole_seconds.max(SHORTEST)));
+            }
+        };
         let zone = match zone {
             None => TimeZone::UTC,
             Some(name) => {
                 TimeZone::get(name).map_err(|e| ScheduleError::Zone { zone: name.to_owned(), reason: e.to_string() })?
             }
         };
-        // `5/15` is `5-59/15`, and `?` is `*`. The parser knows midnight by its other name only.
-        let parser = CronParser::builder().sloppy_ranges(true).build();
-        let known = text.replace('?', "*").replace("@midnight", "@daily");
-        let cron = parser.parse(&known).map_err(|e| unreadable(e.to_string()))?;
+        let expression = explicit(&fields).unwrap_or_else(|| NEVER.to_owned());
+        let cron = CronParser::builder().build().parse(&expression).map_err(|e| unreadable(e.to_string()))?;
         Ok(Self::Crontab(Box::new(cron), zone))
     }
 
@@ -85,6 +89,23 @@ impl Schedule {
     pub fn has_more_than(&self, most: usize, since: Timestamp, now: Timestamp) -> bool {
         std::iter::successors(self.next(since), |at| self.next(*at)).take_while(|at| *at <= now).nth(most).is_some()
     }
+}
+
+/// The fields as plain lists of numbers, because `croner`, which searches the calendar, has another dialect. `None` if
+/// no time matches.
+fn explicit(fields: &[Values]) -> Option<String> {
+    let [minutes, hours, days, months, weekdays] = fields else { return None };
+    let list = |values: &Values| {
+        let numbers: Vec<String> = values.all.iter().map(u32::to_string).collect();
+        (!numbers.is_empty()).then(|| if values.is_wildcard { "*".to_owned() } else { numbers.join(",") })
+    };
+    let (days, weekdays) = match (list(days), list(weekdays)) {
+        (Some(days), Some(weekdays)) => (days, weekdays),
+        (Some(days), None) if days != "*" => (days, "*".to_owned()),
+        (None, Some(weekdays)) if weekdays != "*" => ("*".to_owned(), weekdays),
+        _ => return None,
+    };
+    Some([list(minutes)?, list(hours)?, days, list(months)?, weekdays].join(" "))
 }
 
 fn found(at: Result<Zoned, croner::errors::CronError>) -> Option<Timestamp> {
@@ -132,5 +153,31 @@ mod tests {
         let minutes = Schedule::parse("* * * * *", None).expect("a schedule");
         let (since, now) = (at("2026-01-01T00:00:00Z"), at("2026-01-01T00:10:00Z"));
         assert!(minutes.has_more_than(9, since, now) && !minutes.has_more_than(10, since, now));
+    }
+
+    /// The expected days are those on which kube-controller-manager last scheduled each, on Saturday the 26th.
+    #[test]
+    fn day_fields_combine_as_in_kubernetes() {
+        let at = |text: &str| format!("2026-12-{text}:00Z").parse::<Timestamp>().expect("a time");
+        for (schedule, last) in [
+            ("0 0 */1 * 3", Some("23T00:00")),
+            ("0 0 ?/1 * 3", Some("23T00:00")),
+            ("0 0 *,1 * 3", Some("23T00:00")),
+            ("0 0 *-3 * 3", Some("23T00:00")),
+            ("0 0 23 * */1", Some("23T00:00")),
+            ("0 0 */2 * 3", Some("25T00:00")),
+            ("0 0 1/1 * 3", Some("26T00:00")),
+            ("0 0 1-31 * 3", Some("26T00:00")),
+            ("0 0 23 * 0-6", Some("26T00:00")),
+            ("0 0 * * SUN-sat/3", Some("26T00:00")),
+            ("+5 0 *-1-2 * *", Some("26T00:05")),
+            ("7/100 0 * * *", Some("26T00:07")),
+            ("@weekly", Some("20T00:00")),
+            ("@every 1.5h", Some("26T19:30")),
+            ("0 0 , * *", None),
+        ] {
+            let read = Schedule::parse(schedule, None).expect(schedule);
+            assert_eq!(read.last(at("17T00:00"), at("26T19:35")), last.map(at), "{schedule}");
+        }
     }
 }

@@ -108,7 +108,11 @@ static OBJECT: LazyLock<Value> = LazyLock::new(
 pub static EXPRESSIONS: Target = Target {
     name: "expressions",
     form: Form::Bytes,
-    parsers: &[("apiserver/validation/src/cel/mod.rs", "compile"), ("proto/src/duration.rs", "parse")],
+    parsers: &[
+        ("apiserver/validation/src/cel/mod.rs", "compile"),
+        ("proto/src/duration.rs", "parse"),
+        ("proto/src/cron.rs", "parse"),
+    ],
     words: &[
         "self",
         ".a",
@@ -151,11 +155,15 @@ pub static EXPRESSIONS: Target = Target {
         "url('https://a')",
         "optional.of(",
         "?.",
+        "*/2,1-3 ",
+        "* * * *",
+        "@every ",
         "format(",
     ],
     memory_multiple: 20_000,
     run: |input| {
         let Ok(text) = std::str::from_utf8(input) else { return };
+        drop(kubus_proto::internal::cron::parse(text));
         let Ok(expression) = Expression::compile(text, &[("self", Kind::Dyn)], &[]) else { return };
         let mut scope = Scope::default();
         scope.set("self", dynamic(&OBJECT));

@@ -10,7 +10,7 @@ use super::{Strategy, WITH_STATUS, prepare, schema_of, warnings};
 use jiff::tz::TimeZone;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec};
 use kubus_proto::defaulting::{object_or_new, put, put_empty, put_filled};
-use kubus_proto::internal::cron::check_schedule;
+use kubus_proto::internal::cron;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};
@@ -77,7 +77,7 @@ fn validate_spec(spec: &CronJobSpec, causes: &mut Vec<Cause>) {
     } else if schedule.contains("TZ") {
         let detail = "cannot use TZ or CRON_TZ in schedule, use timeZone field instead";
         causes.push(invalid(schedule_path, schedule, detail));
-    } else if let Err(error) = check_schedule(schedule) {
+    } else if let Err(error) = cron::parse(schedule) {
         causes.push(invalid(schedule_path, schedule, error.to_string()));
     }
     not_negative(&path.field("startingDeadlineSeconds"), spec.starting_deadline_seconds, causes);
