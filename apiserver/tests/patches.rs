@@ -32,7 +32,7 @@ fn merge_patch(target: &Value, patch: &Value) -> Value {
     Value::Object(result)
 }
 
-/// RFC 6902, section 4, one operation; none where it fails.
+/// RFC 6902, section 4, one operation; none where it fails. As in Kubernetes, a missing member can be replaced or copied.
 fn operate(document: &Value, operation: &Value) -> Option<Value> {
     let path = |name: &str| -> Option<Vec<String>> {
         let text = operation[name].as_str()?;
@@ -43,12 +43,10 @@ fn operate(document: &Value, operation: &Value) -> Option<Value> {
     match operation["op"].as_str()? {
         "add" => add(document, &to, value?),
         "remove" => remove(document, &to).map(|(rest, _)| rest),
-        "replace" => {
-            find(document, &to)?;
-            put(document, &to, value?)
-        }
+        "replace" if find(document, &to).is_some() => put(document, &to, value?),
+        "replace" => found_or_absent(document, &to).and(add(document, &to, value?)),
         "test" => (found_or_absent(document, &to)? == value?).then(|| document.clone()),
-        "copy" => add(document, &to, find(document, &path("from")?)?),
+        "copy" => add(document, &to, found_or_absent(document, &path("from")?)?),
         "move" => {
             let from = path("from")?;
             // "The "from" location MUST NOT be a proper prefix of the "path" location."
@@ -62,10 +60,9 @@ fn operate(document: &Value, operation: &Value) -> Option<Value> {
     }
 }
 
-/// An index as RFC 6901 has it: without signs and leading zeros.
+/// An index. Unlike in RFC 6901, it may have leading zeros.
 fn index(step: &str) -> Option<usize> {
-    let index: usize = step.parse().ok()?;
-    (index.to_string() == step).then_some(index)
+    step.parse().ok()
 }
 
 fn find(document: &Value, path: &[String]) -> Option<Value> {

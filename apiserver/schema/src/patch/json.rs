@@ -4,7 +4,7 @@ use super::unprocessable;
 use json_patch::PatchOperation;
 use kubus_proto::codec::OBJECT_DEPTH_LIMIT;
 use kubus_proto::{ApiError, Reason};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Maximum operations per patch, as in Kubernetes.
 const OPERATIONS_LIMIT: usize = 10_000;
@@ -24,20 +24,10 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
         let message = format!("The allowed maximum operations in a JSON patch is {OPERATIONS_LIMIT}, got {found}");
         return Err(ApiError::new(Reason::RequestEntityTooLarge, message));
     }
-    let mut operations = Vec::with_capacity(items.len());
-    for item in items {
-        match item["op"].as_str() {
-            Some("add" | "remove" | "replace" | "move" | "copy" | "test") => {}
-            kind => return Err(unprocessable(format!("Unexpected kind: {}", kind.unwrap_or("unknown")))),
-        }
-        let operation: PatchOperation = serde_json::from_value(item.clone()).map_err(|error| {
-            ApiError::new(Reason::BadRequest, format!("invalid JSON patch operation {item}: {error}"))
-        })?;
-        operations.push(operation);
-    }
     let (mut object, mut copied, mut depth) =
         (original.clone(), 0, Depth { most: depth_of(original), scans_left: DEPTH_SCANS_LIMIT });
-    for operation in &operations {
+    for item in items {
+        let operation = &operation_on(&object, item)?;
         if let PatchOperation::Copy(copy) = operation {
             copied += object.pointer(copy.from.as_str()).map_or(0, |value| value.to_string().len());
             if copied > COPIED_LIMIT_BYTES {
@@ -55,6 +45,54 @@ pub fn apply(original: &Value, patch: &Value) -> Result<Value, ApiError> {
         depth.after(operation, &object)?;
     }
     Ok(object)
+}
+
+/// Decodes an operation into the one that has the same effect on `object` under RFC 6902. Kubernetes is more lenient: a
+/// missing value is null, `replace` may add a member, and a negative index counts from the end.
+fn operation_on(object: &Value, item: &Value) -> Result<PatchOperation, ApiError> {
+    let mut op = match item["op"].as_str() {
+        Some(op @ ("add" | "remove" | "replace" | "move" | "copy" | "test")) => op,
+        kind => return Err(unprocessable(format!("Unexpected kind: {}", kind.unwrap_or("unknown")))),
+    };
+    let mut value = item["value"].clone();
+    let from = item["from"].as_str().map(|from| resolve(object, from, |_| 0));
+    // An array that an operation inserts into has one more position, unless the value is moved out of it.
+    let source = from.as_deref().filter(|_| op == "move").and_then(|from| Some(from.rsplit_once('/')?.0));
+    let inserts = matches!(op, "add" | "move" | "copy");
+    let more = |array: &str| usize::from(inserts && source != Some(array));
+    let path = item["path"].as_str().map(|path| resolve(object, path, more));
+    let is_absent =
+        |pointer: &Option<String>| pointer.as_ref().is_some_and(|pointer| is_absent_member(object, pointer));
+    if op == "replace" && is_absent(&path) {
+        op = "add";
+    } else if op == "copy" && is_absent(&from) {
+        (op, value) = ("add", Value::Null);
+    }
+    let mut operation = json!({"op": op, "path": path, "from": from});
+    operation["value"] = value;
+    serde_json::from_value(operation).map_err(|error| unprocessable(format!("invalid operation {item}: {error}")))
+}
+
+/// Rewrites the array indices of a pointer as plain positions. `more` is added to the length of the last array.
+fn resolve(object: &Value, pointer: &str, more: impl Fn(&str) -> usize) -> String {
+    let Some(steps) = pointer.strip_prefix('/') else { return pointer.to_owned() };
+    let (mut resolved, mut value, mut steps) = (String::new(), object, steps.split('/').peekable());
+    while let Some(step) = steps.next() {
+        let index = value.as_array().zip(step.parse::<isize>().ok()).and_then(|(items, index)| {
+            let end = items.len() + if steps.peek().is_none() { more(&resolved) } else { 0 };
+            usize::try_from(index).ok().or(end.checked_add_signed(index))
+        });
+        let step = index.map_or_else(|| format!("/{step}"), |index| format!("/{index}"));
+        value = value.pointer(&step).unwrap_or(&Value::Null);
+        resolved += &step;
+    }
+    resolved
+}
+
+/// Whether `pointer` names a member that its object lacks.
+fn is_absent_member(object: &Value, pointer: &str) -> bool {
+    let parent = pointer.rsplit_once('/').and_then(|(parent, _)| object.pointer(parent));
+    parent.is_some_and(Value::is_object) && object.pointer(pointer).is_none()
 }
 
 /// An upper bound on the object's depth. Without it, `copy` and `move` could nest an object too deeply to decode.
@@ -97,10 +135,7 @@ fn depth_of(value: &Value) -> usize {
 /// Whether `operation` tests an absent field for null. That passes in Kubernetes, and client libraries use it to check
 /// that an object has no finalizers before adding the first.
 fn is_absent_as_tested(object: &Value, operation: &PatchOperation) -> bool {
-    let PatchOperation::Test(test) = operation else { return false };
-    let Some((parent, _)) = test.path.as_str().rsplit_once('/') else { return false };
-    let is_field = object.pointer(parent).is_some_and(Value::is_object);
-    test.value.is_null() && is_field && object.pointer(test.path.as_str()).is_none()
+    matches!(operation, PatchOperation::Test(test) if test.value.is_null() && is_absent_member(object, test.path.as_str()))
 }
 
 fn has_parent(object: &Value, pointer: &str) -> bool {
@@ -132,7 +167,6 @@ fn explain(object: &Value, operation: &PatchOperation, error: &json_patch::Patch
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn operations_apply_in_order() {
@@ -153,6 +187,20 @@ mod tests {
     }
 
     #[test]
+    fn missing_members_and_negative_indices_are_accepted() {
+        for (operation, expected) in [
+            (json!({"op": "replace", "path": "/b", "value": 1}), json!({"a": [1, 2], "b": 1})),
+            (json!({"op": "copy", "from": "/c", "path": "/b"}), json!({"a": [1, 2], "b": null})),
+            (json!({"op": "replace", "path": "/a/-1", "value": 3}), json!({"a": [1, 3]})),
+            (json!({"op": "add", "path": "/a/-1", "value": 3}), json!({"a": [1, 2, 3]})),
+            (json!({"op": "move", "from": "/a/0", "path": "/a/-1"}), json!({"a": [2, 1]})),
+            (json!({"op": "add", "path": "/-1", "value": 3}), json!({"a": [1, 2], "-1": 3})),
+        ] {
+            assert_eq!(apply(&json!({"a": [1, 2]}), &json!([operation])), Ok(expected), "{operation}");
+        }
+    }
+
+    #[test]
     fn errors_match_kubernetes() {
         let original = json!({"spec": {"replicas": 1}});
         let rejected = "the server rejected our request due to an error in our request: ";
@@ -170,8 +218,8 @@ mod tests {
                 "error in remove for path: '/spec/x': Unable to remove nonexistent key: x: missing value",
             ),
             (
-                json!([{"op": "replace", "path": "/spec/x", "value": 1}]),
-                "replace operation does not apply: doc is missing key: /spec/x: missing value",
+                json!([{"op": "replace", "path": "/status/x", "value": 1}]),
+                "replace operation does not apply: doc is missing path: \"/status/x\": missing value",
             ),
             (
                 json!([{"op": "add", "path": "/metadata/labels", "value": {}}]),
@@ -183,7 +231,7 @@ mod tests {
             assert_eq!((error.reason, error.message), (Reason::Invalid, format!("{rejected}{expected}")));
         }
         assert_eq!(apply(&original, &json!({})).expect_err("an object").reason, Reason::BadRequest);
-        assert_eq!(apply(&original, &json!([{"op": "add"}])).expect_err("no path").reason, Reason::BadRequest);
+        assert_eq!(apply(&original, &json!([{"op": "add"}])).expect_err("no path").reason, Reason::Invalid);
         let doubled = vec![json!({"op": "copy", "from": "/spec", "path": "/spec/-"}); 40];
         let error = apply(&json!({"spec": ["x".repeat(100)]}), &json!(doubled)).expect_err("terabytes");
         assert!(error.message.contains("the accumulated size increase of copy is"), "{}", error.message);
