@@ -35,6 +35,13 @@ pub fn apply_patch(kind: PatchKind, row: &KindRow, original: &Value, patch: &Val
     match kind {
         PatchKind::Json => patch::apply_json(original, patch),
         PatchKind::Merge => patch::apply_merge(original, patch),
-        PatchKind::Strategic => patch::apply_strategic((super::of(row).schema)(), original, patch),
+        PatchKind::Strategic => {
+            let mut patched = patch::apply_strategic((super::of(row).schema)(), original, patch)?;
+            // The type is that of the path, whatever the patch says. Ansible names the parent's in a patch of a Scale.
+            for key in ["apiVersion", "kind"] {
+                super::prepare::take_over(&mut patched, original, key);
+            }
+            Ok(patched)
+        }
     }
 }
