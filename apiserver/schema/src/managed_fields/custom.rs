@@ -80,9 +80,11 @@ impl Compiler {
             _ if open => Some(Node::Any),
             _ => None,
         };
-        match (schema["properties"].as_object(), item) {
+        match (schema["properties"].as_object().filter(|properties| !properties.is_empty()), item) {
             (Some(properties), others) => self.struct_of(properties, others, atomic, depth),
             (None, Some(item)) => Node::Map { item: Box::new(item), atomic },
+            // An object that declares nothing takes any field here, and pruning then removes it.
+            (None, None) if schema["additionalProperties"].is_null() => Node::Map { item: Box::new(Node::Any), atomic },
             (None, None) => self.struct_of(&Map::new(), None, atomic, depth),
         }
     }
