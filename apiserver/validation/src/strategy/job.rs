@@ -183,7 +183,7 @@ fn update_rules(new: &Value, old: &Value, causes: &mut Vec<Cause>) {
 }
 
 /// Returns the new template with its mutable fields reset to their old values. Scheduling directives, labels and
-/// annotations are mutable while a suspended Job has never started.
+/// annotations are mutable while a suspended Job has never started, and container resources while it has no pods.
 fn relaxed_template(new: &Value, old: &Value) -> Value {
     let mut template = new["spec"]["template"].clone();
     let before = &old["spec"]["template"];
@@ -202,7 +202,25 @@ fn relaxed_template(new: &Value, old: &Value) -> Value {
             template["spec"]["affinity"]["nodeAffinity"] = affinity.clone();
         }
     }
+    if old["spec"]["suspend"] == true && has_stopped(&old["status"]) {
+        for list in ["containers", "initContainers"] {
+            let containers = template["spec"].get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+            for (i, container) in containers.enumerate() {
+                let before = &before["spec"][list][i];
+                if container["resources"]["claims"] == before["resources"]["claims"] {
+                    prepare::take_over(container, before, "resources");
+                }
+            }
+        }
+    }
     template
+}
+
+/// Whether a suspended Job never started, or its controller has removed its pods.
+fn has_stopped(status: &Value) -> bool {
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    let is_suspended = conditions.any(|condition| condition["type"] == "Suspended" && condition["status"] == "True");
+    status["active"].as_i64().unwrap_or(0) == 0 && (is_suspended || status["startTime"].is_null())
 }
 
 #[cfg(test)]
@@ -262,6 +280,24 @@ mod tests {
             ),
         ] {
             assert_eq!(fields(STRATEGY.validate_update(&job(new.clone()), &job(old))), expected, "{new}");
+        }
+    }
+
+    #[test]
+    fn resources_change_only_while_a_job_is_suspended_without_pods() {
+        let container = json!({"name": "c", "image": "x", "resources": {"requests": {"cpu": "2"}}});
+        let (started, suspended) = ("2026-01-01T00:00:00Z", json!([{"type": "Suspended", "status": "True"}]));
+        for (suspend, status, is_allowed) in [
+            (true, json!({}), true),
+            (false, json!({}), false),
+            (true, json!({"startTime": started, "conditions": suspended}), true),
+            (true, json!({"startTime": started, "conditions": suspended, "active": 1}), false),
+            (true, json!({"startTime": started}), false),
+        ] {
+            let mut old = job(json!({"suspend": suspend}));
+            old["status"] = status;
+            let new = job(json!({"template": {"spec": {"containers": [container]}}}));
+            assert_eq!(STRATEGY.validate_update(&new, &old).is_empty(), is_allowed, "{suspend} {}", old["status"]);
         }
     }
 }

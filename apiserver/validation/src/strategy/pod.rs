@@ -46,6 +46,11 @@ fn defaults(pod: &mut Value) {
     if let Some(spec) = pod.get_mut("spec") {
         default_pod_spec(spec);
         default_pod_only(spec);
+        if let Some(seconds) = spec.get_mut("terminationGracePeriodSeconds")
+            && seconds.as_i64().is_some_and(i64::is_negative)
+        {
+            *seconds = json!(1);
+        }
     }
 }
 

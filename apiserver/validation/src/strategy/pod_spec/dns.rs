@@ -6,7 +6,7 @@ use crate::strategy::names::{dns_subdomain, ip_address};
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::PodSpec;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{invalid, required};
+use kubus_schema::causes::{forbidden, invalid, required, too_long};
 use serde_json::json;
 
 /// Every DNS policy.
@@ -15,6 +15,7 @@ pub const POLICIES: &[&str] = &["ClusterFirst", "ClusterFirstWithHostNet", "Defa
 const NAMESERVERS_LIMIT: usize = 3;
 const SEARCHES_LIMIT: usize = 32;
 const SEARCHES_LIMIT_BYTES: usize = 2048;
+const HOSTNAME_LIMIT_BYTES: usize = 64;
 
 /// `dnsConfig`, and that there is one where the policy is None.
 pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
@@ -52,9 +53,10 @@ pub fn validate_dns_config(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Ve
     for (i, search) in searches.iter().enumerate() {
         // `.` is the root domain, and a trailing dot is allowed.
         if search != "." {
-            let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
-            let name = name.trim_start_matches('-');
-            problems(&path_of_searches.index(i), search, dns_subdomain(name), causes);
+            // A label may begin with one underscore, and have more wherever it may have hyphens.
+            let labels = search.strip_suffix('.').unwrap_or(search).split('.');
+            let labels: Vec<&str> = labels.map(|label| label.strip_prefix('_').unwrap_or(label)).collect();
+            problems(&path_of_searches.index(i), search, dns_subdomain(&labels.join(".").replace('_', "-")), causes);
         }
     }
     for (i, option) in config.options.iter().flatten().enumerate() {
@@ -73,4 +75,18 @@ pub fn validate_host_aliases(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut 
             problems(&path.field("hostnames").index(j), name, dns_subdomain(name), causes);
         }
     }
+}
+
+/// `hostnameOverride`.
+pub fn validate_hostname_override(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    let Some(name) = &spec.hostname_override else { return };
+    for (field, value) in [("setHostnameAsFQDN", spec.set_hostname_as_fqdn), ("hostNetwork", spec.host_network)] {
+        if value == Some(true) {
+            causes.push(forbidden(path, format!("may not be specified when {field} is true")));
+        }
+    }
+    if name.len() > HOSTNAME_LIMIT_BYTES {
+        causes.push(too_long(path, HOSTNAME_LIMIT_BYTES));
+    }
+    problems(path, name, dns_subdomain(name), causes);
 }

@@ -120,6 +120,7 @@ pub fn validate_pod_spec(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<
     spread::validate_spread(spec, &path.field("topologySpreadConstraints"), causes);
     validate_resource_claims(spec, &path.field("resourceClaims"), causes);
     validate_names(spec, path, causes);
+    dns::validate_hostname_override(spec, &path.field("hostnameOverride"), causes);
     tolerations::validate_tolerations(
         spec.tolerations.as_deref().unwrap_or_default(),
         &path.field("tolerations"),
