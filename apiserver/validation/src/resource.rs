@@ -55,10 +55,11 @@ impl ResourceStrategy<'_> {
         }
     }
 
-    /// Canonicalizes an object of a built-in kind for comparison and storage.
+    /// Canonicalizes an object for comparison and storage.
     pub fn canonicalize(self, object: &mut Value) {
-        if let ResourceStrategy::BuiltIn(strategy) = self {
-            go_types::canonicalize(message(strategy), object);
+        match self {
+            ResourceStrategy::BuiltIn(strategy) => go_types::canonicalize(message(strategy), object),
+            ResourceStrategy::Custom(custom) => custom.canonicalize(object),
         }
     }
 
@@ -130,7 +131,7 @@ impl ResourceStrategy<'_> {
     pub fn validate_status(self, new: &Value, old: &Value) -> Vec<Cause> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => strategy.validate_status(new, old),
-            ResourceStrategy::Custom(custom) => custom.validate_update(new, old),
+            ResourceStrategy::Custom(custom) => custom.validate_status(new, old),
         }
     }
 
@@ -145,7 +146,7 @@ impl ResourceStrategy<'_> {
     pub fn warnings(self, object: &Value) -> Vec<String> {
         match self {
             ResourceStrategy::BuiltIn(strategy) => (strategy.warnings)(object),
-            ResourceStrategy::Custom(_) => Vec::new(),
+            ResourceStrategy::Custom(_) => crate::strategy::finalizer_warnings(object),
         }
     }
 }

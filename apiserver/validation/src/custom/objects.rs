@@ -1,14 +1,11 @@
 //! The strategy of custom resources: pruning, defaulting, preparation and validation according to their CRD.
 
 use super::kind::Custom;
-use super::schema::{check_embedded, check_lists, check_values, fill_in};
+use super::schema::{check_changed_values, check_embedded, check_lists, coerce_embedded, coerce_metadata, fill_in};
 use crate::strategy::{FieldValidation, NameRule, check_metadata, prepare, validate_metadata_update};
-use k8s_openapi::api::core::v1::ConfigMap;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, Reason};
-use kubus_schema::{UnknownField, check, learn};
 use serde_json::{Map, Value, json};
-use std::sync::LazyLock;
 
 /// The message when CEL rules are skipped.
 const RULES_SKIPPED: &str = "some validation rules were not checked because the object was invalid; correct the existing \
@@ -17,8 +14,12 @@ const RULES_SKIPPED: &str = "some validation rules were not checked because the 
 const BLOCKING: [&str; 5] =
     ["FieldValueNotSupported", "FieldValueRequired", "FieldValueTooLong", "FieldValueTooMany", "FieldValueTypeInvalid"];
 
-static METADATA: LazyLock<kubus_schema::Schema> =
-    LazyLock::new(|| learn::<ConfigMap>().expect("a test learns every schema"));
+/// The part of an object whose values are validated. CEL rules always see all of it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Whole,
+    Status,
+}
 
 impl Custom {
     /// Decodes a request's object: prunes unknown fields and reports them according to `validation`.
@@ -31,12 +32,9 @@ impl Custom {
         };
         let mut unknown = self.version().prune(object);
         // The CRD's schema does not cover `metadata`, so check it against `ObjectMeta`.
-        let metadata = json!({"metadata": object["metadata"]});
-        let odd = check(&METADATA, "v1", &metadata).map_err(|error| refused(error.to_string()))?;
-        for UnknownField { path, .. } in odd {
-            remove(object, &path);
-            unknown.push(path);
-        }
+        coerce_metadata("", object, &mut unknown).map_err(|error| refused(error.to_string()))?;
+        coerce_embedded(&self.version().schema, "", object, &mut unknown)
+            .map_err(|error| refused(error.to_string()))?;
         let messages: Vec<String> = unknown.iter().map(|path| format!("unknown field {path:?}")).collect();
         match validation {
             FieldValidation::Strict if !messages.is_empty() => {
@@ -87,32 +85,50 @@ impl Custom {
     /// Validates a new object, after defaulting and preparation.
     pub fn validate(&self, object: &Value) -> Vec<Cause> {
         let mut causes = check_metadata(&object["metadata"], self.row().namespaced, NameRule::DnsSubdomain);
-        self.check(object, None, &mut causes);
+        self.check(object, None, Scope::Whole, &mut causes);
         causes
     }
 
-    /// Validates an update of the object or its status. Errors that the old object already had are ignored
-    /// (ratcheting).
+    /// Validates an update. Values that it leaves unchanged need not satisfy the schema (ratcheting).
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
-        let mut own = Vec::new();
-        self.check(new, Some(old), &mut own);
-        if !own.is_empty() {
-            let mut before = Vec::new();
-            self.check(old, None, &mut before);
-            own.retain(|cause| !before.contains(cause));
-        }
-        causes.append(&mut own);
+        self.check(new, Some(old), Scope::Whole, &mut causes);
         causes
     }
 
-    fn check(&self, object: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
+    /// Validates an update of the status subresource.
+    pub(crate) fn validate_status(&self, new: &Value, old: &Value) -> Vec<Cause> {
+        let mut causes = validate_metadata_update(new, old);
+        self.check(new, Some(old), Scope::Status, &mut causes);
+        causes
+    }
+
+    /// Gives the embedded resources of a stored object the form that they have in a request, so that the two compare.
+    pub(crate) fn canonicalize(&self, object: &mut Value) {
+        // A stored value that does not decode stays as it is.
+        _ = coerce_embedded(&self.version().schema, "", object, &mut Vec::new());
+    }
+
+    fn check(&self, object: &Value, old: Option<&Value>, scope: Scope, causes: &mut Vec<Cause>) {
         let version = self.version();
         let schema = &version.schema;
         let start = causes.len();
-        check_embedded(schema, "", object, causes);
-        check_values(schema, "", object, causes);
-        check_lists(schema, "", object, causes);
+        if scope == Scope::Whole {
+            check_embedded(schema, "", object, causes);
+            check_changed_values(schema, "", object, old, causes);
+        } else if let (Some(shape), Some(status)) = (schema.field("status"), object.get("status")) {
+            check_changed_values(shape, "status", status, old.and_then(|old| old.get("status")), causes);
+        }
+        let duplicates = |object: &Value| {
+            let mut found = Vec::new();
+            check_lists(schema, "", object, &mut found);
+            found
+        };
+        // As in Kubernetes, an object that already has a duplicate may have any.
+        let found = duplicates(object);
+        if !found.is_empty() && old.is_none_or(|old| duplicates(old).is_empty()) {
+            causes.extend(found);
+        }
         if version.rules.is_empty() {
             return;
         }
@@ -129,15 +145,6 @@ impl Custom {
     pub fn refresh(&self, object: &mut Value) {
         self.version().prune(object);
         self.default(object);
-    }
-}
-
-/// Removes the field at a dotted path.
-fn remove(object: &mut Value, path: &str) {
-    let (holder, name) = path.rsplit_once('.').unwrap_or(("", path));
-    let pointer: String = holder.split('.').filter(|step| !step.is_empty()).map(|step| format!("/{step}")).collect();
-    if let Some(map) = object.pointer_mut(&pointer).and_then(Value::as_object_mut) {
-        map.remove(name);
     }
 }
 
@@ -216,6 +223,12 @@ mod tests {
         assert_eq!(custom(true).validate_update(&new, &old), Vec::new());
         new["spec"]["cron"] = json!("y");
         assert_eq!(custom(true).validate_update(&new, &old).len(), 1);
+        // A rule gives the same error for both values.
+        let [old, new] = [11, 5_000].map(|replicas| object(json!({"cron": "* * *", "replicas": replicas})));
+        assert_eq!(custom(true).validate_update(&old, &old), Vec::new());
+        assert_eq!(custom(true).validate_update(&new, &old).len(), 1);
+        let without_spec = json!({"metadata": old["metadata"], "status": {"replicas": 1}});
+        assert_eq!(custom(true).validate_status(&without_spec, &json!({"metadata": old["metadata"]})), Vec::new());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! CRD validation rules (`x-kubernetes-validations`), compiled once and evaluated for every object.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>
 
-use super::schema::{Additional, ListType, Rule, Structural};
+use super::schema::{Additional, ListType, Rule, Structural, is_unchanged, old_items};
 use crate::cel::{Budget, CompileError, EvaluationError, Expression, Kind, Scope, shaped};
 use cel::common::types::CelOptional;
 use kubus_proto::status::Cause;
@@ -126,17 +126,19 @@ impl Rules {
         self.own.is_empty() && self.fields.is_empty() && self.entries.is_none() && self.items.is_none()
     }
 
-    /// Evaluates all rules for an object. Transition rules compare it with `old`.
+    /// Evaluates all rules for an object. Transition rules compare it with `old`, and other rules may fail for the
+    /// values that it leaves unchanged.
     pub fn check(&self, schema: &Structural, new: &Value, old: Option<&Value>) -> Vec<Cause> {
         let mut evaluator = Evaluator { budget: Budget::default(), causes: Vec::new(), budget_exhausted: false };
         evaluator.walk(self, schema, "", true, new, old);
-        evaluator.causes
+        evaluator.causes.into_iter().map(|(cause, _)| cause).collect()
     }
 }
 
 struct Evaluator {
     budget: Budget,
-    causes: Vec<Cause>,
+    /// Each with whether ratcheting applies to it.
+    causes: Vec<(Cause, bool)>,
     /// Set once a cost limit is exceeded. No further rules run.
     budget_exhausted: bool,
 }
@@ -146,8 +148,16 @@ impl Evaluator {
         if self.budget_exhausted || new.is_null() {
             return;
         }
-        let old = old.filter(|old| !old.is_null());
+        let (old, start) = (old.filter(|old| !old.is_null()), self.causes.len());
         self.evaluate_rules(rules, shape, path, whole || shape.embedded, new, old);
+        self.walk_children(rules, shape, path, new, old);
+        if self.causes.len() > start && is_unchanged(shape, new, old) {
+            let own = self.causes.split_off(start);
+            self.causes.extend(own.into_iter().filter(|(_, is_ratcheted)| !is_ratcheted));
+        }
+    }
+
+    fn walk_children(&mut self, rules: &Rules, shape: &Structural, path: &str, new: &Value, old: Option<&Value>) {
         match new {
             Value::Object(map) => {
                 for (name, value) in map {
@@ -162,8 +172,7 @@ impl Evaluator {
             }
             Value::Array(items) => {
                 let (Some(rules), Some(inner)) = (&rules.items, &shape.items) else { return };
-                for (i, item) in items.iter().enumerate() {
-                    let before = old.and_then(|old| correlated_item(&shape.list, old, item));
+                for (i, (item, before)) in items.iter().zip(old_items(&shape.list, items, old)).enumerate() {
                     self.walk(rules, inner, &format!("{path}[{i}]"), false, item, before);
                 }
             }
@@ -222,7 +231,7 @@ impl Evaluator {
             Err(other) => Some(format!("{other} evaluating rule: {description}")),
         };
         if let Some(text) = failure {
-            self.causes.push(invalid(field.to_owned(), &kind, &text));
+            self.causes.push((invalid(field.to_owned(), &kind, &text), false));
             return;
         }
         let text = self.message(compiled, scope);
@@ -230,12 +239,13 @@ impl Evaluator {
             "" => field.to_owned(),
             below => format!("{path}{below}").trim_start_matches('.').to_owned(),
         };
-        self.causes.push(match rule.reason.as_str() {
+        let cause = match rule.reason.as_str() {
             "FieldValueForbidden" => forbidden(field, text),
             "FieldValueRequired" => required(field, &text),
             "FieldValueDuplicate" => duplicate(field, kind),
             _ => invalid(field, &kind, &text),
-        });
+        };
+        self.causes.push((cause, !compiled.transition));
     }
 
     /// The message of a failed rule: the result of `messageExpression` if that is one line, or else `message`.
@@ -250,12 +260,6 @@ impl Evaluator {
             None => rule.message.trim().to_owned(),
         }
     }
-}
-
-/// Finds the old item with the same keys in a list of type `map`.
-fn correlated_item<'a>(list: &ListType, old: &'a Value, item: &Value) -> Option<&'a Value> {
-    let ListType::Map(keys) = list else { return None };
-    old.as_array()?.iter().find(|other| keys.iter().all(|key| other.get(key) == item.get(key)))
 }
 
 #[cfg(test)]

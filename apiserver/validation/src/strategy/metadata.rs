@@ -34,6 +34,22 @@ pub fn check<T: DeserializeOwned>(object: &Value, causes: &mut Vec<Cause>, rules
 
 /// Standard finalizers, which need no domain prefix.
 const PLAIN_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
+/// The built-in kinds whose finalizers need no domain, like those of custom resources.
+const KINDS_WITH_ANY_FINALIZER: [&str; 12] = [
+    "APIService",
+    "CustomResourceDefinition",
+    "Event",
+    "Lease",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionPolicyBinding",
+    "MutatingWebhookConfiguration",
+    "PodDisruptionBudget",
+    "RuntimeClass",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionPolicyBinding",
+    "ValidatingWebhookConfiguration",
+];
+const LACKS_DOMAIN: &str = "name is neither a standard finalizer name nor is it fully qualified";
 
 /// Validates the `metadata` of a new object.
 pub fn validate_metadata(metadata: &ObjectMeta, namespaced: bool, rule: NameRule, causes: &mut Vec<Cause>) {
@@ -65,17 +81,49 @@ fn validate_common(metadata: &ObjectMeta, path: &FieldPath<'_>, causes: &mut Vec
     validate_labels(metadata.labels.as_ref(), &path.field("labels"), causes);
     validate_annotations(metadata.annotations.as_ref(), &path.field("annotations"), causes);
     validate_owners(metadata.owner_references.as_deref().unwrap_or_default(), &path.field("ownerReferences"), causes);
-    for finalizer in metadata.finalizers.iter().flatten() {
-        validate_finalizer(finalizer, &path.field("finalizers"), causes);
+    let (finalizers, path) = (metadata.finalizers.as_deref().unwrap_or_default(), path.field("finalizers"));
+    for finalizer in finalizers {
+        causes.extend(qualified_name(finalizer).iter().map(|problem| invalid(path, finalizer.as_str(), problem)));
+    }
+    if ["orphan", "foregroundDeletion"].iter().all(|name| finalizers.iter().any(|finalizer| finalizer == name)) {
+        causes.push(invalid(path, finalizers, "finalizer orphan and foregroundDeletion cannot be both set"));
     }
 }
 
-/// One finalizer: a name with a domain, or one of Kubernetes' own.
+/// One finalizer of a Namespace's spec: a name with a domain, or one of Kubernetes' own.
 pub fn validate_finalizer(finalizer: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     causes.extend(qualified_name(finalizer).iter().map(|problem| invalid(path, finalizer, problem)));
-    if !finalizer.contains('/') && !PLAIN_FINALIZERS.contains(&finalizer) {
-        causes.push(invalid(path, finalizer, "name is neither a standard finalizer name nor is it fully qualified"));
+    if lacks_domain(finalizer) {
+        causes.push(invalid(path, finalizer, LACKS_DOMAIN));
     }
+}
+
+/// Requires the finalizers of a built-in object to have a domain, if its kind does in Kubernetes.
+pub fn validate_finalizer_domains(kind: &str, object: &Value, causes: &mut Vec<Cause>) {
+    for (i, finalizer) in without_domain(object).filter(|_| !KINDS_WITH_ANY_FINALIZER.contains(&kind)) {
+        causes.push(invalid(format!("metadata.finalizers[{i}]"), finalizer, LACKS_DOMAIN));
+    }
+}
+
+/// The warnings about finalizers without a domain, for a custom resource.
+pub fn finalizer_warnings(object: &Value) -> Vec<String> {
+    let warning = |(_, name): (usize, &str)| {
+        let path = if name.contains('.') { " including a path (/)" } else { "" };
+        format!(
+            "metadata.finalizers: {name:?}: prefer a domain-qualified finalizer name{path} to avoid accidental \
+             conflicts with other finalizer writers"
+        )
+    };
+    without_domain(object).map(warning).collect()
+}
+
+fn without_domain(object: &Value) -> impl Iterator<Item = (usize, &str)> {
+    let finalizers = object["metadata"]["finalizers"].as_array().into_iter().flatten();
+    finalizers.filter_map(Value::as_str).enumerate().filter(|(_, finalizer)| lacks_domain(finalizer))
+}
+
+fn lacks_domain(finalizer: &str) -> bool {
+    !finalizer.contains('/') && !PLAIN_FINALIZERS.contains(&finalizer)
 }
 
 fn validate_owners(owners: &[OwnerReference], path: &FieldPath<'_>, causes: &mut Vec<Cause>) {

@@ -107,6 +107,7 @@ mod workload;
 
 pub use decode::{FieldValidation, decode, decode_as};
 pub use merge::{apply_patch, types_of};
+pub(crate) use metadata::finalizer_warnings;
 pub use names::NameRule;
 
 use kubus_proto::KindRow;
@@ -198,6 +199,7 @@ impl Strategy {
         metadata::check(&object["metadata"], &mut causes, |metadata, causes| {
             metadata::validate_metadata(metadata, self.row.namespaced, self.name, causes);
         });
+        metadata::validate_finalizer_domains(self.row.kind, object, &mut causes);
         (self.rules)(object, &mut causes);
         (self.create_rules)(object, &mut causes);
         empty_pointers::validate(self.row.kind, object, &Value::Null, &mut causes);
@@ -207,6 +209,7 @@ impl Strategy {
     /// Validates an update of the main resource, after preparation: both the new object and the change.
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
+        metadata::validate_finalizer_domains(self.row.kind, new, &mut causes);
         (self.rules)(new, &mut causes);
         (self.update_rules)(new, old, &mut causes);
         empty_pointers::validate(self.row.kind, new, old, &mut causes);
@@ -216,6 +219,7 @@ impl Strategy {
     /// Validates a status update, after preparation.
     pub fn validate_status(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
+        metadata::validate_finalizer_domains(self.row.kind, new, &mut causes);
         (self.status_rules)(new, old, &mut causes);
         causes
     }

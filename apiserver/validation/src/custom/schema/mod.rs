@@ -7,6 +7,7 @@ mod embedded;
 mod formats;
 mod lists;
 mod prune;
+mod ratchet;
 mod structural;
 mod values;
 
@@ -22,6 +23,9 @@ pub use structural::{Findings, check_schema};
 pub use values::check_values;
 
 pub use constraints::Constraints;
+pub(crate) use embedded::{coerce_embedded, coerce_metadata};
+pub(crate) use ratchet::{is_unchanged, old_items};
+pub(crate) use values::check_changed_values;
 
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Validates a value against its schema: types, ranges, lengths, patterns, formats and required fields. The messages
 //! match Kubernetes.
 
-use super::{Additional, Constraints, Structural, Type, formats};
+use super::{Additional, Constraints, Structural, Type, formats, is_unchanged, old_items};
 use kubus_proto::status::Cause;
 use serde_json::Value;
 use std::collections::HashSet;
@@ -11,7 +11,24 @@ const CAUSES_LIMIT: usize = 256;
 
 /// Validates the value at `path`, which is empty for the root.
 pub fn check_values(schema: &Structural, path: &str, value: &Value, causes: &mut Vec<Cause>) {
-    check(View::Shape(schema), path, value, causes);
+    check_changed_values(schema, path, value, None, causes);
+}
+
+/// Like [`check_values`], but accepts the parts that equal their counterpart in `old`.
+pub(crate) fn check_changed_values(
+    schema: &Structural,
+    path: &str,
+    value: &Value,
+    old: Option<&Value>,
+    causes: &mut Vec<Cause>,
+) {
+    let start = causes.len();
+    check(View::Shape(schema), path, value, None, causes);
+    // Most updates are valid, and need not pay for correlating list items.
+    if causes.len() > start && old.is_some() {
+        causes.truncate(start);
+        check(View::Shape(schema), path, value, old, causes);
+    }
     causes.truncate(CAUSES_LIMIT);
 }
 
@@ -114,8 +131,16 @@ fn fits(kind: Type, value: &Value) -> bool {
     }
 }
 
-/// Validates a value recursively.
-fn check(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+/// Validates a value recursively, unless it equals `old`.
+fn check(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
+    let start = causes.len();
+    check_node(view, path, value, old, causes);
+    if causes.len() > start && matches!(view, View::Shape(shape) if is_unchanged(shape, value, old)) {
+        causes.truncate(start);
+    }
+}
+
+fn check_node(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
     if value.is_null() && view.nullable() || causes.len() >= CAUSES_LIMIT {
         return;
     }
@@ -136,8 +161,8 @@ fn check(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     match value {
         Value::String(text) => check_text(rules, path, text, causes),
         Value::Number(_) => check_number(rules, path, value, causes),
-        Value::Array(items) => check_list(view, path, items, causes),
-        Value::Object(_) => check_map(view, path, value, causes),
+        Value::Array(items) => check_list(view, path, items, old, causes),
+        Value::Object(_) => check_map(view, path, value, old, causes),
         Value::Null | Value::Bool(_) => {}
     }
     if !rules.values.is_empty() && !rules.values.iter().any(|known| same(known, value)) {
@@ -207,12 +232,16 @@ fn check_number(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec
     }
 }
 
-fn check_list(view: View<'_>, path: &str, items: &[Value], causes: &mut Vec<Cause>) {
+fn check_list(view: View<'_>, path: &str, items: &[Value], old: Option<&Value>, causes: &mut Vec<Cause>) {
     let rules = view.constraints();
     let count = items.len() as u64;
     if let Some(inner) = view.items() {
+        let old = match view {
+            View::Shape(shape) if old.is_some() => old_items(&shape.list, items, old),
+            _ => Vec::new(),
+        };
         for (i, item) in items.iter().enumerate() {
-            check(inner, &format!("{path}[{i}]"), item, causes);
+            check(inner, &format!("{path}[{i}]"), item, old.get(i).copied().flatten(), causes);
         }
     }
     if let Some(limit) = rules.min_items.filter(|limit| count < *limit) {
@@ -229,7 +258,7 @@ fn check_list(view: View<'_>, path: &str, items: &[Value], causes: &mut Vec<Caus
     }
 }
 
-fn check_map(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>) {
+fn check_map(view: View<'_>, path: &str, value: &Value, old: Option<&Value>, causes: &mut Vec<Cause>) {
     let Some(map) = value.as_object() else { return };
     let rules = view.constraints();
     let count = map.len() as u64;
@@ -244,7 +273,7 @@ fn check_map(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>)
     }
     for (name, inner) in map {
         if let Some(shape) = view.field(name) {
-            check(shape, &child(path, name), inner, causes);
+            check(shape, &child(path, name), inner, old.and_then(|old| old.get(name)), causes);
         }
     }
 }
@@ -253,7 +282,7 @@ fn check_map(view: View<'_>, path: &str, value: &Value, causes: &mut Vec<Cause>)
 fn junctions(rules: &Constraints, path: &str, value: &Value, causes: &mut Vec<Cause>) {
     let holds = |nested: &Constraints| {
         let mut own = Vec::new();
-        check(View::Nested(nested), path, value, &mut own);
+        check(View::Nested(nested), path, value, None, &mut own);
         own
     };
     let mut report =
