@@ -170,6 +170,7 @@ impl Definitions {
     pub fn finish(mut self) -> Map<String, Value> {
         let mut all = self.generator.take_definitions(true);
         self.roots.iter().filter_map(|(name, _)| all.get_mut(name).map(need_no_metadata)).for_each(drop);
+        all.values_mut().for_each(drop_null_types);
         all.extend(self.own);
         for (name, schema) in &mut all {
             need_no_empty_names(schema);
@@ -184,6 +185,15 @@ impl Definitions {
             }
         }
         all
+    }
+}
+
+/// `schemars` gives an optional field the types `[T, "null"]`, but OpenAPI has no lists of types.
+fn drop_null_types(schema: &mut Value) {
+    for property in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut) {
+        if property["type"].is_array() {
+            property["type"] = property["type"][0].take();
+        }
     }
 }
 

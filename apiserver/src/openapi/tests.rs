@@ -34,6 +34,7 @@ fn assert_whole(document: &Value, prefix: &str, definitions: &Value) {
     let mut found = BTreeSet::new();
     references(document, &mut found);
     assert!(!found.is_empty());
+    assert!(!definitions.to_string().contains(r#""type":["#), "OpenAPI has no lists of types");
     for reference in found {
         let name = reference.strip_prefix(prefix).unwrap_or_else(|| panic!("{reference}"));
         assert!(definitions.get(name).is_some(), "{name} is missing");
