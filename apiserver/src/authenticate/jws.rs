@@ -86,9 +86,13 @@ impl SigningKey {
 
     /// Signs claims.
     pub fn sign(&self, claims: &Value) -> Result<String, KeyError> {
-        let header = json!({"alg": ALGORITHM, "kid": self.id});
+        self.sign_with(&json!({"alg": ALGORITHM, "kid": self.id}), claims)
+    }
+
+    /// Like [`SigningKey::sign`], with the given header.
+    pub(super) fn sign_with(&self, header: &Value, claims: &Value) -> Result<String, KeyError> {
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
-        let message = format!("{}.{}", part(&header), part(claims));
+        let message = format!("{}.{}", part(header), part(claims));
         let signature = self.pair.sign(&self.random, message.as_bytes()).map_err(|_| KeyError::Random)?;
         Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }

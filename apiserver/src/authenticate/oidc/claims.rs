@@ -12,6 +12,10 @@ const CLOCK_SKEW_S: f64 = 300.0;
 const RESERVED: &str = "system:";
 
 pub(super) fn user(claims: &Value, arguments: &OidcArguments, now: Timestamp) -> Result<UserInfo, OidcError> {
+    let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
+    if !audiences.iter().filter_map(Value::as_str).any(|name| Some(name) == arguments.oidc_client_id.as_deref()) {
+        return Err(OidcError::Audience);
+    }
     let now = now.as_duration().as_secs_f64();
     let has_begun = claims["nbf"].is_null() || claims["nbf"].as_f64().is_some_and(|start| start <= now + CLOCK_SKEW_S);
     if !has_begun || claims["exp"].as_f64().is_none_or(|end| end <= now) {

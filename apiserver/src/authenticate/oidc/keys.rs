@@ -1,6 +1,7 @@
 //! The provider's signing keys, from its discovery document and key set. One task makes all requests to the provider,
 //! so tokens cannot make the API server flood it.
 
+use super::Header;
 use crate::webhook::USER_AGENT;
 use crate::webhook::exchange::{Server, exchange};
 use crate::webhook::tls::TlsConfigs;
@@ -8,7 +9,7 @@ use anyhow::{Context, ensure};
 use http::{Request, Uri, header};
 use http_body_util::Full;
 use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, Header};
+use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Authenticates the ID tokens of one OpenID Connect provider, with kube-apiserver's `--oidc-*` flags.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authentication/#openid-connect-tokens>
 //!
-//! `keys` fetches the provider's keys, `jsonwebtoken` verifies a token with the primitives in `crypto`, and `claims`
-//! maps it to a user. Any doubt rejects the token; other kinds of credentials never depend on the provider.
+//! `keys` fetches the provider's keys, `jsonwebtoken` verifies a signature with the primitives in `crypto`, and `claims`
+//! maps the token to a user. Any doubt rejects the token; other kinds of credentials never depend on the provider.
 
 mod claims;
 mod crypto;
@@ -11,7 +11,9 @@ mod keys;
 mod tests;
 
 use anyhow::ensure;
-use jsonwebtoken::{Algorithm, Header, Validation};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::Algorithm;
 use keys::{Key, Provider};
 use kubus_proto::clock;
 use kubus_proto::user::UserInfo;
@@ -20,6 +22,8 @@ use std::path::PathBuf;
 
 /// Maximum size of a token. Those with many groups are large.
 const TOKEN_LIMIT_BYTES: usize = 64 * 1024;
+/// How much of an unknown issuer is logged.
+const LOGGED_ISSUER_CHARS: usize = 256;
 
 /// The flags.
 #[derive(Clone, Debug, clap::Args)]
@@ -75,15 +79,29 @@ pub(crate) enum OidcError {
     /// None of the provider's keys verifies it.
     #[error("the signature does not verify")]
     Signature,
-    /// It is for another client, or lacks a registered claim.
-    #[error("invalid token: {0}")]
-    Invalid(String),
+    /// It is for another client.
+    #[error("the token's audience does not include --oidc-client-id")]
+    Audience,
     /// It has expired or is not valid yet.
     #[error("the token has expired or is not valid yet")]
     Time,
     /// A claim does not meet the configuration.
     #[error("claim {0:?} {1}")]
     Claim(String, &'static str),
+}
+
+/// The fields of a token's header that verification reads. The library's own type refuses headers with other fields
+/// that are not strings.
+#[derive(serde::Deserialize)]
+struct Header {
+    alg: Algorithm,
+    kid: Option<String>,
+    crit: Option<Value>,
+}
+
+/// Decodes a segment of a token.
+fn segment<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
 /// The authenticator.
@@ -114,40 +132,45 @@ impl Oidc {
 
     /// Returns a token's user; `None` if the token does not claim to be from this issuer.
     pub(crate) async fn authenticate(&self, token: &str) -> Option<Result<UserInfo, OidcError>> {
-        let header = self.header_if_ours(token)?;
-        let mut claims = self.verified_claims(token, &header, &self.provider.keys());
-        if matches!(claims, Err(OidcError::NoKeys | OidcError::Signature)) {
+        if token.len() > TOKEN_LIMIT_BYTES {
+            tracing::info!(bytes = token.len(), limit = TOKEN_LIMIT_BYTES, "a token is too large to be an OIDC token");
+            return None;
+        }
+        let (message, signature) = token.rsplit_once('.')?;
+        let (header, claims) = message.split_once('.')?;
+        let claims: Value = segment(claims).filter(|claims| self.is_issuer_of(claims))?;
+        let mut verified = self.verify(header, message, signature);
+        if matches!(verified, Err(OidcError::NoKeys | OidcError::Signature)) {
             // The provider may have a new key.
             self.provider.refresh().await;
-            claims = self.verified_claims(token, &header, &self.provider.keys());
+            verified = self.verify(header, message, signature);
         }
-        Some(claims.and_then(|claims| claims::user(&claims, &self.arguments, clock::now())))
+        Some(verified.and_then(|()| claims::user(&claims, &self.arguments, clock::now())))
     }
 
     /// The unverified issuer only selects the authenticator.
-    fn header_if_ours(&self, token: &str) -> Option<Header> {
-        let token = Some(token).filter(|token| token.len() <= TOKEN_LIMIT_BYTES)?;
-        let unverified = jsonwebtoken::dangerous::insecure_decode::<Value>(token).ok()?;
-        (unverified.claims["iss"] == self.issuer.as_str()).then_some(unverified.header)
+    fn is_issuer_of(&self, claims: &Value) -> bool {
+        let issuer = claims["iss"].as_str().unwrap_or_default();
+        if issuer != self.issuer && issuer != super::service_accounts::ISSUER && issuer.starts_with("http") {
+            let issuer: String = issuer.chars().take(LOGGED_ISSUER_CHARS).collect();
+            tracing::info!(?issuer, expected = self.issuer, "a token's issuer is not --oidc-issuer-url");
+        }
+        issuer == self.issuer
     }
 
-    /// Checks the signature, the issuer and the audience.
-    fn verified_claims(&self, token: &str, header: &Header, keys: &[Key]) -> Result<Value, OidcError> {
+    /// Checks the header and the signature of `message`, which is the header and the claims.
+    fn verify(&self, header: &str, message: &str, signature: &str) -> Result<(), OidcError> {
+        let header: Header = segment(header).ok_or(OidcError::Header)?;
         if !self.arguments.oidc_signing_algs.contains(&header.alg) || header.crit.is_some() {
             return Err(OidcError::Header);
         }
-        let mut validation = Validation::new(header.alg);
-        validation.set_issuer(&[&self.issuer]);
-        validation.set_audience(self.arguments.oidc_client_id.as_slice());
-        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
-        // The library would read the system's clock; `claims` checks the times against the API server's.
-        validation.validate_exp = false;
-        for key in keys.iter().filter(|key| key.may_have_signed(header)) {
-            match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
-                Ok(verified) => return Ok(verified.claims),
-                Err(error) if *error.kind() == jsonwebtoken::errors::ErrorKind::InvalidSignature => {}
-                Err(error) => return Err(OidcError::Invalid(error.to_string())),
-            }
+        let keys = self.provider.keys();
+        let has_signed = |key: &Key| {
+            key.may_have_signed(&header)
+                && jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.key, header.alg).unwrap_or(false)
+        };
+        if keys.iter().any(has_signed) {
+            return Ok(());
         }
         Err(if keys.is_empty() { OidcError::NoKeys } else { OidcError::Signature })
     }

@@ -110,6 +110,20 @@ async fn a_header_cannot_weaken_the_verification() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_header_may_have_fields_of_any_type() {
+    let key = SigningKey::generate().expect("a key");
+    let claims = json!({"iss": ISSUER, "aud": "kubus", "sub": "jane", "exp": clock::now().as_second() + 86_400});
+    for (header, expected) in [
+        (json!({"alg": "ES256", "gty": ["code"], "ver": 1, "jwk": {}, "kid": null}), None),
+        (json!({"alg": "ES256", "crit": ["ver"], "ver": 1}), Some(OidcError::Header)),
+        (json!({"alg": "ES256K"}), Some(OidcError::Header)),
+    ] {
+        let token = key.sign_with(&header, &claims).expect("signed");
+        assert_eq!(oidc("", &key).authenticate(&token).await.expect("the issuer's").err(), expected, "{header}");
+    }
+}
+
 #[test]
 fn incomplete_or_insecure_flags_are_refused() {
     assert!(Oidc::new(arguments("").expect("no flags")).expect("valid").is_none());
