@@ -12,6 +12,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -21,6 +22,7 @@ pub struct Hook {
     pub url: String,
     pub ca_bundle: String,
     asked: Arc<Mutex<Vec<Value>>>,
+    connections: Arc<AtomicUsize>,
 }
 
 type Reply = dyn Fn(&Value) -> Value + Send + Sync;
@@ -46,14 +48,26 @@ impl Hook {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let port = listener.local_addr().expect("address").port();
         let asked: Arc<Mutex<Vec<Value>>> = Arc::default();
-        tokio::spawn(serve(listener, TlsAcceptor::from(Arc::new(tls)), Arc::new(answer), asked.clone()));
+        let connections: Arc<AtomicUsize> = Arc::default();
+        tokio::spawn(serve(
+            listener,
+            TlsAcceptor::from(Arc::new(tls)),
+            Arc::new(answer),
+            asked.clone(),
+            connections.clone(),
+        ));
         let ca_bundle = STANDARD.encode(certificate.pem());
-        Self { url: format!("https://127.0.0.1:{port}"), ca_bundle, asked }
+        Self { url: format!("https://127.0.0.1:{port}"), ca_bundle, asked, connections }
     }
 
     /// Its `clientConfig`.
     pub fn client(&self) -> Value {
         json!({"url": self.url, "caBundle": self.ca_bundle})
+    }
+
+    /// How many connections it accepted.
+    pub fn connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
     }
 
     /// The requests that it received.
@@ -62,9 +76,16 @@ impl Hook {
     }
 }
 
-async fn serve(listener: TcpListener, tls: TlsAcceptor, answer: Arc<Reply>, asked: Arc<Mutex<Vec<Value>>>) {
+async fn serve(
+    listener: TcpListener,
+    tls: TlsAcceptor,
+    answer: Arc<Reply>,
+    asked: Arc<Mutex<Vec<Value>>>,
+    connections: Arc<AtomicUsize>,
+) {
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
+        connections.fetch_add(1, Ordering::Relaxed);
         let (tls, answer, asked) = (tls.clone(), answer.clone(), asked.clone());
         tokio::spawn(async move {
             let Ok(stream) = tls.accept(stream).await else { return };

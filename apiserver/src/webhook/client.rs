@@ -1,6 +1,7 @@
 //! The HTTPS client for webhooks.
 
-use super::exchange::{ExchangeError, Server, exchange, service_host};
+use super::exchange::{ExchangeError, Server, collect, service_host};
+use super::pool::Pool;
 use super::tls::TlsConfigs;
 use super::{Address, USER_AGENT, WebhookError, WebhookRequest, WebhookResult};
 use http::{Request, StatusCode, Uri, header};
@@ -19,16 +20,17 @@ const RESPONSE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 /// How much of an error response is quoted.
 const ERROR_BODY_LIMIT_CHARS: usize = 1_024;
 
-/// Calls webhooks. Clones share the TLS configurations and the concurrency limit.
+/// Calls webhooks. Clones share the connections and the concurrency limit.
 #[derive(Clone)]
 pub struct Webhooks {
     tls_configs: Arc<TlsConfigs>,
+    pool: Arc<Pool>,
     in_flight: Arc<Semaphore>,
 }
 
 impl Default for Webhooks {
     fn default() -> Self {
-        Self { tls_configs: Arc::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)) }
+        Self { tls_configs: Arc::default(), pool: Arc::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_LIMIT)) }
     }
 }
 
@@ -52,7 +54,7 @@ impl Webhooks {
         let tls = self.tls_configs.of(Some(&request.endpoint.ca_bundle))?;
         let body = serde_json::to_vec(&request.body).map_err(|e| WebhookError::Unreadable(e.to_string()))?;
         let timed_out = || WebhookError::Timeout { url: target.url.clone() };
-        tokio::time::timeout(request.timeout, post(&target, tls, body)).await.map_err(|_| timed_out())?
+        tokio::time::timeout(request.timeout, post(&self.pool, &target, tls, body)).await.map_err(|_| timed_out())?
     }
 }
 
@@ -83,7 +85,7 @@ fn target(place: &Address, seconds: u64, state: &State) -> Result<Target, Webhoo
     }
 }
 
-async fn post(target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> WebhookResult {
+async fn post(pool: &Pool, target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> WebhookResult {
     let broken = |why: String| WebhookError::Connection { url: target.url.clone(), why };
     let request = Request::post(target.path.as_str())
         .header(header::HOST, target.server.name.as_str())
@@ -92,7 +94,9 @@ async fn post(target: &Target, tls: Arc<ClientConfig>, body: Vec<u8>) -> Webhook
         .header(header::USER_AGENT, USER_AGENT)
         .body(Full::new(Bytes::from(body)))
         .map_err(|error| broken(error.to_string()))?;
-    let response = exchange(&target.server, tls, request, RESPONSE_LIMIT_BYTES).await.map_err(|error| match error {
+    let exchange =
+        async { collect(pool.send(&target.server, tls, request).await?, RESPONSE_LIMIT_BYTES, |_| Ok(())).await };
+    let response = exchange.await.map_err(|error| match error {
         ExchangeError::Broken(why) => broken(why),
         ExchangeError::TooLarge(limit) => WebhookError::TooLarge(limit),
     })?;

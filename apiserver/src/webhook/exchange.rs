@@ -74,7 +74,7 @@ pub(crate) async fn collect(
     Ok(Response::from_parts(head, whole.into()))
 }
 
-fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
+pub(super) fn broken(error: &dyn std::fmt::Display) -> ExchangeError {
     ExchangeError::Broken(error.to_string())
 }
 
@@ -95,14 +95,14 @@ pub(crate) async fn send(
     sender.send_request(request).await.map_err(|error| broken(&error))
 }
 
-fn dial_failure(host: &str, port: u16, error: &std::io::Error) -> String {
+pub(super) fn dial_failure(host: &str, port: u16, error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::ConnectionRefused => format!("dial tcp {host}:{port}: connect: connection refused"),
         _ => format!("dial tcp {host}:{port}: {error}"),
     }
 }
 
-fn tls_failure(error: &std::io::Error) -> String {
+pub(super) fn tls_failure(error: &std::io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {

@@ -4,6 +4,7 @@
 pub mod cache;
 mod client;
 pub mod exchange;
+mod pool;
 pub mod tls;
 
 #[doc(hidden)]

@@ -308,3 +308,19 @@ async fn no_object_comes_behind_the_end_of_its_definition() {
     cluster.post(DEFINITIONS, crontab()).await.ok(201);
     assert_eq!(cluster.get(CRONTABS).await.ok(200)["items"], json!([]), "the next definition finds nothing");
 }
+
+#[tokio::test]
+async fn connections_are_reused_only_under_the_same_ca_bundle() {
+    const WRITES: usize = 20;
+    let (cluster, hook, other) = (cluster().await, allow_all().await, allow_all().await);
+    cluster.post(VALIDATING, configuration("check", &hook.client(), json!({}))).await.ok(201);
+    for i in 0..WRITES {
+        cluster.post(CONFIG_MAPS, map(&format!("m{i}"), json!({}))).await.ok(201);
+    }
+    // A call may begin before the previous connection is back in the pool.
+    assert!(hook.connections() < WRITES / 2, "{} connections", hook.connections());
+    let untrusted = json!({"url": hook.url, "caBundle": other.ca_bundle});
+    cluster.merge(&format!("{VALIDATING}/check"), configuration("check", &untrusted, json!({}))).await.ok(200);
+    let message = cluster.post(CONFIG_MAPS, map("late", json!({}))).await.fails(500);
+    assert!(message.contains("tls: failed to verify certificate"), "{message}");
+}
