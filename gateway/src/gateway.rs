@@ -150,7 +150,7 @@ impl Gateway {
         caller: Result<OnBehalf, ApiError>,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, ApiError> {
-        let method = route::method(request.method())?;
+        let method = route::method_at(request.method(), request.uri().path())?;
         let route = route::route(request.method(), request.uri())?;
         let path = request.uri().path();
         if let (Route::Request, Method::Get) = (&route, method)
@@ -259,7 +259,7 @@ fn busy() -> ApiError {
 
 /// Converts an HTTP request to an [`ApiRequest`] without a body.
 pub fn api_request<B>(on_behalf: OnBehalf, request: &Request<B>) -> Result<ApiRequest, ApiError> {
-    let mut api = ApiRequest::new(route::method(request.method())?, request.uri().path());
+    let mut api = ApiRequest::new(route::method_at(request.method(), request.uri().path())?, request.uri().path());
     api.query = request.uri().query().unwrap_or_default().to_owned();
     api.content_type = header_text(request.headers(), header::CONTENT_TYPE);
     // Only this gateway may say what it has cached.

@@ -36,6 +36,12 @@ pub fn method(method: &http::Method) -> Result<Method, ApiError> {
     })
 }
 
+/// Like [`method`], for a request to `path`. The proxy also passes on OPTIONS, which is authorized like a GET.
+pub(crate) fn method_at(verb: &http::Method, path: &str) -> Result<Method, ApiError> {
+    let is_proxied = *verb == http::Method::OPTIONS && stream_of(path) == Some("proxy");
+    if is_proxied { Ok(Method::Get) } else { method(verb) }
+}
+
 /// The Kubernetes 405 error.
 pub fn not_allowed() -> ApiError {
     ApiError::new(Reason::MethodNotAllowed, "the server does not allow this method on the requested resource")
@@ -45,7 +51,7 @@ pub fn not_allowed() -> ApiError {
 pub fn route(method: &http::Method, uri: &Uri) -> Result<Route, ApiError> {
     let path = uri.path();
     check(path)?;
-    if is_stream(path) {
+    if stream_of(path).is_some() {
         return Ok(Route::Upgrade);
     }
     let query = uri.query().unwrap_or_default();
@@ -95,18 +101,18 @@ fn own_segments(path: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether `path` names a streaming subresource, or anything below `proxy`.
-fn is_stream(path: &str) -> bool {
+/// The streaming subresource that `path` names. `proxy` includes anything below it.
+fn stream_of(path: &str) -> Option<&str> {
     let parts: Vec<&str> = path.trim_start_matches('/').splitn(8, '/').collect();
     let tail = match parts.as_slice() {
         ["api", _, "namespaces", _, "pods" | "services", _, tail @ ..] => tail,
         ["api", _, "nodes", _, tail @ ..] => tail,
-        _ => return false,
+        _ => return None,
     };
     match tail {
-        [name] => STREAMS.contains(name),
-        [name, ..] => *name == "proxy",
-        [] => false,
+        [name] if STREAMS.contains(name) => Some(name),
+        ["proxy", ..] => Some("proxy"),
+        _ => None,
     }
 }
 
@@ -190,6 +196,14 @@ mod tests {
     fn other_methods_are_not_allowed() {
         for name in ["OPTIONS", "TRACE", "CONNECT", "PROPFIND"] {
             assert_eq!(method(&name.parse().expect(name)).expect_err(name).reason, Reason::MethodNotAllowed);
+        }
+    }
+
+    #[test]
+    fn only_the_proxy_takes_options() {
+        for (below, is_allowed) in [("/proxy", true), ("/proxy/x", true), ("/exec", false), ("", false)] {
+            let path = format!("/api/v1/namespaces/proxy/pods/proxy{below}");
+            assert_eq!(method_at(&http::Method::OPTIONS, &path).is_ok(), is_allowed, "{path}");
         }
     }
 }
