@@ -81,9 +81,12 @@ impl Cluster for BusCluster {
     async fn write_condition(&self, mut write: ConditionWrite) -> Result<(), kube::Error> {
         let pods = untyped::<Pod>(&self.client, &write.namespace);
         let parameters = parameters();
+        // The cache does not keep generations. Few pods change before they are scheduled; those are written twice.
+        let mut generation = 1;
         for attempt in 1.. {
-            let patch = Patch::Strategic(write.patch());
+            let patch = Patch::Strategic(write.patch_for(generation));
             match pods.patch_status(&write.name, &parameters, &patch).await {
+                Ok(pod) if pod.metadata.generation > Some(generation) && attempt < CONDITION_ATTEMPTS => {}
                 Err(error) if has_code(&error, 409) && attempt < CONDITION_ATTEMPTS => {}
                 Err(error) if !has_code(&error, 404) => return Err(error),
                 Ok(_) | Err(_) => return Ok(()),
@@ -94,6 +97,7 @@ impl Cluster for BusCluster {
             if !same || bound {
                 return Ok(());
             }
+            generation = pod.metadata.generation.unwrap_or(generation);
             write.resource_version = pod.metadata.resource_version.unwrap_or_default();
         }
         Ok(())

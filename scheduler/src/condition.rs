@@ -55,6 +55,13 @@ impl ConditionWrite {
             }]},
         })
     }
+
+    /// The patch for a pod of this `metadata.generation`.
+    pub(crate) fn patch_for(&self, generation: i64) -> Value {
+        let mut patch = self.patch();
+        patch["status"]["conditions"][0]["observedGeneration"] = json!(generation);
+        patch
+    }
 }
 
 #[cfg(test)]
@@ -68,7 +75,8 @@ mod tests {
         let mut web = pod("web").info();
         let first = ConditionWrite::of(&web, "Unschedulable", "no room", None, now).expect("news");
         assert_eq!(first.since, now);
-        let condition = &first.patch()["status"]["conditions"][0];
+        let condition = &first.patch_for(2)["status"]["conditions"][0];
+        assert_eq!(condition["observedGeneration"], 2);
         assert_eq!(condition["lastTransitionTime"], "2027-01-15T08:00:00Z");
         web.refusal = Some(first.refusal);
         web.condition_since = Some(now);

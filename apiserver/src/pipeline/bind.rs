@@ -39,8 +39,11 @@ fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Va
     for (key, value) in extra.as_object().into_iter().flatten() {
         pod["metadata"]["annotations"][key] = value.clone();
     }
-    let condition =
+    let mut condition =
         json!({"type": "PodScheduled", "status": "True", "lastProbeTime": null, "lastTransitionTime": timestamp(now)});
+    if let Some(generation) = pod["metadata"].get("generation") {
+        condition["observedGeneration"] = generation.clone();
+    }
     if !pod["status"]["conditions"].is_array() {
         pod["status"]["conditions"] = json!([]);
     }
