@@ -43,7 +43,9 @@ impl Claims<'_> {
         for (key, template) in self.keys(pod) {
             match (self.find)(&key) {
                 None => plan.steps.push(self.create(&key, template, pod)),
-                Some(claim) if object::is_deleting(&claim.metadata) || owners(&claim).any(|o| o["kind"] == "Pod") => {}
+                Some(claim)
+                    if object::is_deleting(&claim.metadata)
+                        || owners(&claim).any(|o| o["kind"] == "Pod" && o["name"] == pod) => {}
                 Some(_) => continue,
             }
             all = false;
@@ -79,7 +81,8 @@ impl Claims<'_> {
         }
     }
 
-    /// Sets the owner of a pod's claims to the set, the pod or none, by policy. Returns whether it already was.
+    /// Sets the owner of a pod's claims to the set, the pod or none, by policy. Returns whether it already was. A
+    /// claim that has another controller is left to that.
     pub fn follow_policy(&self, pod: &Pod, condemned: bool, plan: &mut Plan) -> bool {
         let owner = if condemned && self.deletes(|p| p.when_scaled.as_ref()) {
             Some(object::controller_reference(&pod::ROW, &pod.metadata))
@@ -93,11 +96,27 @@ impl Claims<'_> {
         let mut right = true;
         for (key, _) in self.keys(object::name(&pod.metadata)) {
             let Some(claim) = (self.find)(&key) else { continue };
+            // An earlier set or pod of the same name is no conflict: the garbage collector is about to remove it.
+            let names = [("StatefulSet", object::name(self.owner.metadata)), ("Pod", object::name(&pod.metadata))];
+            let other = object::controller(&claim.metadata).filter(|other| !ours.contains(&other.uid.as_str()));
+            if other.is_some_and(|other| !names.contains(&(other.kind.as_str(), other.name.as_str())))
+                && owner.is_some()
+            {
+                let message = format!(
+                    "PersistentVolumeClaim {} has another controller, so the retention policy does not apply to it",
+                    key.name
+                );
+                plan.events.push(self.owner.new_event(Severity::Warning, "ConflictingController", message));
+            }
+            let owner = owner.as_ref().filter(|_| other.is_none());
             let have: Vec<Value> = owners(&claim).filter(is_ours).collect();
             let fits = have.len() == usize::from(owner.is_some())
-                && have.iter().zip(&owner).all(|(have, wanted)| have["uid"] == wanted["uid"]);
+                && have
+                    .iter()
+                    .zip(owner)
+                    .all(|(have, wanted)| have["uid"] == wanted["uid"] && have["controller"] == true);
             if !fits && !object::is_deleting(&claim.metadata) {
-                let all: Vec<Value> = owners(&claim).filter(|o| !is_ours(o)).chain(owner.clone()).collect();
+                let all: Vec<Value> = owners(&claim).filter(|o| !is_ours(o)).chain(owner.cloned()).collect();
                 let target = Target::exact(&persistent_volume_claim::ROW, &claim.metadata);
                 let patch = json!({"metadata": {"ownerReferences": all}});
                 plan.act(Action::Patch { target, subresource: "", patch });

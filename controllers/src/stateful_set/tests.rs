@@ -138,6 +138,30 @@ fn a_set_that_waits_for_its_pods_to_go_counts_them() {
 
 /// (policy when deleted, when scaled, claims left after scaling to 1, claims left after the set is gone)
 #[test]
+fn a_claim_with_another_controller_is_left_alone() {
+    let policy = json!({"whenDeleted": "Delete", "whenScaled": "Delete"});
+    let mut cluster = cluster(json!({"persistentVolumeClaimRetentionPolicy": policy}));
+    let owners = |cluster: &Simulation, name: &str| {
+        cluster.get(&persistent_volume_claim::ROW, "ns", name).expect(name)["metadata"]["ownerReferences"].take()
+    };
+    let node = cluster.get(&node::ROW, "", "n1").expect("the node");
+    let uid = &node["metadata"]["uid"];
+    let other = json!([{"apiVersion": "v1", "kind": "Node", "name": "n1", "uid": uid, "controller": true}]);
+    let mut demoted = owners(&cluster, "www-web-0");
+    demoted[0]["controller"] = json!(false);
+    for (name, owners) in [("www-web-0", &demoted), ("www-web-2", &other)] {
+        cluster.patch(&persistent_volume_claim::ROW, "ns", name, json!({"metadata": {"ownerReferences": owners}}));
+    }
+    cluster.patch(SET, "ns", "web", json!({"spec": {"replicas": 1}}));
+    cluster.run_to_completion();
+    assert_eq!(names(&cluster, &pod::ROW), ["web-0"]);
+    assert_eq!(names(&cluster, &persistent_volume_claim::ROW), ["www-web-0", "www-web-2"]);
+    assert_eq!(owners(&cluster, "www-web-2"), other);
+    assert_eq!(owners(&cluster, "www-web-0")[0]["controller"], true);
+    assert!(cluster.take_events().iter().any(|event| event.starts_with("ConflictingController")));
+}
+
+#[test]
 fn claims_are_kept_or_removed_as_the_policy_says() {
     for (deleted, scaled, after_scaling, after_deletion) in
         [("Retain", "Retain", 3, 3), ("Delete", "Retain", 3, 0), ("Retain", "Delete", 1, 1), ("Delete", "Delete", 1, 0)]
