@@ -38,7 +38,8 @@ pub static CONTROLLER: Controller = Controller {
     first_keys: no_first_keys,
 };
 
-fn service() -> Key {
+/// The key of the Service.
+pub(crate) fn service() -> Key {
     Key::new(SERVICE.0, SERVICE.1)
 }
 

@@ -3,10 +3,11 @@
 
 use super::packing::{self, Group, Owner};
 use super::{MANAGED_BY, selector};
+use crate::control_planes;
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::Index;
 use crate::object::{self, Key};
-use crate::plan::{Action, Plan, Target};
+use crate::plan::{Action, Plan, Step, Target};
 use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use kubus_proto::endpoints::SERVICE_LABEL;
@@ -56,7 +57,16 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     labels.insert(SERVICE_LABEL.to_owned(), key.name.clone());
     labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     let owner = Owner { row: &endpoints::ROW, metadata: &endpoints.metadata, labels, limit: LIMIT };
-    packing::write(&owner, groups(&endpoints), &existing, o.seed, &mut plan);
+    // Clients read the API's slice by its Service's name. One under another name stays until that exists.
+    let groups = groups(&endpoints);
+    let needs_name =
+        *key == control_planes::service() && !groups.is_empty() && o.caches.endpoint_slices.get(key).is_none();
+    packing::write(&owner, groups, if needs_name { &[] } else { &existing }, o.seed, &mut plan);
+    if needs_name && let Some(Step { action: Action::Create { name, object, .. }, .. }) = plan.steps.first_mut() {
+        name.clone_from(&key.name);
+        object["metadata"]["name"] = key.name.as_str().into();
+        object["metadata"].as_object_mut().and_then(|metadata| metadata.remove("generateName"));
+    }
     plan
 }
 

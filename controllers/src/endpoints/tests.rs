@@ -153,6 +153,23 @@ fn endpoints_are_for_the_zone_that_their_node_is_in() {
 }
 
 #[test]
+fn the_api_slice_is_named_after_its_service() {
+    let mut simulation = Simulation::new(&CONTROLLERS);
+    let metadata = json!({"namespace": "default", "name": "kubernetes"});
+    let subsets = |port: u16| json!([{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": port}]}]);
+    simulation.create(&service::ROW, json!({"metadata": metadata, "spec": {"ports": [{"port": 443}]}}));
+    simulation.create(&endpoints::ROW, json!({"metadata": metadata, "subsets": subsets(6443)}));
+    // Another port makes a slice with a generated name, like the one of an earlier release.
+    for port in [6443, 7443] {
+        simulation.patch(&endpoints::ROW, "default", "kubernetes", json!({"subsets": subsets(port)}));
+        simulation.settle();
+        let slices = simulation.list(&kubus_proto::kinds::endpoint_slice::ROW);
+        let found: Vec<_> = slices.iter().map(|s| (&s["metadata"]["name"], &s["ports"][0]["port"])).collect();
+        assert_eq!(found, [(&json!("kubernetes"), &json!(port))]);
+    }
+}
+
+#[test]
 fn hand_made_endpoints_are_mirrored() {
     let mut simulation = Simulation::new(&CONTROLLERS);
     let subsets = json!([{"addresses": [{"ip": "11.11.11.11"}, {"ip": "22.22.22.22"}], "ports": [{"port": 80}]}]);
