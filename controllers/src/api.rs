@@ -20,6 +20,8 @@ const CONTENT_LIMIT: usize = 100;
 const MERGE_PATCH: &str = "application/merge-patch+json";
 /// Determines the field manager of the controllers' writes, as in Kubernetes.
 const USER_AGENT: &str = "kube-controller-manager/kubus";
+/// The field manager that the API server derives from it.
+pub(crate) const FIELD_MANAGER: &str = "kube-controller-manager";
 
 /// A request failed.
 #[derive(Clone, Debug, thiserror::Error)]

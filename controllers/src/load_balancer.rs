@@ -1,6 +1,7 @@
 //! Assigns external addresses to LoadBalancer Services: those of the nodes, or one from a pool that the network routes
 //! to the nodes. <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
+use crate::api::FIELD_MANAGER;
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
@@ -11,7 +12,7 @@ use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use kubus_proto::endpoints::SERVICE_LABEL;
 use kubus_proto::kinds::{endpoint_slice, ingress, node, service};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -131,10 +132,34 @@ fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBalancerIngres
     balancer.into_iter().flat_map(|balancer| balancer.ingress.iter().flatten())
 }
 
+/// Leaves a Service alone while its addresses are those of another controller, such as MetalLB.
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(service) = o.caches.services.get(key).filter(|_| o.in_flight.is_empty()) else { return Plan::nothing() };
-    if !is_balanced(&service) {
-        return if is_anothers(&service) { Plan::nothing() } else { write(&service, Vec::new(), PROXY_MODE) };
+    let mut plan = assign(o, key, &service);
+    if ingress_points(&service).next().is_none() || plan.steps.is_empty() && plan.events.is_empty() {
+        return plan;
+    }
+    // The cache has no managed fields.
+    let lookup = Lookup::Object { row: &service::ROW, namespace: key.namespace.clone(), name: key.name.clone() };
+    match o.live.get(&lookup) {
+        Some(Found::Object(live)) if !has_foreign_addresses(live) => {}
+        Some(_) => plan = Plan::nothing(),
+        None => plan = Plan { lookups: vec![lookup], ..Plan::nothing() },
+    }
+    plan
+}
+
+/// Whether another field manager wrote the addresses in a Service's status.
+fn has_foreign_addresses(service: &Value) -> bool {
+    let mut entries = service["metadata"]["managedFields"].as_array().into_iter().flatten();
+    entries.any(|entry| {
+        entry["manager"] != FIELD_MANAGER && entry["fieldsV1"]["f:status"]["f:loadBalancer"]["f:ingress"].is_object()
+    })
+}
+
+fn assign(o: &Observation<'_>, key: &Key, service: &Service) -> Plan {
+    if !is_balanced(service) {
+        return if is_anothers(service) { Plan::nothing() } else { write(service, Vec::new(), PROXY_MODE) };
     }
     if let Some(pool) = Some(&o.settings.load_balancer_pool).filter(|pool| !pool.is_empty()) {
         let lookup = Lookup::list(&service::ROW);
@@ -143,23 +168,29 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         };
         let services = list["items"].as_array().into_iter().flatten();
         let services: Vec<Service> = services.filter_map(|s| kubus_client::stored::from_value(s).ok()).collect();
-        return match from_pool(&service, &services, pool) {
-            Ok(address) => write(&service, vec![address], VIP_MODE),
-            Err(why) => refuse(&service, &why),
+        return match from_pool(service, &services, pool) {
+            Ok(address) => write(service, vec![address], VIP_MODE),
+            Err(why) => refuse(service, &why),
         };
     }
     let others = o.caches.services.all();
-    if let Some(other) = others.iter().find(|other| is_in_the_way(other, &service)) {
+    let nodes = o.caches.nodes.all();
+    // A Service whose addresses are all elsewhere takes no port at the nodes.
+    let is_elsewhere = |other: &Service| {
+        let at_node = |ip: &Ipv4Addr| nodes.iter().any(|node| address(node) == Some(*ip));
+        ingress_points(other).next().is_some() && !given(other).iter().any(at_node)
+    };
+    if let Some(other) = others.iter().find(|other| is_in_the_way(other, service) && !is_elsewhere(other)) {
         let why = format!("its ports at the nodes' addresses are taken by the service {}", Key::of(&other.metadata));
-        return refuse(&service, &why);
+        return refuse(service, &why);
     }
-    if given(&service).is_empty()
-        && let Some(ingress) = first_served(o.caches, &o.settings.ingress_ports, &tcp_ports(&service))
+    if given(service).is_empty()
+        && let Some(ingress) = first_served(o.caches, &o.settings.ingress_ports, &tcp_ports(service))
     {
-        return refuse(&service, &format!("its ports at the nodes' addresses are taken by the Ingress {ingress}"));
+        return refuse(service, &format!("its ports at the nodes' addresses are taken by the Ingress {ingress}"));
     }
-    let hosts = is_local(&service).then(|| hosts(o.caches, key));
-    write(&service, of_nodes(&o.caches.nodes.all(), hosts.as_ref()), PROXY_MODE)
+    let hosts = is_local(service).then(|| hosts(o.caches, key));
+    write(service, of_nodes(&nodes, hosts.as_ref()), PROXY_MODE)
 }
 
 fn tcp_ports(service: &Service) -> BTreeSet<i32> {
@@ -251,7 +282,6 @@ fn write(service: &Service, addresses: Vec<Ipv4Addr>, mode: &str) -> Plan {
 mod tests {
     use super::*;
     use crate::simulation::Simulation;
-    use serde_json::Value;
 
     fn add_node(simulation: &Simulation, name: &str, address: &str) {
         let status = json!({"conditions": [{"type": "Ready", "status": "True"}],
@@ -362,5 +392,23 @@ mod tests {
         assert_eq!(modes(&simulation, "a"), ["VIP"]);
         let events = simulation.take_events().join("\n");
         assert!(events.contains("no address of the pool is free") && events.contains("203.0.113.1 is not in the pool"));
+    }
+
+    #[test]
+    fn addresses_of_another_controller_stay() {
+        let mut simulation = cluster();
+        add(&simulation, "web", 80, json!({}));
+        simulation.settle();
+        for (manager, expected) in [(FIELD_MANAGER, &["192.0.2.1", "192.0.2.2"][..]), ("metallb", &["198.51.100.7"])] {
+            let entry = json!({"manager": manager, "fieldsV1": {"f:status": {"f:loadBalancer": {"f:ingress": {}}}}});
+            let status = json!({"loadBalancer": {"ingress": [{"ip": "198.51.100.7"}]}});
+            let patch = json!({"metadata": {"managedFields": [entry]}, "status": status});
+            simulation.patch(&service::ROW, "ns", "web", patch);
+            simulation.settle();
+            assert_eq!(addresses(&simulation, "web"), expected, "{manager}");
+        }
+        add(&simulation, "second", 80, json!({}));
+        simulation.settle();
+        assert_eq!(addresses(&simulation, "second").len(), 2, "the port is free at the nodes");
     }
 }
