@@ -168,3 +168,17 @@ async fn in_a_dual_stack_cluster_services_have_two_addresses_if_they_wish() {
     assert_eq!((addresses(&less), &less["spec"]["ipFamilies"]), (addresses(&early), &json!(["IPv4"])));
     cluster.post(SERVICES, service("c", json!({"clusterIP": addresses(&more)[1]}))).await.ok(201);
 }
+
+#[tokio::test]
+async fn an_added_service_cidr_provides_addresses() {
+    const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+    let cluster = Cluster::new().await;
+    let at = |name: &str, ip: &str| service(name, json!({"clusterIP": ip}));
+    cluster.post(SERVICES, at("a", "10.2.0.5")).await.fails(422);
+    cluster.post(RANGES, json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.2.0.0/24"]}})).await.ok(201);
+    cluster.post(SERVICES, at("a", "10.2.0.5")).await.ok(201);
+    assert!(!address(&cluster.post(SERVICES, service("b", json!({}))).await.ok(201)).starts_with("10.2."));
+    cluster.delete(&format!("{RANGES}/more"), Value::Null).await.ok(200);
+    cluster.post(SERVICES, at("c", "10.2.0.6")).await.fails(422);
+    cluster.merge(&format!("{SERVICES}/a"), json!({"metadata": {"labels": {"a": "b"}}})).await.ok(200);
+}

@@ -42,6 +42,7 @@ pub mod revisions;
 pub mod root_ca;
 pub mod run;
 pub mod service_account;
+mod service_cidrs;
 pub mod settings;
 #[cfg(test)]
 mod simulation;

@@ -4,8 +4,8 @@ use crate::controller::Controller;
 use crate::{
     autoscaler, certificates, cluster_role_aggregation, control_planes, cron_job, daemon_set, deployment, disruption,
     endpoints, garbage, ingress_status, job, load_balancer, namespace, network_policies, node_ipam, node_lifecycle,
-    pod_gc, replicas, root_ca, service_account, stateful_set, taint_eviction, token_secrets, ttl_after_finished,
-    volumes,
+    pod_gc, replicas, root_ca, service_account, service_cidrs, stateful_set, taint_eviction, token_secrets,
+    ttl_after_finished, volumes,
 };
 
 /// The controllers.
@@ -31,6 +31,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &endpoints::mirroring::CONTROLLER,
     &control_planes::CONTROLLER,
     &load_balancer::CONTROLLER,
+    &service_cidrs::CONTROLLER,
     &ingress_status::CONTROLLER,
     &network_policies::CONTROLLER,
     &disruption::CONTROLLER,

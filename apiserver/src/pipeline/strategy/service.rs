@@ -113,25 +113,24 @@ impl Allocator<'_> {
 
     fn refuse_address(&self, ip: &str) -> Option<String> {
         let parsed: Option<IpAddr> = ip.parse().ok();
-        let range = ServiceCidr::of(self.state, parsed.is_some_and(|ip| family(ip) != IPV4));
-        match (parsed, range) {
-            (Some(parsed), Some(range)) if range.has(parsed) => {
-                (!self.is_free(&address(ip))).then(|| "provided IP is already allocated".to_owned())
-            }
-            (_, range) => {
-                let range = range.map(|range| range.to_string()).unwrap_or_default();
-                Some(format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}"))
-            }
+        let ranges = || ServiceCidr::all(self.state, parsed.is_some_and(|ip| family(ip) != IPV4));
+        // A Service keeps its address when the range is deleted.
+        let is_own = self.state.holder(&address(ip)) == Some(self.key);
+        if is_own || parsed.is_some_and(|parsed| ranges().any(|range| range.has(parsed))) {
+            return (!self.is_free(&address(ip))).then(|| "provided IP is already allocated".to_owned());
         }
+        let range = ranges().map(|range| range.to_string()).collect::<Vec<_>>().join(", ");
+        Some(format!("the provided IP ({ip}) is not in the valid range. The range of valid IPs is {range}"))
     }
 
     fn any_address(&self, is_ipv6: bool, random: u64) -> Result<String, ApiError> {
-        let range = ServiceCidr::of(self.state, is_ipv6).ok_or_else(|| full("serviceIP"))?;
-        let text = |number: u64| range.address(number).to_string();
-        let last = range.last();
-        let found =
-            search(1, STATIC_ADDRESSES.min(last), last, random, |number| !self.is_free(&address(&text(number))));
-        found.map(text).ok_or_else(|| full("serviceIP"))
+        let found = ServiceCidr::all(self.state, is_ipv6).filter(|range| range.last() > 0).find_map(|range| {
+            let text = |number: u64| range.address(number).to_string();
+            let last = range.last();
+            search(1, STATIC_ADDRESSES.min(last), last, random, |number| !self.is_free(&address(&text(number))))
+                .map(text)
+        });
+        found.ok_or_else(|| full("serviceIP"))
     }
 
     fn allocate_ports(

@@ -1,4 +1,4 @@
-//! The CIDRs that cluster IPs are allocated from: those of the ServiceCIDR `kubernetes`.
+//! The CIDRs that cluster IPs are allocated from: those of the ServiceCIDR `kubernetes`, then those of the others.
 //! <https://kubernetes.io/docs/reference/networking/service-cidr/>
 
 use ipnet::IpNet;
@@ -29,6 +29,18 @@ impl ServiceCidr {
     /// The cluster's Service CIDR of this family, if it has one.
     pub fn of(state: &State, is_ipv6: bool) -> Option<Self> {
         stored(state, is_ipv6).or((!is_ipv6).then_some(DEFAULT_SERVICE_CIDR.into())).map(Self)
+    }
+
+    /// The CIDRs of this family in the order of allocation. Only a cluster with a default one has any.
+    pub(super) fn all(state: &State, is_ipv6: bool) -> impl Iterator<Item = Self> {
+        let added = std::iter::once(state).flat_map(|state| crate::objects::list(&service_cidr::ROW, "", state));
+        let added = added
+            .filter(|cidr| cidr["metadata"]["name"] != SERVICE_CIDR && cidr["metadata"]["deletionTimestamp"].is_null())
+            .flat_map(|cidr| cidr["spec"]["cidrs"].as_array().cloned().unwrap_or_default())
+            .filter_map(|range| range.as_str()?.parse::<IpNet>().ok())
+            .filter(move |range| range.addr().is_ipv6() == is_ipv6);
+        let default = Self::of(state, is_ipv6);
+        default.into_iter().chain(added.map(Self).filter(move |_| default.is_some()))
     }
 
     /// The offset of the last allocatable address. The network address and the IPv4 broadcast address are reserved.
