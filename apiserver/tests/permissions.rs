@@ -369,3 +369,25 @@ async fn certificates_are_approved_and_signed_by_those_who_may() {
     // Whatever is said of the certificate itself, the controllers may sign.
     assert_ne!(done.code, 403, "{}", done.body);
 }
+
+#[tokio::test]
+async fn a_put_that_creates_needs_the_permission_to_create() {
+    const NAMESPACE: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
+    let cluster = Cluster::new().await;
+    let rules = |verbs: &[&str]| json!([{"apiGroups": ["*"], "resources": ["leases", "roles"], "verbs": verbs}]);
+    cluster
+        .post(&format!("{NAMESPACE}/roles"), json!({"metadata": {"name": "put"}, "rules": rules(&["update"])}))
+        .await
+        .ok(201);
+    let binding = json!({"metadata": {"name": "put"}, "roleRef": {"kind": "Role", "name": "put"},
+        "subjects": [{"kind": "User", "name": "jane"}]});
+    cluster.post(&format!("{NAMESPACE}/rolebindings"), binding).await.ok(201);
+    let put = async |path: &str, body: Value| cluster.ask(Method::Put, path).user("jane", &[]).body(&body).send().await;
+    let (path, lease) =
+        ("/apis/coordination.k8s.io/v1/namespaces/default/leases/new", json!({"metadata": {"name": "new"}}));
+    put(path, lease.clone()).await.fails(403);
+    cluster.merge(&format!("{NAMESPACE}/roles/put"), json!({"rules": rules(&["create", "update"])})).await.ok(200);
+    put(path, lease).await.ok(201);
+    let escalating = json!({"metadata": {"name": "new"}, "rules": rules(&["delete"])});
+    put(&format!("{NAMESPACE}/roles/new"), escalating).await.fails(403);
+}

@@ -5,13 +5,10 @@ use super::call::Call;
 use super::field_manager::{New, Owners, Ownership};
 use super::metadata::MODIFIED;
 use super::strategy::Part;
-use super::update::UpdateOptions;
+use super::update::{CREATE_ATTEMPTS, UpdateOptions};
 use super::{Api, response};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use serde_json::{Value, json};
-
-/// How often an apply is attempted if the object is created or deleted concurrently.
-const ATTEMPTS: usize = 5;
 
 impl Api {
     /// Applies `config` to a part of an object, and creates the object if it does not exist.
@@ -22,8 +19,8 @@ impl Api {
         if let Some(served) = call.path.served {
             served.to_stored(&mut config);
         }
-        for attempt in 1..=ATTEMPTS {
-            let may_be_new = part == Part::Whole && attempt < ATTEMPTS;
+        for attempt in 1..=CREATE_ATTEMPTS {
+            let may_be_new = part == Part::Whole && attempt < CREATE_ATTEMPTS;
             let make =
                 |old: &Value, stored: &Value| Ok(applied(call, &options.ownership, (old, stored), &config, force)?);
             match self.update_object(call, &options, make).await {
@@ -35,7 +32,7 @@ impl Api {
             let new = applied(call, &options.ownership, (&json!({}), &Value::Null), &config, force)?;
             match self.create_object(call, new, &options.ownership).await {
                 // Another request has just created it.
-                Err(error) if error.reason == Reason::AlreadyExists && attempt < ATTEMPTS => {}
+                Err(error) if error.reason == Reason::AlreadyExists && attempt < CREATE_ATTEMPTS => {}
                 done => return done,
             }
         }

@@ -1,12 +1,13 @@
 //! A parsed request: its verb, resource and parameters, and its authorization.
 
 use super::options::Query;
-use super::response::Accept;
+use super::response::{Accept, ItemTypes};
 use crate::admission::Request;
 use crate::admission::dynamic::Operation;
 use crate::aggregation;
 use crate::audit::policy::Target;
 use crate::authenticate::Caller;
+use crate::authorize::components::Role;
 use crate::authorize::{self, Access, Attributes, verb_of};
 use crate::crd::registry;
 use crate::webhook::cache::ResponseCache;
@@ -241,6 +242,17 @@ impl Call {
         match &self.custom {
             Some(custom) => ResourceStrategy::Custom(custom),
             None => ResourceStrategy::BuiltIn(strategy::of(self.path.row)),
+        }
+    }
+
+    /// As in Kubernetes, the items of a built-in list have no type over HTTPS, so that a Go client's listed and fetched
+    /// objects are equal. NATS clients keep the types, and so do the API versions that are converted afterwards.
+    pub fn item_types(&self) -> ItemTypes {
+        let is_plain = self.custom.is_none() && self.path.served.is_none();
+        if is_plain && Role::of(&self.caller.identity).0 == Role::Gateway {
+            ItemTypes::Omitted
+        } else {
+            ItemTypes::Kept
         }
     }
 

@@ -46,7 +46,7 @@ impl Api {
             (Accept::Metadata, Some(item)) => table::partial_one(item),
             (Accept::Metadata, None) => table::partial_list(&items, &metadata),
             (_, Some(item)) => Ok(response::bytes(200, item.clone())),
-            (_, None) => response::list(row, &metadata, &items),
+            (_, None) => response::list_with(call.item_types(), row, &metadata, &items),
         }
     }
 }

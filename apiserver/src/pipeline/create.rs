@@ -24,7 +24,7 @@ impl Api {
         self.create_object(call, New::sent(call.value()?), &ownership).await
     }
 
-    /// Stores a new object, from a POST or a server-side apply, and responds with it.
+    /// Stores a new object, from a POST, a PUT or a server-side apply, and responds with it.
     pub(super) async fn create_object(
         &self,
         call: &Call,

@@ -101,8 +101,9 @@ impl Api {
 impl Api {
     async fn respond_with_deleted(&self, call: &Call, items: Vec<Item>) -> Result<ApiResponse, ApiError> {
         let (row, metadata) = (call.row(), json!({"resourceVersion": self.store.state().revision().to_string()}));
+        let types = call.item_types();
         let render = move |items: Vec<Item>| {
-            response::list(row, &metadata, &items.into_iter().map(Item::encoded).collect::<Vec<_>>())
+            response::list_with(types, row, &metadata, &items.into_iter().map(Item::encoded).collect::<Vec<_>>())
         };
         let (items, without_items) =
             (Items { items, size: Item::size, field: "items", revision: None }, render(Vec::new()));

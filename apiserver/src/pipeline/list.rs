@@ -6,7 +6,7 @@ use super::call::Call;
 use super::continuation::Continuation;
 use super::options::{Freshness, ListOptions};
 use super::parts::{Items, WHOLE_BYTES};
-use super::response::{self, Accept};
+use super::response::{self, Accept, ItemTypes};
 use super::{Api, table};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -96,12 +96,12 @@ impl Api {
         metadata: Value,
         late: Option<FieldSelector>,
     ) -> Result<ApiResponse, ApiError> {
-        let (row, accept) = (call.row(), call.accept);
+        let (row, format) = (call.row(), (call.accept, call.item_types()));
         let oldest = items.iter().map(Stored::revision).min().unwrap_or(u64::MAX);
         let is_small = items.iter().map(Stored::encoded_size).sum::<usize>() <= INLINE_BYTES;
         let encoded = items.into_iter().map(|item| item.load().bytes.clone());
         if call.custom.is_none() {
-            let work = move || respond(row, accept, &encoded.collect::<Vec<_>>(), &metadata);
+            let work = move || respond(row, format, &encoded.collect::<Vec<_>>(), &metadata);
             return if is_small { work() } else { run_blocking("a list failed", work).await? };
         }
         let mut items = self.convert_for_request(call, encoded.collect(), oldest).await?;
@@ -109,7 +109,7 @@ impl Api {
             // The API allows a page with fewer items than its limit.
             items.retain(|item| call.selectable(item).is_ok_and(|item| selector.matches(&item.fields)));
         }
-        run_blocking("a list failed", move || respond(row, accept, &items, &metadata)).await?
+        run_blocking("a list failed", move || respond(row, format, &items, &metadata)).await?
     }
 }
 
@@ -143,9 +143,14 @@ fn select_page(
     Some(page(&view, namespace, options, position))
 }
 
-fn respond(row: &KindRow, accept: Accept, items: &[Bytes], metadata: &Value) -> Result<ApiResponse, ApiError> {
+fn respond(
+    row: &KindRow,
+    (accept, types): (Accept, ItemTypes),
+    items: &[Bytes],
+    metadata: &Value,
+) -> Result<ApiResponse, ApiError> {
     match accept {
-        Accept::Objects | Accept::Stream => response::list(row, metadata, items),
+        Accept::Objects | Accept::Stream => response::list_with(types, row, metadata, items),
         Accept::Metadata => table::partial_list(items, metadata),
         Accept::Table(include) => table::table(row, items, metadata, include, clock::now()),
     }

@@ -229,6 +229,7 @@ impl Api {
         self.refuse_removed_node(identity, &request)?;
 
         // 3. Parse. Non-resource URLs and aggregated APIs take steps 4 and 5 in `paths.rs`.
+        options::check_timeout(&request)?;
         let state = self.state_for_path(&request.path).await;
         let call = match Call::parse(caller, self.access.clone(), request, &state)? {
             Parsed::Resource(call) => call,

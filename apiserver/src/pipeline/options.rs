@@ -4,7 +4,8 @@
 use kubus_proto::path::{ResourcePath, is_on, query_pairs};
 use kubus_proto::selector::{FieldSelector, Selector};
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, KindRow, Reason};
+use kubus_proto::stream::STREAM_ACCEPT;
+use kubus_proto::{ApiError, ApiRequest, KindRow, Reason, duration};
 use kubus_schema::causes;
 use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
@@ -73,6 +74,18 @@ impl Query {
                 Err(wrong_options("CreateOptions", vec![cause]))
             }
         }
+    }
+}
+
+/// Fails with 400 if the `timeout` parameter is not a duration. Watches and streams ignore the parameter.
+pub fn check_timeout(request: &ApiRequest) -> Result<(), ApiError> {
+    if !request.query.contains("timeout=") || request.accept == STREAM_ACCEPT {
+        return Ok(());
+    }
+    let query = Query::parse(&request.query);
+    match query.text("timeout") {
+        text if text.is_empty() || query.flag("watch") || duration::parse(text).is_some() => Ok(()),
+        text => Err(bad(format!("invalid timeout specified in the request URL - time: invalid duration {text:?}"))),
     }
 }
 
@@ -150,9 +163,8 @@ impl ListOptions {
         if let Some(unknown) = fields.paths().find(|path| !known.contains_key(*path)) {
             return Err(bad(format!("field label not supported: {unknown}")));
         }
-        let limit = query.number("limit")?.unwrap_or(0);
-        let limit =
-            usize::try_from(limit).map_err(|_| bad(format!("limit: Invalid value: {limit}: must not be negative")))?;
+        // A negative limit is none.
+        let limit = usize::try_from(query.number("limit")?.unwrap_or(0)).unwrap_or(0);
         let continue_token = query.text("continue").to_owned();
         let watch = query.flag("watch");
         let freshness = freshness_of_list(query, limit, &continue_token, watch)?;

@@ -1,6 +1,7 @@
 //! Builds responses. Stored objects are copied into them without being decoded.
 
 use bytes::Bytes;
+use kubus_proto::msgpack::Reader;
 use kubus_proto::{ApiError, ApiResponse, KindRow, codec, stream::STREAM_ACCEPT};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -88,6 +89,20 @@ pub fn success(code: u16, row: &KindRow, name: &str, uid: &str) -> Result<ApiRes
 
 /// A list response around already encoded objects.
 pub fn list(row: &KindRow, metadata: &Value, items: &[Bytes]) -> Result<ApiResponse, ApiError> {
+    list_with(ItemTypes::Kept, row, metadata, items)
+}
+
+/// Whether the items of a list have `apiVersion` and `kind`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ItemTypes {
+    /// They do.
+    Kept,
+    /// They do not.
+    Omitted,
+}
+
+/// Like [`list`], with or without the items' types.
+pub fn list_with(types: ItemTypes, row: &KindRow, metadata: &Value, items: &[Bytes]) -> Result<ApiResponse, ApiError> {
     let api_version = row.api_version();
     let head = json!({"apiVersion": api_version, "kind": row.list_kind(), "metadata": metadata});
     let encoded = codec::encode(&head).map_err(|e| super::internal("a list cannot be encoded", &e))?;
@@ -102,8 +117,33 @@ pub fn list(row: &KindRow, metadata: &Value, items: &[Bytes]) -> Result<ApiRespo
         })
         .and_then(|()| rmp::encode::write_array_len(&mut body, count))
         .map_err(|e| super::internal("a list cannot be encoded", &e))?;
-    items.iter().for_each(|item| body.extend_from_slice(item));
+    for item in items {
+        if types == ItemTypes::Kept || append_untyped(item, &mut body).is_none() {
+            body.extend_from_slice(item);
+        }
+    }
     Ok(bytes(200, body.into()))
+}
+
+/// Appends an object without `apiVersion` and `kind`, reading it only as far as those. Appends nothing if it lacks one.
+fn append_untyped(object: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let mut reader = Reader::new(object);
+    let length = reader.map()?;
+    let mut fields_before_type = || {
+        let start = reader.rest();
+        loop {
+            let read = start.len() - reader.rest().len();
+            let is_type = matches!(reader.text()?, b"apiVersion" | b"kind");
+            reader.value()?;
+            if is_type {
+                return Some(&start[..read]);
+            }
+        }
+    };
+    let kept = [fields_before_type()?, fields_before_type()?, reader.rest()];
+    rmp::encode::write_map_len(out, length.checked_sub(2)?).ok()?;
+    kept.iter().for_each(|fields| out.extend_from_slice(fields));
+    Some(())
 }
 
 #[cfg(test)]
@@ -140,5 +180,14 @@ mod tests {
             json!({"apiVersion": "apps/v1", "kind": "DeploymentList", "metadata": {"resourceVersion": "5"},
                 "items": objects})
         );
+    }
+
+    #[test]
+    fn list_items_lose_only_their_own_type() {
+        let typed = json!({"a": 1, "apiVersion": "v1", "data": {"kind": "x"}, "kind": "Secret", "type": "y"});
+        let items = [&typed, &json!({"kind": "Secret"})].map(|item| codec::encode(item).expect("encodes").into());
+        let response = list_with(ItemTypes::Omitted, &kinds::secret::ROW, &json!({}), &items).expect("a list");
+        let list: Value = codec::decode(&response.body).expect("decodes");
+        assert_eq!(list["items"], json!([{"a": 1, "data": {"kind": "x"}, "type": "y"}, {"kind": "Secret"}]));
     }
 }

@@ -12,12 +12,15 @@ use crate::admission::dynamic::Operation;
 use crate::objects::{decode_stored, encode_for_response, encode_for_store};
 use crate::webhook::cache::Stop;
 use bytes::Bytes;
-use kubus_proto::{ApiError, ApiResponse, Verb};
+use kubus_proto::{ApiError, ApiResponse, Reason, Verb};
 use kubus_schema::{causes, managed_fields};
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
 use std::sync::Arc;
+
+/// How often a write that may create its object is attempted if that is created or deleted concurrently.
+pub(super) const CREATE_ATTEMPTS: usize = 5;
 
 /// The options of an update.
 pub struct UpdateOptions {
@@ -39,12 +42,26 @@ impl UpdateOptions {
 }
 
 impl Api {
-    /// Serves a PUT.
+    /// Serves a PUT. For some kinds it creates a missing object, which also needs the permission to create.
     pub(super) async fn update(&self, call: &Call, part: Part) -> Result<ApiResponse, ApiError> {
         let new = New::sent(call.value()?);
         let options = UpdateOptions::parse(call, part, false)?;
-        let (written, warnings) = self.update_object(call, &options, |_, _| Ok(new.clone())).await?;
-        Ok(ApiResponse { warnings, ..response::bytes(200, written) })
+        let may_create = part == Part::Whole && StorageStrategy::of(call.row()).creates_on_update;
+        for _ in 0..CREATE_ATTEMPTS {
+            match self.update_object(call, &options, |_, _| Ok(new.clone())).await {
+                Err(error) if may_create && error == call.not_found() => {}
+                Err(error) => return Err(error),
+                Ok((written, warnings)) => return Ok(ApiResponse { warnings, ..response::bytes(200, written) }),
+            }
+            let uid = new.object["metadata"]["uid"].as_str().unwrap_or_default();
+            metadata::preconditions(call.row(), &call.path.name, uid, "", &Value::Null)?;
+            match Box::pin(self.create_object(call, new.clone(), &options.ownership)).await {
+                // Another request has just created it.
+                Err(error) if error.reason == Reason::AlreadyExists => {}
+                done => return done,
+            }
+        }
+        Err(call.not_found())
     }
 
     /// Updates an object to what `build` makes of it and its managed fields. Returns the result and the warnings.
@@ -98,7 +115,9 @@ impl Api {
             part.validate(strategy, &new, &old, &mut causes);
             refuse_invalid(row, &new, causes)?;
             if part == Part::Whole {
-                warnings.extend(strategy.warnings(&new));
+                // A custom resource is warned about once, or its controller would log a warning with every write.
+                let known = if call.custom.is_some() { strategy.warnings(&old) } else { Vec::new() };
+                warnings.extend(strategy.warnings(&new).into_iter().filter(|warning| !known.contains(warning)));
             }
             warnings.extend(admission::validate(&request, &new)?);
 

@@ -28,6 +28,8 @@ pub struct StorageStrategy {
     pub set_requester: fn(&mut Value, &UserInfo),
     /// Whether a PUT must carry a `resourceVersion`.
     pub requires_resource_version: bool,
+    /// Whether a PUT creates an object that does not exist.
+    pub creates_on_update: bool,
     /// Runs just before the commit, and again if the commit is retried.
     pub complete: Option<Complete>,
     /// Whether `complete` also runs for an update that changes nothing.
@@ -45,6 +47,7 @@ pub struct StorageStrategy {
 const DEFAULT: StorageStrategy = StorageStrategy {
     set_requester: |_, _| {},
     requires_resource_version: false,
+    creates_on_update: false,
     complete: None,
     completes_unchanged: false,
     has_single_lock: false,
@@ -53,6 +56,9 @@ const DEFAULT: StorageStrategy = StorageStrategy {
     redact: |_, _, object| Ok(object),
 };
 
+const CREATED_BY_PUT: StorageStrategy = StorageStrategy { creates_on_update: true, ..DEFAULT };
+const RETURNED_BY_DELETE: StorageStrategy = StorageStrategy { returns_deleted_object: true, ..DEFAULT };
+
 static STRATEGIES: &[(&KindRow, StorageStrategy)] = &[
     (
         &kinds::certificate_signing_request::ROW,
@@ -60,11 +66,32 @@ static STRATEGIES: &[(&KindRow, StorageStrategy)] = &[
     ),
     (&kinds::custom_resource_definition::ROW, crd::STRATEGY),
     // A Lease is a lock, so its writer must have read it.
-    (&kinds::lease::ROW, StorageStrategy { requires_resource_version: true, ..DEFAULT }),
-    (&kinds::pod::ROW, StorageStrategy { returns_deleted_object: true, ..DEFAULT }),
+    (&kinds::lease::ROW, StorageStrategy { requires_resource_version: true, ..CREATED_BY_PUT }),
     (&kinds::secret::ROW, secret::STRATEGY),
     (&kinds::service::ROW, service::STRATEGY),
-    (&kinds::service_account::ROW, StorageStrategy { returns_deleted_object: true, ..DEFAULT }),
+    (&kinds::cluster_role::ROW, CREATED_BY_PUT),
+    (&kinds::cluster_role_binding::ROW, CREATED_BY_PUT),
+    (&kinds::endpoints::ROW, CREATED_BY_PUT),
+    (&kinds::event::ROW, CREATED_BY_PUT),
+    (&kinds::limit_range::ROW, CREATED_BY_PUT),
+    (&kinds::role::ROW, CREATED_BY_PUT),
+    (&kinds::role_binding::ROW, CREATED_BY_PUT),
+    (&kinds::runtime_class::ROW, CREATED_BY_PUT),
+    (&kinds::csi_driver::ROW, RETURNED_BY_DELETE),
+    (&kinds::csi_node::ROW, RETURNED_BY_DELETE),
+    (&kinds::device_class::ROW, RETURNED_BY_DELETE),
+    (&kinds::persistent_volume::ROW, RETURNED_BY_DELETE),
+    (&kinds::persistent_volume_claim::ROW, RETURNED_BY_DELETE),
+    (&kinds::pod::ROW, RETURNED_BY_DELETE),
+    (&kinds::pod_template::ROW, RETURNED_BY_DELETE),
+    (&kinds::resource_claim::ROW, RETURNED_BY_DELETE),
+    (&kinds::resource_claim_template::ROW, RETURNED_BY_DELETE),
+    (&kinds::resource_quota::ROW, RETURNED_BY_DELETE),
+    (&kinds::resource_slice::ROW, RETURNED_BY_DELETE),
+    (&kinds::service_account::ROW, RETURNED_BY_DELETE),
+    (&kinds::storage_class::ROW, RETURNED_BY_DELETE),
+    (&kinds::volume_attachment::ROW, RETURNED_BY_DELETE),
+    (&kinds::volume_attributes_class::ROW, RETURNED_BY_DELETE),
 ];
 
 impl StorageStrategy {

@@ -24,7 +24,8 @@ const LAST_PORT: i64 = 32_767;
 /// Size of the lower band of node ports, which dynamic allocation uses last.
 const STATIC_PORTS: i64 = 86;
 
-pub const STRATEGY: StorageStrategy = StorageStrategy { complete: Some(allocate), ..DEFAULT };
+pub const STRATEGY: StorageStrategy =
+    StorageStrategy { complete: Some(allocate), creates_on_update: true, returns_deleted_object: true, ..DEFAULT };
 
 fn allocate(_: &Api, state: &State, service: &Value) -> Result<Option<Value>, ApiError> {
     Ok(match complete(&kubus_proto::kinds::service::ROW, state, service, rng::random)? {
