@@ -3,7 +3,7 @@
 //! Each kind's object is stored on both. Its mutations are dry runs against it, so every case starts from the same state.
 
 use super::cases::{self, Mutation};
-use super::{known_differences, reference, setting, stop_controllers};
+use super::{known_differences, reference, requests, setting, stop_controllers};
 use kubus_proto::path::ResourcePath;
 use kubus_tests::Cluster;
 use kubus_tests::https::{Answer, Connection, Https, request};
@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 
 /// Cases of a short run; `KUBUS_CASES` sets another number.
 const CASES: usize = 2_000;
-const JSON: &str = "application/json";
+pub const JSON: &str = "application/json";
 /// Name, method and content type.
 type Operation = (&'static str, &'static str, &'static str);
-const OPERATIONS: [Operation; 6] = [
+pub const OPERATIONS: [Operation; 6] = [
     ("create", "POST", JSON),
     ("update", "PUT", JSON),
     ("merge-patch", "PATCH", "application/merge-patch+json"),
@@ -39,11 +39,12 @@ const VOLATILE: [&str; 10] = [
     "extra",
 ];
 
-struct Server(Connection);
+pub struct Server(Connection);
 
 impl Server {
-    async fn send(&mut self, method: &str, path: &str, content_type: &str, body: &Value) -> Answer {
-        self.0.whole(request(method, path, &[&format!("content-type: {content_type}")], body.to_string())).await
+    pub async fn send(&mut self, method: &str, path: &str, content_type: &str, body: &Value) -> Answer {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        self.0.whole(request(method, path, &[&format!("content-type: {content_type}")], body)).await
     }
 
     async fn store(&mut self, object: &Value) -> Answer {
@@ -77,11 +78,11 @@ impl Server {
     }
 }
 
-fn name(object: &Value) -> &str {
+pub fn name(object: &Value) -> &str {
     object["metadata"]["name"].as_str().expect("a name")
 }
 
-fn path(object: &Value, name: &str) -> String {
+pub fn path(object: &Value, name: &str) -> String {
     let row = cases::row(object);
     ResourcePath::of(row, if row.namespaced { "default" } else { "" }, name, "")
 }
@@ -106,8 +107,9 @@ fn differing(pointer: &str, ours: &Value, theirs: &Value) -> Vec<String> {
     }
 }
 
-fn compare(ours: &Answer, theirs: &Answer) -> Vec<String> {
-    let (a, b) = (ours.json(), theirs.json());
+pub fn compare(ours: &Answer, theirs: &Answer) -> Vec<String> {
+    // Some errors are plain text.
+    let [a, b] = [ours, theirs].map(|response| serde_json::from_slice::<Value>(&response.body).unwrap_or_default());
     let fields = |status: &Value| -> BTreeSet<String> {
         status["details"]["causes"]
             .as_array()
@@ -144,7 +146,7 @@ async fn writes_agree_with_kube_apiserver() {
     cluster.wait_for("kubus get serviceaccount default", super::TIMEOUT, |_| true);
     stop_controllers(&cluster);
     cluster.run("kubus delete storageclass/standard ingressclass/kubus");
-    let (reference, _processes) = reference(&cluster, "").await;
+    let (reference, _processes) = reference(&cluster, "--feature-gates=HostnameOverride=true").await;
     reference.create("/api/v1/namespaces/default/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let (mut ours, mut theirs) = (Server(cluster.https(1).connect().await), Server(reference.connect().await));
 
@@ -160,6 +162,8 @@ async fn writes_agree_with_kube_apiserver() {
     all.truncate(setting("KUBUS_CASES").map_or(CASES, |cases| cases as usize));
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
+    found.extend(requests::written(&mut [&mut ours, &mut theirs]).await);
+    found.extend(requests::of_new_objects(&mut [&mut ours, &mut theirs], &objects).await);
     // Creates first, while the names are free.
     for are_creates in [true, false] {
         for object in objects.iter().filter(|_| !are_creates) {
@@ -189,6 +193,7 @@ async fn writes_agree_with_kube_apiserver() {
                 .map(|difference| format!("{} - protobuf: {difference}", cases::row(object).kind)),
         );
     }
+    found.extend(requests::of_stored_objects(&mut [&mut ours, &mut theirs], &objects).await);
     println!("{} cases over {} kinds; {differing_cases} differ", all.len(), objects.len());
     let known = known_differences("known_differences.txt");
     let unknown: Vec<String> = found.into_iter().filter(|line| !known.is_match(line)).collect();

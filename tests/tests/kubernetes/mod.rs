@@ -6,6 +6,7 @@ mod controllers;
 mod differential;
 mod node;
 mod pods;
+mod requests;
 mod stored_objects;
 
 use kubus_tests::https::{Answer, Https};

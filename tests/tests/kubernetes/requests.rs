@@ -1,0 +1,113 @@
+//! The cases of the differential test that are not mutations of a field: written requests, and what varies by kind.
+
+use super::differential::{JSON, OPERATIONS, Server, compare, name, path};
+use super::{TIMEOUT, cases};
+use kubus_tests::https::Answer;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
+/// Kubus, then the reference.
+pub type Servers<'a> = [&'a mut Server; 2];
+
+async fn send(servers: &mut Servers<'_>, operation: &str, path: &str, body: &Value) -> [Answer; 2] {
+    let known = OPERATIONS.iter().find(|(name, ..)| *name == operation);
+    let (method, content_type) = known.map_or((operation, JSON), |(_, method, content_type)| (*method, *content_type));
+    let path = if operation == "apply" { format!("{path}&fieldManager=test") } else { path.to_owned() };
+    let [ours, theirs] = servers;
+    tokio::join!(ours.send(method, &path, content_type, body), theirs.send(method, &path, content_type, body)).into()
+}
+
+/// Repeats a request until both servers respond with `code`.
+async fn wait_for(servers: &mut Servers<'_>, (operation, path, body): &(&str, String, Value), code: u16) {
+    let deadline = Instant::now() + TIMEOUT;
+    while send(servers, operation, path, body).await.iter().any(|response| response.code != code) {
+        assert!(Instant::now() < deadline, "{operation} {path} never got {code}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn crd(group: &str, spec: &Value) -> Value {
+    let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": spec}}});
+    json!({"metadata": {"name": format!("things.{group}")}, "spec": {
+        "group": group, "scope": "Namespaced", "names": {"plural": "things", "kind": "Thing"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}})
+}
+
+/// The differences in the requests of `requests.yaml`.
+pub async fn written(servers: &mut Servers<'_>) -> Vec<String> {
+    let groups: Vec<Value> = serde_saphyr::from_str(include_str!("requests.yaml")).expect("valid YAML");
+    let mut found = Vec::new();
+    for group in &groups {
+        let title = group["name"].as_str().expect("a name");
+        let api_group = format!("{title}.example.com");
+        let things = format!("/apis/{api_group}/v1/namespaces/default/things");
+        if !group["schema"].is_null() {
+            for response in send(servers, "create", CRDS, &crd(&api_group, &group["schema"])).await {
+                assert_eq!(response.code, 201, "{}", response.text());
+            }
+            wait_for(servers, &("GET", things.clone(), Value::Null), 200).await;
+        }
+        let steps = group["steps"].as_array().expect("steps").iter().map(|step| {
+            let (operation, path) = (step[0].as_str().expect("an operation"), step[1].as_str().expect("a path"));
+            let mut body = step[2].clone();
+            if path.starts_with("THINGS") && matches!(operation, "create" | "update" | "apply") {
+                (body["apiVersion"], body["kind"]) = (json!(format!("{api_group}/v1")), json!("Thing"));
+            }
+            (operation, path.replace("THINGS", &things), body)
+        });
+        let steps: Vec<_> = steps.collect();
+        for (i, (operation, path, body)) in steps.iter().enumerate() {
+            let [ours, theirs] = match *operation {
+                "schema" => {
+                    send(servers, "merge-patch", &format!("{CRDS}/things.{api_group}"), &crd(&api_group, body)).await;
+                    wait_for(servers, &steps[i + 1], 422).await;
+                    continue;
+                }
+                _ => send(servers, operation, path, body).await,
+            };
+            let target = path.rsplit('/').next().unwrap_or_default();
+            let line = |difference: &String| format!("{title} {target} {operation} {body}: {difference}");
+            found.extend(compare(&ours, &theirs).iter().map(line));
+        }
+    }
+    found
+}
+
+/// The differences in which finalizers each kind takes, and in whether a PUT creates it. No object may exist yet.
+pub async fn of_new_objects(servers: &mut Servers<'_>, objects: &[Value]) -> Vec<String> {
+    let mut found = Vec::new();
+    for object in objects {
+        let mut held = object.clone();
+        held["metadata"]["finalizers"] = json!(["tidy.example.com"]);
+        for (case, operation, name, body) in
+            [("finalizer", "create", "", &held), ("missing", "update", name(object), object)]
+        {
+            let [ours, theirs] = send(servers, operation, &format!("{}?dryRun=All", path(object, name)), body).await;
+            let line = |difference: &String| format!("{} {case} {operation}: {difference}", cases::row(object).kind);
+            found.extend(compare(&ours, &theirs).iter().map(line));
+        }
+    }
+    found
+}
+
+/// The differences in the types of list items, and in what a delete responds with. It deletes the objects.
+pub async fn of_stored_objects(servers: &mut Servers<'_>, objects: &[Value]) -> Vec<String> {
+    let mut found = Vec::new();
+    for object in objects {
+        for (method, name, pointers) in
+            [("GET", "", ["/items/0/kind", "/items/0/apiVersion"]), ("DELETE", name(object), ["/kind", "/apiVersion"])]
+        {
+            let responses = send(servers, method, &path(object, name), &Value::Null).await;
+            let [ours, theirs] = responses.map(|response| {
+                let body = response.json();
+                json!([response.code, pointers.map(|pointer| body.pointer(pointer))])
+            });
+            found.extend(
+                (ours != theirs).then(|| format!("{} - {method}: {ours}, expected {theirs}", cases::row(object).kind)),
+            );
+        }
+    }
+    found
+}

@@ -1,0 +1,203 @@
+# Requests that the differential test sends to both servers, in order. A group has a name, steps of the form
+# [operation, path, body], and optionally the schema of the `spec` of a kind of its own, whose collection is THINGS.
+#
+# An operation is one of `differential.rs` or an HTTP method. `schema` replaces the group's schema, and waits until both
+# servers refuse the next step.
+- name: json-patch
+  steps:
+  - [create, /api/v1/namespaces/default/serviceaccounts, {metadata: {name: patched, labels: {a: b}}, secrets: [{name: a}, {name: b}]}]
+  - [json-patch, &patched "/api/v1/namespaces/default/serviceaccounts/patched?dryRun=All", [{op: replace, path: /metadata/labels/c, value: d}]]
+  - [json-patch, *patched, [{op: replace, path: /imagePullSecrets, value: [{name: a}]}]]
+  - [json-patch, *patched, [{op: replace, path: /metadata/annotations/c, value: d}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/2, value: {name: c}}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/-, value: {name: c}}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/-1, value: {name: c}}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/-3, value: {name: c}}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/-2/name, value: c}]]
+  - [json-patch, *patched, [{op: replace, path: /secrets/01/name, value: c}]]
+  - [json-patch, *patched, [{op: replace, path: /metadata/labels}]]
+  - [json-patch, *patched, [{op: add, path: /secrets/-1, value: {name: c}}]]
+  - [json-patch, *patched, [{op: add, path: /secrets/-3, value: {name: c}}]]
+  - [json-patch, *patched, [{op: add, path: /secrets/-4, value: {name: c}}]]
+  - [json-patch, *patched, [{op: add, path: /secrets/3, value: {name: c}}]]
+  - [json-patch, *patched, [{op: add, path: /metadata/labels}]]
+  - [json-patch, *patched, [{op: add, path: metadata/labels/c, value: d}]]
+  - [json-patch, *patched, [{op: add, value: d}]]
+  - [json-patch, *patched, [{op: remove, path: /secrets/-1}]]
+  - [json-patch, *patched, [{op: remove, path: /secrets/-}]]
+  - [json-patch, *patched, [{op: remove, path: /metadata/labels/c}]]
+  - [json-patch, *patched, [{op: test, path: /secrets/-1/name, value: b}]]
+  - [json-patch, *patched, [{op: test, path: /metadata/labels/c, value: d}]]
+  - [json-patch, *patched, [{op: copy, from: /secrets/-1, path: /secrets/0}]]
+  - [json-patch, *patched, [{op: copy, from: /metadata/annotations, path: /metadata/labels}]]
+  - [json-patch, *patched, [{op: copy, from: /nothing/here, path: /metadata/labels}]]
+  - [json-patch, *patched, [{op: move, from: /secrets/0, path: /secrets/-1}]]
+  - [json-patch, *patched, [{op: move, from: /metadata/annotations, path: /metadata/labels}]]
+  - [json-patch, *patched, [{op: move, path: /metadata/labels}]]
+  - [json-patch, *patched, []]
+- name: type-in-patch
+  steps:
+  - - create
+    - /apis/apps/v1/namespaces/default/deployments
+    - metadata: {name: scaled}
+      spec: {selector: {matchLabels: {app: x}}, template: {metadata: {labels: {app: x}}, spec: {containers: [{name: c, image: "app:1"}]}}}
+  - [strategic-patch, &scale "/apis/apps/v1/namespaces/default/deployments/scaled/scale?dryRun=All", &parent {kind: Deployment, metadata: {name: scaled}, spec: {replicas: 2}}]
+  - [merge-patch, *scale, *parent]
+  - [update, *scale, *parent]
+  - [strategic-patch, *scale, &whole {apiVersion: apps/v1, kind: Deployment, metadata: {name: scaled}, spec: {replicas: 3, paused: true}}]
+  - [merge-patch, *scale, *whole]
+  - [update, *scale, *whole]
+  - [apply, *scale, *whole]
+  - [strategic-patch, *scale, {apiVersion: apps/v1, spec: {replicas: 2}}]
+  - [strategic-patch, *scale, {metadata: {name: other}, spec: {replicas: 2}}]
+  - [strategic-patch, &scaled "/apis/apps/v1/namespaces/default/deployments/scaled?dryRun=All", &other {kind: StatefulSet, spec: {replicas: 2}}]
+  - [merge-patch, *scaled, *other]
+  - [strategic-patch, *scaled, {apiVersion: v1, kind: Other, spec: {replicas: 2}}]
+  - [strategic-patch, *scaled, {apiVersion: extensions/v1beta1, spec: {replicas: 2}}]
+- name: query
+  steps:
+  - [GET, "/api/v1/namespaces/default?timeout=soon"]
+  - [GET, "/api/v1/namespaces/default?timeout=5"]
+  - [GET, "/api/v1/namespaces/default?timeout=0"]
+  - [GET, "/api/v1/namespaces/default?timeout="]
+  - [GET, "/api/v1/namespaces/default?timeout=1m0.5s"]
+  - [GET, "/api/v1/namespaces/default?timeout=-1s"]
+  - [GET, "/api/v1/namespaces/none/secrets?timeoutSeconds=soon"]
+  - [GET, "/api/v1/namespaces/none/secrets?limit=-1"]
+  - [GET, "/apis/apps/v1?timeout=soon"]
+  - [OPTIONS, /api/v1/namespaces/default]
+  - [OPTIONS, /api/v1/namespaces/default/pods/none/proxy/x]
+  - [OPTIONS, /api/v1/namespaces/default/services/none/proxy/x]
+  - [OPTIONS, /api/v1/nodes/none/proxy/x]
+  - [OPTIONS, /api/v1/namespaces/default/pods/none/log]
+  - [TRACE, /api/v1/namespaces/default/pods/none/proxy/x]
+  - [PROPFIND, /api/v1/namespaces/default/pods/none/proxy/x]
+- name: create-on-put
+  steps:
+  - [update, &lease "/apis/coordination.k8s.io/v1/namespaces/default/leases/put?dryRun=All", {metadata: {name: put, resourceVersion: "5"}}]
+  - [update, *lease, {metadata: {name: put, uid: "1"}}]
+  - [update, *lease, {metadata: {name: other}}]
+  - [update, *lease, {metadata: {}}]
+  - [apply, *lease, {apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: put, resourceVersion: "5"}}]
+  - [merge-patch, *lease, {spec: {holderIdentity: a}}]
+  - [update, /apis/coordination.k8s.io/v1/namespaces/none/leases/put, {metadata: {name: put}}]
+- name: pod-spec
+  steps:
+  - [create, &pods "/api/v1/namespaces/default/pods?dryRun=All", {metadata: {name: p}, spec: {containers: &c [{name: c, image: a}], terminationGracePeriodSeconds: -5}}]
+  - [create, "/api/v1/namespaces/default/podtemplates?dryRun=All", {metadata: {name: p}, template: {spec: {containers: *c, terminationGracePeriodSeconds: -5}}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, dnsConfig: {searches: [_a._b.example.com., a_b.c, ., _a, __a, a_, _, a._, _-a, -a, a.-b, A.b, a..b, "", a__b, ..]}}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: a.example.com, hostname: b}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: ""}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: Not_a_name}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: a, hostNetwork: true}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: a, setHostnameAsFQDN: true}}]
+  - [create, *pods, {metadata: {name: p}, spec: {containers: *c, hostnameOverride: aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa.aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa}}]
+- name: finalizers
+  schema: {type: object, x-kubernetes-preserve-unknown-fields: true}
+  steps:
+  - [create, THINGS, {metadata: {name: a, finalizers: [tidy.example.com]}}]
+  - [merge-patch, THINGS/a, {metadata: {finalizers: [tidy.example.com, plain, orphan]}}]
+  - [merge-patch, THINGS/a, {metadata: {labels: {a: b}}}]
+  - [merge-patch, THINGS/a, {metadata: {finalizers: ["not a name"]}}]
+  - [create, THINGS, {metadata: {name: b, finalizers: ["not a name"]}}]
+  - [create, THINGS, {metadata: {name: b, finalizers: [orphan, foregroundDeletion]}}]
+  - [update, THINGS/a, {metadata: {name: a}}]
+  - [update, THINGS/none, {metadata: {name: none}}]
+- name: bare-objects
+  schema:
+    type: object
+    properties:
+      bare: {type: object}
+      empty: {type: object, properties: {}}
+      atomic: {type: object, x-kubernetes-map-type: atomic}
+      list: {type: array, items: {type: object}}
+      closed: {type: object, properties: {a: {type: string}}}
+      shut: {type: object, additionalProperties: false}
+      inner: {type: object, x-kubernetes-embedded-resource: true, properties: {spec: {type: object}}}
+  steps:
+  - [apply, &a "THINGS/a?dryRun=All", {metadata: {name: a}, spec: {bare: {a: null, b: {c: d}}, empty: {a: b}, atomic: {a: b}, list: [{a: b}]}}]
+  - [apply, "THINGS/a?dryRun=All&fieldValidation=Strict", {metadata: {name: a}, spec: {bare: {a: b}}}]
+  - [apply, *a, {metadata: {name: a}, spec: {closed: {b: c}}}]
+  - [apply, *a, {metadata: {name: a}, spec: {shut: {b: c}}}]
+  - [apply, *a, {metadata: {name: a}, spec: {inner: {apiVersion: v1, kind: K, spec: {a: b}}}}]
+- name: embedded
+  schema:
+    type: object
+    properties:
+      one: &embedded {type: object, x-kubernetes-embedded-resource: true, x-kubernetes-preserve-unknown-fields: true}
+      list: {type: array, items: *embedded}
+      map: {type: object, additionalProperties: *embedded}
+  steps:
+  - - create
+    - &things "THINGS?dryRun=All"
+    - &misspelt {metadata: {name: a}, spec: {one: &typo {apiVersion: v1, kind: K, metadata: {lables: {a: b}, finalizers: [plain], ownerReferences: [{apiVersion: v1, kind: K, name: a, uid: "1", odd: 1}]}}, list: [*typo], map: {a.b: *typo}}}
+  - [create, "THINGS?dryRun=All&fieldValidation=Strict", *misspelt]
+  - [create, *things, {metadata: {name: a, ownerReferences: [{apiVersion: v1, kind: K, name: a, uid: "1", odd: 1}], a.b: 1}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: v1, kind: K, metadata: {creationTimestamp: null, labels: {}, name: "", generation: 0}}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: v1, kind: K, metadata: {labels: {a: 1}}}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: v1, kind: K, metadata: 1}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: v1, kind: K, metadata: null}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: v1, kind: 1}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: a/b/c, kind: "a b"}}}]
+  - [create, *things, {metadata: {name: a}, spec: {one: {apiVersion: "", kind: ""}, map: {a: {}}}}]
+- name: ratchet
+  schema: {type: object, x-kubernetes-preserve-unknown-fields: true}
+  steps:
+  - - create
+    - THINGS
+    - metadata: {name: a}
+      spec: {long: abcd, ruled: {count: 11, other: 1}, needs: {other: 1}, atomic: [abcd, a], set: [abcd, a], keyed: [{key: a, value: abcd}, {key: b, value: a}],
+        map: {a: abcd}, either: {a: abcd, other: 1}, many: [{key: a}, {key: b}], wrong: 1, ruledItems: [11, 1], choice: c}
+  - [create, THINGS, {metadata: {name: b}, spec: {ruled: {count: 11, other: 1}, ruledItems: [11, 1], long: abcd}}]
+  - [create, THINGS, {metadata: {name: c}, spec: {grows: 11}}]
+  - [create, THINGS, {metadata: {name: d}, spec: {set: [a, a]}}]
+  - [create, THINGS, {metadata: {name: e}, spec: {inner: {kind: K}}}]
+  - [create, THINGS, {metadata: {name: f}, spec: {ruled: {other: 1}}}]
+  - [create, THINGS, {metadata: {name: g}, spec: {optional: 11}}]
+  - - schema
+    - THINGS
+    - type: object
+      properties:
+        free: {type: integer}
+        long: &short {type: string, maxLength: 3}
+        ruled: {type: object, properties: {count: {type: integer}, other: {type: integer}}, x-kubernetes-validations: [{rule: self.count <= 10}]}
+        needs: {type: object, required: [key], properties: {key: {type: string}, other: {type: integer}}}
+        atomic: {type: array, items: *short}
+        set: {type: array, items: *short, x-kubernetes-list-type: set}
+        keyed: &keyed {type: array, x-kubernetes-list-type: map, x-kubernetes-list-map-keys: [key], items: {type: object, required: [key], properties: {key: {type: string}, value: *short}}}
+        many: {<<: *keyed, maxItems: 1}
+        map: {type: object, additionalProperties: *short}
+        either: {type: object, properties: {a: {type: string}, other: {type: integer}}, allOf: [{properties: {a: {maxLength: 3}}}]}
+        wrong: {type: string}
+        choice: {type: string, enum: [a, b]}
+        ruledItems: {type: array, maxItems: 9, items: {type: integer, x-kubernetes-validations: [{rule: self <= 10}]}}
+        grows: {type: integer, x-kubernetes-validations: [{rule: self > oldSelf}]}
+        optional: {type: integer, x-kubernetes-validations: [{rule: self <= 10 || !oldSelf.hasValue(), optionalOldSelf: true}]}
+        inner: *embedded
+  - [create, *things, {metadata: {name: new}, spec: {long: abcd}}]
+  - [merge-patch, *a, {metadata: {labels: {a: b}}}]
+  - [merge-patch, *a, {spec: {free: 1}}]
+  - [merge-patch, *a, {spec: {long: abcde}}]
+  - [merge-patch, *a, {spec: {ruled: {count: 5000}}}]
+  - [merge-patch, *a, {spec: {needs: {other: 2}}}]
+  - [merge-patch, *a, {spec: {atomic: [abcd, b]}}]
+  - [merge-patch, *a, {spec: {set: [abcd, b]}}]
+  - [merge-patch, *a, {spec: {set: [a, abcd]}}]
+  - [merge-patch, *a, {spec: {keyed: [{key: c}, {key: a, value: abcd}]}}]
+  - [merge-patch, *a, {spec: {keyed: [{key: c, value: abcd}]}}]
+  - [merge-patch, *a, {spec: {many: [{key: b}, {key: a}]}}]
+  - [merge-patch, *a, {spec: {many: [{key: c}, {key: a}]}}]
+  - [merge-patch, *a, {spec: {map: {b: a}}}]
+  - [merge-patch, *a, {spec: {map: {b: abcd}}}]
+  - [merge-patch, *a, {spec: {either: {other: 2}}}]
+  - [merge-patch, *a, {spec: {wrong: 2}}]
+  - [merge-patch, &b "THINGS/b?dryRun=All", {spec: {free: 1}}]
+  - [merge-patch, *b, {spec: {ruled: {other: 2}}}]
+  - [merge-patch, *b, {spec: {ruledItems: [11, 2]}}]
+  - [merge-patch, "THINGS/c?dryRun=All", {spec: {free: 1}}]
+  - [merge-patch, "THINGS/c?dryRun=All", {metadata: {labels: {a: b}}}]
+  - [merge-patch, "THINGS/d?dryRun=All", {spec: {set: [b, b, b]}}]
+  - [merge-patch, *b, {spec: {set: [b, b]}}]
+  - [merge-patch, "THINGS/e?dryRun=All", {spec: {free: 1}}]
+  - [merge-patch, "THINGS/f?dryRun=All", {spec: {free: 1}}]
+  - [merge-patch, "THINGS/g?dryRun=All", {spec: {free: 1}}]
