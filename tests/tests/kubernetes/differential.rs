@@ -163,6 +163,7 @@ async fn writes_agree_with_kube_apiserver() {
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
     found.extend(requests::written(&mut [&mut ours, &mut theirs]).await);
+    found.extend(requests::of_rule_costs(&mut [&mut ours, &mut theirs]).await);
     found.extend(requests::of_new_objects(&mut [&mut ours, &mut theirs], &objects).await);
     // Creates first, while the names are free.
     for are_creates in [true, false] {

@@ -3,6 +3,7 @@
 use super::differential::{JSON, OPERATIONS, Server, compare, name, path};
 use super::{TIMEOUT, cases};
 use kubus_tests::https::Answer;
+use regex::Regex;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -108,6 +109,37 @@ pub async fn of_stored_objects(servers: &mut Servers<'_>, objects: &[Value]) -> 
                 (ours != theirs).then(|| format!("{} - {method}: {ours}, expected {theirs}", cases::row(object).kind)),
             );
         }
+    }
+    found
+}
+
+/// The differences in the estimated costs of rules, which both servers report if they exceed the limit.
+pub async fn of_rule_costs(servers: &mut Servers<'_>) -> Vec<String> {
+    let list = |length: u32, item: Value| json!({"type": "array", "maxItems": length, "items": item});
+    let (text, number) = (json!({"type": "string", "maxLength": 50}), json!({"type": "integer"}));
+    let fields = json!({"name": text, "size": number, "names": list(4, text.clone()), "mode": {"type": "string", "enum": ["on", "off"]},
+        "labels": {"type": "object", "maxProperties": 8, "additionalProperties": text}});
+    let factor = Regex::new(r"estimated rule cost exceeds budget by factor of (\S+)").expect("a pattern");
+    let mut found = Vec::new();
+    for rule in [
+        "self.size >= 0 || !has(self.name)",
+        "self.size == 1 ? self.name != 'a' : self.mode in ['on', 'off']",
+        "self.name.matches('^[a-z]+$') && size(self.name) < 9",
+        "self.name.lowerAscii().contains(self.mode + 'x')",
+        "self.names.all(a, self.names.exists_one(b, a == b))",
+        "self.names.filter(a, a > 'b').size() > 0 || self.names.isSorted()",
+        "self.names.map(a, a.trim()).size() > 1 && self.names[0] == self.name",
+        "self.labels.exists(key, key.matches('a') && self.labels[key] != '')",
+        "'a' in self.labels && isIP(self.name) && self.name.split('.').size() == 4",
+        "cel.bind(name, self.name, name.startsWith('abc'))",
+    ] {
+        let item = json!({"type": "object", "properties": fields, "x-kubernetes-validations": [{"rule": rule}]});
+        // With so many items, a tenth of the reported factor is one unit of the rule's own cost.
+        let definition = crd("costs.example.com", &list(1_000_000, item));
+        let responses = send(servers, "create", &format!("{CRDS}?dryRun=All"), &definition).await;
+        let [ours, theirs] = responses
+            .map(|response| (response.code, factor.captures(&response.text()).map(|found| found[1].to_owned())));
+        found.extend((ours != theirs).then(|| format!("cost {rule}: {ours:?}, expected {theirs:?}")));
     }
     found
 }

@@ -3,6 +3,7 @@
 
 mod budget;
 mod check;
+pub(crate) mod cost;
 mod library;
 mod struct_literals;
 mod value;

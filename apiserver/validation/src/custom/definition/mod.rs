@@ -1,6 +1,7 @@
 //! Defaulting, validation and status of CustomResourceDefinitions.
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>
 
+mod cost;
 mod names;
 mod status;
 mod subresources;
@@ -9,6 +10,7 @@ mod versions;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cost::check_costs;
 pub use status::{FINALIZER, hold_for_objects, is_established, update_status};
 
 use crate::strategy::at::At;

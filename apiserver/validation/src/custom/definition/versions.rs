@@ -14,7 +14,7 @@ use std::collections::HashSet;
 /// The supported ConversionReview versions.
 const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
-fn schema_path(index: usize) -> String {
+pub(super) fn schema_path(index: usize) -> String {
     format!("spec.versions[{index}].schema.openAPIV3Schema")
 }
 
