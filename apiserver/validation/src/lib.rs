@@ -12,6 +12,12 @@ mod go_regex;
 mod resource;
 pub mod strategy;
 
+/// For Kubus' own crates; not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::strategy::type_checking::type_checking;
+}
+
 #[doc(hidden)]
 pub use compat::root::*;
 pub use resource::ResourceStrategy;

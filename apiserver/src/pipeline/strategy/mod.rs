@@ -1,6 +1,7 @@
 //! The part of a kind's strategy that needs the API server: the caller, the cluster state or a signing key. Few kinds
 //! have one. Defaulting and validation are pure, and in [`kubus_validation::strategy`].
 
+mod admission_policy;
 mod crd;
 mod part;
 mod secret;
@@ -67,6 +68,7 @@ static STRATEGIES: &[(&KindRow, StorageStrategy)] = &[
     (&kinds::custom_resource_definition::ROW, crd::STRATEGY),
     // A Lease is a lock, so its writer must have read it.
     (&kinds::lease::ROW, StorageStrategy { requires_resource_version: true, ..CREATED_BY_PUT }),
+    (&kinds::validating_admission_policy::ROW, admission_policy::STRATEGY),
     (&kinds::secret::ROW, secret::STRATEGY),
     (&kinds::service::ROW, service::STRATEGY),
     (&kinds::cluster_role::ROW, CREATED_BY_PUT),

@@ -99,6 +99,7 @@ mod service_cidr;
 mod stateful_set;
 mod storage;
 mod storage_class;
+pub(crate) mod type_checking;
 mod volume_attachment;
 mod volume_attributes_class;
 mod warnings;
