@@ -1,13 +1,13 @@
 //! Atomic apply through the whole pipeline.
 
 use crate::common::{CONFIG_MAPS, Cluster, Reply};
-use crate::custom::{crontab, my_crontab};
+use crate::custom::{nightly, render_farm};
 use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_OBJECTS_LIMIT};
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
 
 const RBAC: &str = "rbac.authorization.k8s.io";
-const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/default/crontabs";
+const RENDER_FARMS: &str = "/apis/studio.example.com/v1/namespaces/default/renderfarms";
 
 fn object(kind: &str, namespace: &str, name: &str, mut rest: Value) -> Value {
     rest["apiVersion"] = json!(if kind.contains("Role") { format!("{RBAC}/v1") } else { "v1".to_owned() });
@@ -104,22 +104,22 @@ async fn quota_is_counted_over_the_set() {
 #[tokio::test]
 async fn a_set_that_did_not_commit_leaves_no_permission_or_schema_behind() {
     let cluster = Cluster::new().await;
-    let set = [my_crontab(), crontab()];
+    let set = [nightly(), render_farm()];
     assert_eq!(effects(&apply(&cluster, &set).await.ok(200)), ["created"; 2]);
 
-    let mut stricter = crontab();
+    let mut stricter = render_farm();
     stricter["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["maxProperties"] = json!(0);
-    let mut other = my_crontab();
+    let mut other = nightly();
     other["metadata"]["name"] = json!("other");
     let grant = binding("ClusterRole", "view", "jane");
     apply(&cluster, &[stricter, grant.clone(), other.clone()]).await.fails(422);
     cluster.post(&url("&dryRun=All"), list(&[grant, config_map("default", "a", "1")])).await.ok(200);
 
     // The real changes take the revisions that a naive fork would have used.
-    let name = crontab()["metadata"]["name"].as_str().expect("a name").to_owned();
+    let name = render_farm()["metadata"]["name"].as_str().expect("a name").to_owned();
     let path = format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}");
     cluster.merge(&path, json!({"metadata": {"labels": {"a": "b"}}})).await.ok(200);
-    cluster.post(CRONTABS, other).await.ok(201);
+    cluster.post(RENDER_FARMS, other).await.ok(201);
     cluster.ask(Method::Get, CONFIG_MAPS).user("jane", &[]).send().await.fails(403);
 }
 

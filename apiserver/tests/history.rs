@@ -286,16 +286,16 @@ async fn deleted_objects_come_back_without_what_belonged_to_the_old_ones() {
 async fn custom_resources_have_history_and_undo_is_validated() {
     let cluster = Cluster::new().await;
     let crds = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    let mut crd = cluster.post(crds, crate::custom::crontab()).await.ok(201);
-    let crontabs = "/apis/stable.example.com/v1/namespaces/default/crontabs";
-    let query = "namespace=default&group=stable.example.com&resource=crontabs&name=my-new-cron-object";
-    cluster.post(crontabs, crate::custom::my_crontab()).await.ok(201);
-    cluster.merge(&format!("{crontabs}/my-new-cron-object"), json!({"spec": {"replicas": 9}})).await.ok(200);
-    assert_eq!(cluster.history(query).await["items"][0]["kind"], "CronTab");
+    let mut crd = cluster.post(crds, crate::custom::render_farm()).await.ok(201);
+    let farms = "/apis/studio.example.com/v1/namespaces/default/renderfarms";
+    let query = "namespace=default&group=studio.example.com&resource=renderfarms&name=nightly";
+    cluster.post(farms, crate::custom::nightly()).await.ok(201);
+    cluster.merge(&format!("{farms}/nightly"), json!({"spec": {"replicas": 9}})).await.ok(200);
+    assert_eq!(cluster.history(query).await["items"][0]["kind"], "RenderFarm");
     assert_eq!(cluster.undo(query).await.ok(200)["spec"]["replicas"], 1);
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["replicas"]["maximum"] =
         json!(5);
-    cluster.put(&format!("{crds}/crontabs.stable.example.com"), crd).await.ok(200);
+    cluster.put(&format!("{crds}/renderfarms.studio.example.com"), crd).await.ok(200);
     assert!(cluster.undo(query).await.fails(422).contains("spec.replicas"));
 }
 

@@ -1,7 +1,7 @@
 //! Responses that are served in parts have the same content as small ones.
 
 use crate::common::{CONFIG_MAPS, Cluster};
-use crate::custom::crontab;
+use crate::custom::render_farm;
 use kubus_proto::event::Changes;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
@@ -59,13 +59,13 @@ async fn every_part_is_converted_and_selected() {
     assert_eq!(list["apiVersion"], "autoscaling/v1");
     assert_eq!(names(&list["items"], "/spec/targetCPUUtilizationPercentage"), vec![json!(80); COUNT]);
 
-    cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crontab()).await.ok(201);
-    let crontabs = "/apis/stable.example.com/v1/namespaces/default/crontabs";
-    fill(&cluster, crontabs, |number| {
-        let spec = json!({"cronSpec": "* * * * *", "image": (number % 12).to_string()});
-        json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "spec": spec})
+    cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", render_farm()).await.ok(201);
+    let farms = "/apis/studio.example.com/v1/namespaces/default/renderfarms";
+    fill(&cluster, farms, |number| {
+        let spec = json!({"resolution": "640x480", "image": (number % 12).to_string()});
+        json!({"apiVersion": "studio.example.com/v1", "kind": "RenderFarm", "spec": spec})
     })
     .await;
-    let list = cluster.get(&format!("{crontabs}?fieldSelector=spec.image=11")).await.ok(200);
+    let list = cluster.get(&format!("{farms}?fieldSelector=spec.image=11")).await.ok(200);
     assert_eq!(names(&list["items"], "/metadata/name"), ["o11", "o23"]);
 }

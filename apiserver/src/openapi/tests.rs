@@ -150,11 +150,11 @@ async fn extensions_belong_to_fields() {
     }
 }
 
-/// The CronTab CRD in two versions.
-fn cron_tabs() -> Value {
+/// The RenderFarm CRD in two versions.
+fn render_farms() -> Value {
     let schema = json!({"type": "object", "properties": {
         "spec": {"type": "object", "description": "What is wanted.", "properties": {
-            "cron": {"type": "string", "nullable": true},
+            "size": {"type": "string", "nullable": true},
             "image": {"x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]},
             "pod": {"type": "object", "x-kubernetes-embedded-resource": true,
                 "x-kubernetes-preserve-unknown-fields": true},
@@ -167,22 +167,22 @@ fn cron_tabs() -> Value {
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
-        "metadata": {"name": "crontabs.stable.example.com", "uid": "u"},
+        "metadata": {"name": "renderfarms.studio.example.com", "uid": "u"},
         "status": {"conditions": [{"type": "Established", "status": "True"}]},
         "spec": {
-            "group": "stable.example.com",
+            "group": "studio.example.com",
             "scope": "Namespaced",
-            "names": {"plural": "crontabs", "singular": "crontab", "kind": "CronTab", "shortNames": ["ct"]},
+            "names": {"plural": "renderfarms", "singular": "renderfarm", "kind": "RenderFarm", "shortNames": ["rf"]},
             "versions": [version("v1beta1", false), version("v1", true)],
         },
     })
 }
 
-/// A state in which CronTabs are defined.
-fn with_cron_tabs() -> Arc<State> {
+/// A state in which RenderFarms are defined.
+fn with_render_farms() -> Arc<State> {
     let row = &kubus_proto::kinds::custom_resource_definition::ROW;
-    let key = Key::new(row.resource_key(), "", "crontabs.stable.example.com");
-    let put = Action::Put(Draft::encode(row, &cron_tabs()).expect("encodes"));
+    let key = Key::new(row.resource_key(), "", "renderfarms.studio.example.com");
+    let put = Action::Put(Draft::encode(row, &render_farms()).expect("encodes"));
     let id = RequestId { request: uuid::Uuid::from_u128(1), part: 0 };
     let ops = vec![Op { key, require: Require::default(), action: put }];
     let mut state = State::default();
@@ -192,14 +192,14 @@ fn with_cron_tabs() -> Arc<State> {
 
 #[tokio::test]
 async fn custom_kinds_are_discovered_and_described() {
-    let (without, with) = (state(), with_cron_tabs());
-    let group = discovery::document("/apis/stable.example.com", "", discovery::kinds(&with)).expect("a group").value;
-    assert_eq!(group["preferredVersion"]["groupVersion"], "stable.example.com/v1");
+    let (without, with) = (state(), with_render_farms());
+    let group = discovery::document("/apis/studio.example.com", "", discovery::kinds(&with)).expect("a group").value;
+    assert_eq!(group["preferredVersion"]["groupVersion"], "studio.example.com/v1");
     assert_eq!(group["versions"][1]["version"], "v1beta1");
-    assert!(discovery::document("/apis/stable.example.com", "", discovery::kinds(&without)).is_none());
-    let list = discovery::document("/apis/stable.example.com/v1", "", discovery::kinds(&with)).expect("a list").value;
+    assert!(discovery::document("/apis/studio.example.com", "", discovery::kinds(&without)).is_none());
+    let list = discovery::document("/apis/studio.example.com/v1", "", discovery::kinds(&with)).expect("a list").value;
     let names: Vec<&Value> = list["resources"].as_array().expect("resources").iter().map(|r| &r["name"]).collect();
-    assert_eq!(names, ["crontabs", "crontabs/status"]);
+    assert_eq!(names, ["renderfarms", "renderfarms/status"]);
 
     let openapi = OpenApi::default();
     let before = openapi.document("/openapi/v2", "", &without).await.expect("a document").body;
@@ -207,25 +207,25 @@ async fn custom_kinds_are_discovered_and_described() {
     assert_ne!(before, older, "made again");
     let older: Value = serde_json::from_slice(&older).expect("JSON");
     assert_whole(&older, "#/definitions/", &older["definitions"]);
-    let spec = &older["definitions"]["com.example.stable.v1.CronTab"]["properties"]["spec"]["properties"];
-    assert_eq!((spec["cron"].get("nullable"), spec["image"].get("anyOf")), (None, None));
+    let spec = &older["definitions"]["com.example.studio.v1.RenderFarm"]["properties"]["spec"]["properties"];
+    assert_eq!((spec["size"].get("nullable"), spec["image"].get("anyOf")), (None, None));
     assert_eq!(spec["pod"].get("properties"), None, "what is unknown may not be refused");
 
     let document =
-        openapi.document("/openapi/v3/apis/stable.example.com/v1", "", &with).await.expect("a document").body;
+        openapi.document("/openapi/v3/apis/studio.example.com/v1", "", &with).await.expect("a document").body;
     let document: Value = serde_json::from_slice(&document).expect("JSON");
     let schemas = &document["components"]["schemas"];
     assert_whole(&document, "#/components/schemas/", schemas);
-    let kind = &schemas["com.example.stable.v1.CronTab"];
-    assert_eq!(kind["x-kubernetes-group-version-kind"][0]["kind"], "CronTab");
+    let kind = &schemas["com.example.studio.v1.RenderFarm"];
+    assert_eq!(kind["x-kubernetes-group-version-kind"][0]["kind"], "RenderFarm");
     let metadata = &kind["properties"]["metadata"]["allOf"][0]["$ref"];
     assert_eq!(metadata, "#/components/schemas/io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta");
     let spec = &kind["properties"]["spec"]["properties"];
-    assert_eq!((&spec["cron"]["nullable"], &spec["image"]["anyOf"][0]["type"]), (&json!(true), &json!("integer")));
+    assert_eq!((&spec["size"]["nullable"], &spec["image"]["anyOf"][0]["type"]), (&json!(true), &json!("integer")));
     assert_eq!(spec["pod"]["properties"]["kind"]["type"], "string");
-    let items = &schemas["com.example.stable.v1.CronTabList"]["properties"]["items"]["items"];
-    assert_eq!(items["$ref"], "#/components/schemas/com.example.stable.v1.CronTab");
-    let path = "/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}";
+    let items = &schemas["com.example.studio.v1.RenderFarmList"]["properties"]["items"]["items"];
+    assert_eq!(items["$ref"], "#/components/schemas/com.example.studio.v1.RenderFarm");
+    let path = "/apis/studio.example.com/v1/namespaces/{namespace}/renderfarms/{name}";
     let content = &document["paths"][path]["patch"]["requestBody"]["content"];
     assert!(content["application/merge-patch+json"].is_object());
     assert!(content["application/strategic-merge-patch+json"].is_null(), "a CRD has no patch strategies");

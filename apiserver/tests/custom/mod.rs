@@ -11,37 +11,37 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-const CRONTABS: &str = "/apis/stable.example.com/v1/namespaces/default/crontabs";
+const RENDER_FARMS: &str = "/apis/studio.example.com/v1/namespaces/default/renderfarms";
 /// Timeout for a condition, allowing for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The CRD from the Kubernetes documentation, with the features that it adds step by step.
-pub fn crontab() -> Value {
+/// A CRD with both subresources, columns, a selectable field, defaults and a rule.
+pub fn render_farm() -> Value {
     json!({
         "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "crontabs.stable.example.com"},
+        "metadata": {"name": "renderfarms.studio.example.com"},
         "spec": {
-            "group": "stable.example.com", "scope": "Namespaced",
-            "names": {"plural": "crontabs", "singular": "crontab", "kind": "CronTab", "shortNames": ["ct"],
+            "group": "studio.example.com", "scope": "Namespaced",
+            "names": {"plural": "renderfarms", "singular": "renderfarm", "kind": "RenderFarm", "shortNames": ["rf"],
                 "categories": ["all"]},
             "versions": [{
                 "name": "v1", "served": true, "storage": true,
                 "subresources": {"status": {}, "scale": {"specReplicasPath": ".spec.replicas",
                     "statusReplicasPath": ".status.replicas", "labelSelectorPath": ".status.labelSelector"}},
                 "additionalPrinterColumns": [
-                    {"name": "Spec", "type": "string", "description": "The cron spec", "jsonPath": ".spec.cronSpec"},
+                    {"name": "Resolution", "type": "string", "description": "Pixels per frame", "jsonPath": ".spec.resolution"},
                     {"name": "Replicas", "type": "integer", "jsonPath": ".spec.replicas"},
                     {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}],
                 "selectableFields": [{"jsonPath": ".spec.image"}],
                 "schema": {"openAPIV3Schema": {"type": "object", "properties": {
-                    "spec": {"type": "object", "required": ["cronSpec"], "properties": {
-                        "cronSpec": {"type": "string", "pattern": "^(\\d+|\\*)(/\\d+)?(\\s+(\\d+|\\*)(/\\d+)?){4}$"},
+                    "spec": {"type": "object", "required": ["resolution"], "properties": {
+                        "resolution": {"type": "string", "pattern": "^\\d+x\\d+$"},
                         "image": {"type": "string"},
                         "replicas": {"type": "integer", "minimum": 1, "maximum": 10, "default": 1},
                         "minReplicas": {"type": "integer", "default": 0}},
                         "x-kubernetes-validations": [
                             {"rule": "self.minReplicas <= self.replicas",
-                                "message": "replicas should be greater than or equal to minReplicas."}]},
+                                "message": "the farm is smaller than its minimum"}]},
                     "status": {"type": "object", "properties": {
                         "replicas": {"type": "integer"}, "labelSelector": {"type": "string"}}}}}},
             }],
@@ -50,9 +50,9 @@ pub fn crontab() -> Value {
 }
 
 /// An object of that kind.
-pub fn my_crontab() -> Value {
-    json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "metadata": {"name": "my-new-cron-object"},
-        "spec": {"cronSpec": "* * * * */5", "image": "my-awesome-cron-image"}})
+pub fn nightly() -> Value {
+    json!({"apiVersion": "studio.example.com/v1", "kind": "RenderFarm", "metadata": {"name": "nightly"},
+        "spec": {"resolution": "1920x1080", "image": "renderer:4"}})
 }
 
 /// A cluster that runs the CRD finalizer.

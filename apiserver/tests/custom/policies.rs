@@ -1,4 +1,4 @@
-//! Admission policies of Kubernetes' documents, those that refuse and those that change.
+//! Validating and mutating admission policies.
 
 use super::{DEFINITIONS, cluster};
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
@@ -15,15 +15,15 @@ fn policy(spec: Value) -> Value {
     for (key, value) in spec.as_object().into_iter().flatten() {
         whole[key] = value.clone();
     }
-    json!({"metadata": {"name": "demo-policy.example.com"}, "spec": whole})
+    json!({"metadata": {"name": "fleet-size"}, "spec": whole})
 }
 
 fn binding(spec: Value) -> Value {
-    let mut whole = json!({"policyName": "demo-policy.example.com", "validationActions": ["Deny"]});
+    let mut whole = json!({"policyName": "fleet-size", "validationActions": ["Deny"]});
     for (key, value) in spec.as_object().into_iter().flatten() {
         whole[key] = value.clone();
     }
-    json!({"metadata": {"name": "demo-binding.example.com"}, "spec": whole})
+    json!({"metadata": {"name": "fleet-size-staging"}, "spec": whole})
 }
 
 async fn with(policy_spec: Value, binding_spec: Value) -> Cluster {
@@ -34,38 +34,38 @@ async fn with(policy_spec: Value, binding_spec: Value) -> Cluster {
 }
 
 fn replicas(count: u64) -> Value {
-    let mut deployment = deployment("nginx");
+    let mut deployment = deployment("render");
     deployment["spec"]["replicas"] = json!(count);
     deployment
 }
 
-const DENIED: &str = "deployments.apps \"nginx\" is forbidden: ValidatingAdmissionPolicy 'demo-policy.example.com' with \
-    binding 'demo-binding.example.com' denied request: ";
+const DENIED: &str = "deployments.apps \"render\" is forbidden: ValidatingAdmissionPolicy 'fleet-size' with \
+    binding 'fleet-size-staging' denied request: ";
 
 #[tokio::test]
 async fn a_policy_counts_where_it_is_bound() {
     let cluster = cluster().await;
-    cluster.post(POLICIES, policy(json!({"validations": [{"expression": "object.spec.replicas <= 5"}]}))).await.ok(201);
+    cluster.post(POLICIES, policy(json!({"validations": [{"expression": "object.spec.replicas < 6"}]}))).await.ok(201);
     cluster.post(&format!("{DEPLOYMENTS}?dryRun=All"), replicas(6)).await.ok(201);
     let mut bound = binding(json!({}));
-    bound["spec"]["matchResources"] = json!({"namespaceSelector": {"matchLabels": {"environment": "test"}}});
+    bound["spec"]["matchResources"] = json!({"namespaceSelector": {"matchLabels": {"stage": "preview"}}});
     cluster.post(BINDINGS, bound).await.ok(201);
     cluster.post(&format!("{DEPLOYMENTS}?dryRun=All"), replicas(6)).await.ok(201);
-    cluster.merge("/api/v1/namespaces/default", json!({"metadata": {"labels": {"environment": "test"}}})).await.ok(200);
+    cluster.merge("/api/v1/namespaces/default", json!({"metadata": {"labels": {"stage": "preview"}}})).await.ok(200);
     let answer = cluster.post(DEPLOYMENTS, replicas(6)).await;
     assert_eq!(
         (&answer.body["reason"], &answer.body["details"]["causes"][0]["message"]),
         (
             &json!("Invalid"),
             &json!(
-                "ValidatingAdmissionPolicy 'demo-policy.example.com' with binding 'demo-binding.example.com' denied \
-            request: failed expression: object.spec.replicas <= 5"
+                "ValidatingAdmissionPolicy 'fleet-size' with binding 'fleet-size-staging' denied \
+            request: failed expression: object.spec.replicas < 6"
             ),
         )
     );
-    assert_eq!(answer.fails(422), format!("{DENIED}failed expression: object.spec.replicas <= 5"));
+    assert_eq!(answer.fails(422), format!("{DENIED}failed expression: object.spec.replicas < 6"));
     cluster.post(DEPLOYMENTS, replicas(5)).await.ok(201);
-    let scaled = cluster.merge(&format!("{DEPLOYMENTS}/nginx"), json!({"spec": {"replicas": 7}})).await;
+    let scaled = cluster.merge(&format!("{DEPLOYMENTS}/render"), json!({"spec": {"replicas": 7}})).await;
     assert_eq!(scaled.code, 422);
     cluster.post(CONFIG_MAPS, json!({"metadata": {"name": "a"}})).await.ok(201);
 }
@@ -74,12 +74,12 @@ async fn a_policy_counts_where_it_is_bound() {
 async fn messages_variables_and_conditions() {
     for (spec, count, expected) in [
         (
-            json!({"validations": [{"expression": "object.spec.replicas <= 5", "message": "too many", "reason": "Forbidden"}]}),
+            json!({"validations": [{"expression": "object.spec.replicas < 6", "message": "too many", "reason": "Forbidden"}]}),
             6,
             Some((403, "too many")),
         ),
         (
-            json!({"validations": [{"expression": "object.spec.replicas <= 5",
+            json!({"validations": [{"expression": "object.spec.replicas < 6",
                 "messageExpression": "'at most 5, not ' + string(object.spec.replicas)"}]}),
             6,
             Some((422, "at most 5, not 6")),
@@ -170,31 +170,31 @@ async fn streams_and_evictions_are_looked_at() {
 
 #[tokio::test]
 async fn a_binding_may_only_warn() {
-    let validations = json!({"validations": [{"expression": "object.spec.replicas <= 5"}]});
+    let validations = json!({"validations": [{"expression": "object.spec.replicas < 6"}]});
     let cluster = with(validations, json!({"validationActions": ["Warn", "Audit"]})).await;
     let answer = cluster.post(DEPLOYMENTS, replicas(6)).await;
     assert_eq!(
         answer.warnings,
-        ["Validation failed for ValidatingAdmissionPolicy 'demo-policy.example.com' with binding \
-             'demo-binding.example.com': failed expression: object.spec.replicas <= 5"]
+        ["Validation failed for ValidatingAdmissionPolicy 'fleet-size' with binding \
+             'fleet-size-staging': failed expression: object.spec.replicas < 6"]
     );
     answer.ok(201);
 }
 
 #[tokio::test]
 async fn parameters_come_from_objects_of_any_kind() {
-    let limits = json!({"metadata": {"name": "replicalimits.rules.example.com"},
-        "spec": {"group": "rules.example.com", "scope": "Namespaced",
-            "names": {"plural": "replicalimits", "kind": "ReplicaLimit"},
+    let limits = json!({"metadata": {"name": "fleetbudgets.studio.example.com"},
+        "spec": {"group": "studio.example.com", "scope": "Namespaced",
+            "names": {"plural": "fleetbudgets", "kind": "FleetBudget"},
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema":
-                {"type": "object", "properties": {"maxReplicas": {"type": "integer"}}}}}]}});
+                {"type": "object", "properties": {"ceiling": {"type": "integer"}}}}}]}});
     for (kind, definition, path, object, expression) in [
         (
-            json!({"apiVersion": "rules.example.com/v1", "kind": "ReplicaLimit"}),
+            json!({"apiVersion": "studio.example.com/v1", "kind": "FleetBudget"}),
             Some(limits),
-            "/apis/rules.example.com/v1/namespaces/default/replicalimits",
-            json!({"metadata": {"name": "limit"}, "maxReplicas": 3}),
-            "object.spec.replicas <= params.maxReplicas",
+            "/apis/studio.example.com/v1/namespaces/default/fleetbudgets",
+            json!({"metadata": {"name": "limit"}, "ceiling": 3}),
+            "object.spec.replicas <= params.ceiling",
         ),
         (
             json!({"apiVersion": "v1", "kind": "ConfigMap"}),
@@ -253,7 +253,7 @@ async fn policies_change_objects() {
     let (policies, bindings) = (POLICIES.replace("validating", "mutating"), BINDINGS.replace("validating", "mutating"));
     let add = async |name: &str, reinvocation: &str, mutations: Value| {
         let mut policy = policy(json!({"mutations": mutations, "reinvocationPolicy": reinvocation,
-            "variables": [{"name": "sidecar", "expression": "'mesh-proxy'"}]}));
+            "variables": [{"name": "sidecar", "expression": "'frame-cache'"}]}));
         policy["metadata"]["name"] = json!(name);
         cluster.post(&policies, policy).await.ok(201);
         let binding = json!({"metadata": {"name": name}, "spec": {"policyName": name}});
@@ -265,10 +265,10 @@ async fn policies_change_objects() {
     add("a", "IfNeeded", json!([{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": noted}}]))
         .await;
     let apply = "Object{spec: Object.spec{template: Object.spec.template{spec: Object.spec.template.spec{containers: [\
-        Object.spec.template.spec.containers{name: variables.sidecar, image: 'mesh/proxy:v1'}]}}}}";
+        Object.spec.template.spec.containers{name: variables.sidecar, image: 'studio/cache:2'}]}}}}";
     let patch = "[JSONPatch{op: 'test', path: '/spec/replicas', value: 3}, \
         JSONPatch{op: 'add', path: '/metadata/labels', value: {}}, \
-        JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('example.com/mesh'), value: 'on'}, \
+        JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('example.com/cache'), value: 'on'}, \
         JSONPatch{op: 'add', path: '/metadata/labels/late', value: string(size(object.spec.template.spec.containers))}]";
     add(
         "b",
@@ -281,13 +281,13 @@ async fn policies_change_objects() {
     let made = cluster.post(DEPLOYMENTS, deployment("web")).await.ok(201);
     let containers = made["spec"]["template"]["spec"]["containers"].as_array().expect("containers");
     let names: Vec<&Value> = containers.iter().map(|container| &container["name"]).collect();
-    assert_eq!(names, ["c", "mesh-proxy"]);
+    assert_eq!(names, ["c", "frame-cache"]);
     assert_eq!(containers[1]["imagePullPolicy"], "IfNotPresent", "what is added has its defaults");
-    assert_eq!(made["metadata"]["labels"], json!({"example.com/mesh": "on", "late": "2"}));
+    assert_eq!(made["metadata"]["labels"], json!({"example.com/cache": "on", "late": "2"}));
     assert_eq!(made["metadata"]["annotations"]["seen"], "late");
     // A policy that fails denies the request, unless its failurePolicy is Ignore.
     let message = cluster.post(DEPLOYMENTS, replicas(4)).await.fails(422);
-    let refused = "deployments.apps \"nginx\" is forbidden: policy 'b' with binding 'b' denied request: ";
+    let refused = "deployments.apps \"render\" is forbidden: policy 'b' with binding 'b' denied request: ";
     assert!(message.starts_with(refused), "{message}");
     cluster.merge(&format!("{policies}/b"), json!({"spec": {"failurePolicy": "Ignore"}})).await.ok(200);
     let made = cluster.post(DEPLOYMENTS, replicas(4)).await.ok(201);

@@ -22,7 +22,7 @@ async fn what_is_added_to_a_pod_is_admitted_as_the_rest() {
             Some("greedy") => json!({"limits": {"cpu": "2"}}),
             _ => json!({}),
         };
-        let sidecar = json!({"name": "sidecar", "image": "mesh/proxy:1", "resources": resources});
+        let sidecar = json!({"name": "sidecar", "image": "studio/cache:2", "resources": resources});
         patched(review, &json!([{"op": "add", "path": "/spec/containers/-", "value": sidecar}]))
     })
     .await;
@@ -47,14 +47,13 @@ async fn what_is_added_to_a_pod_is_admitted_as_the_rest() {
 }
 
 #[tokio::test]
-async fn who_may_break_the_glass_passes_by_a_webhook() {
-    // As Kubernetes' documents have it.
-    const BREAKGLASS: &str = "group('admissionregistration.k8s.io').resource('validatingwebhookconfigurations')\
-        .name('hook.example.com').check('breakglass').allowed()";
+async fn a_match_condition_exempts_authorized_users() {
+    const IS_EXEMPT: &str = "group('admissionregistration.k8s.io').resource('validatingwebhookconfigurations')\
+        .name('hook.example.com').check('skip').allowed()";
     for (who, is_asked) in [("authorizer", false), ("authorizer.serviceAccount('default', 'robot')", true)] {
         let hook = Hook::new(|review| reviewed(review, json!({"allowed": true}))).await;
         let cluster = cluster().await;
-        let conditions = json!([{"name": "breakglass", "expression": format!("!{who}.{BREAKGLASS}")}]);
+        let conditions = json!([{"name": "not-exempt", "expression": format!("!{who}.{IS_EXEMPT}")}]);
         hooked(&cluster, "validating", "configmaps", &hook, conditions).await;
         cluster.post(CONFIG_MAPS, json!({"metadata": {"name": "m"}})).await.ok(201);
         assert_eq!(!hook.asked().is_empty(), is_asked, "{who}");

@@ -1,6 +1,6 @@
 //! Admission webhooks: their calls over HTTPS, their verdicts and their limits.
 
-use super::{CRONTABS, DEFINITIONS, cluster, crontab, eventually, my_crontab};
+use super::{DEFINITIONS, RENDER_FARMS, cluster, eventually, nightly, render_farm};
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, deployment};
 use crate::hook::{Hook, patched, reviewed};
 use kubus_proto::request::Method;
@@ -250,14 +250,14 @@ async fn dry_runs_deletes_and_collections_are_asked_about() {
 async fn custom_kinds_and_older_versions_are_shown_as_they_were_matched() {
     let hook = allow_all().await;
     let cluster: Cluster = cluster().await;
-    cluster.post(DEFINITIONS, crontab()).await.ok(201);
+    cluster.post(DEFINITIONS, render_farm()).await.ok(201);
     let rules = json!({"rules": [
-        {"operations": ["*"], "apiGroups": ["stable.example.com"], "apiVersions": ["v1"], "resources": ["crontabs"]},
+        {"operations": ["*"], "apiGroups": ["studio.example.com"], "apiVersions": ["v1"], "resources": ["renderfarms"]},
         {"operations": ["*"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["deployments"]}]});
     cluster.post(VALIDATING, configuration("all", &hook.client(), rules)).await.ok(201);
-    cluster.post(CRONTABS, my_crontab()).await.ok(201);
+    cluster.post(RENDER_FARMS, nightly()).await.ok(201);
     let request = hook.asked().pop().expect("asked")["request"].clone();
-    assert_eq!((&request["kind"]["kind"], &request["object"]["spec"]["replicas"]), (&json!("CronTab"), &json!(1)));
+    assert_eq!((&request["kind"]["kind"], &request["object"]["spec"]["replicas"]), (&json!("RenderFarm"), &json!(1)));
     cluster.post("/apis/apps/v1beta2/namespaces/default/deployments", deployment("old")).await.ok(201);
     let request = hook.asked().pop().expect("asked")["request"].clone();
     assert_eq!(
@@ -289,12 +289,12 @@ async fn no_object_comes_behind_the_end_of_its_definition() {
     })
     .await;
     let cluster = cluster().await;
-    cluster.post(DEFINITIONS, crontab()).await.ok(201);
-    let rule = json!({"operations": ["CREATE"], "apiGroups": ["stable.example.com"], "apiVersions": ["v1"],
-        "resources": ["crontabs"]});
+    cluster.post(DEFINITIONS, render_farm()).await.ok(201);
+    let rule = json!({"operations": ["CREATE"], "apiGroups": ["studio.example.com"], "apiVersions": ["v1"],
+        "resources": ["renderfarms"]});
     let more = json!({"rules": [rule], "timeoutSeconds": 30});
     cluster.post(VALIDATING, configuration("slow", &hook.client(), more)).await.ok(201);
-    let definition = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    let definition = format!("{DEFINITIONS}/renderfarms.studio.example.com");
     let remove = async {
         while hook.asked().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -303,10 +303,10 @@ async fn no_object_comes_behind_the_end_of_its_definition() {
         eventually(&cluster, &definition, |answer| answer.code == 404).await;
         drop(end);
     };
-    let (created, ()) = tokio::join!(cluster.post(CRONTABS, my_crontab()), remove);
+    let (created, ()) = tokio::join!(cluster.post(RENDER_FARMS, nightly()), remove);
     created.fails(503);
-    cluster.post(DEFINITIONS, crontab()).await.ok(201);
-    assert_eq!(cluster.get(CRONTABS).await.ok(200)["items"], json!([]), "the next definition finds nothing");
+    cluster.post(DEFINITIONS, render_farm()).await.ok(201);
+    assert_eq!(cluster.get(RENDER_FARMS).await.ok(200)["items"], json!([]), "the next definition finds nothing");
 }
 
 #[tokio::test]

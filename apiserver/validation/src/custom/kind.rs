@@ -227,16 +227,16 @@ mod tests {
     #[test]
     fn a_crd_compiles_to_a_kind() {
         let definition = json!({
-            "metadata": {"name": "crontabs.stable.example.com"},
-            "spec": {"group": "stable.example.com", "scope": "Namespaced",
-                "names": {"plural": "crontabs", "singular": "crontab", "kind": "CronTab", "listKind": "CronTabList",
-                    "shortNames": ["ct"]},
+            "metadata": {"name": "renderfarms.studio.example.com"},
+            "spec": {"group": "studio.example.com", "scope": "Namespaced",
+                "names": {"plural": "renderfarms", "singular": "renderfarm", "kind": "RenderFarm", "listKind": "RenderFarmList",
+                    "shortNames": ["rf"]},
                 "versions": [
                     {"name": "v1beta1", "served": true, "storage": false, "deprecated": true,
                         "schema": {"openAPIV3Schema": {"type": "object"}}},
                     {"name": "v1", "served": true, "storage": true, "subresources": {"status": {},
                         "scale": {"specReplicasPath": ".spec.n", "statusReplicasPath": ".status.n"}},
-                        "additionalPrinterColumns": [{"name": "Spec", "type": "string", "jsonPath": ".spec.cron"}],
+                        "additionalPrinterColumns": [{"name": "Resolution", "type": "string", "jsonPath": ".spec.size"}],
                         "schema": {"openAPIV3Schema": {"type": "object"}}},
                 ]},
         });
@@ -244,10 +244,10 @@ mod tests {
         assert_eq!((kind.storage.as_str(), kind.revision, kind.terminating), ("v1", 7, false));
         assert_eq!(kind.conversion, Conversion::None);
         let old = Custom::new(kind.clone(), "v1beta1").expect("version");
-        assert_eq!(old.version().deprecation.as_deref(), Some("stable.example.com/v1beta1 CronTab is deprecated"));
+        assert_eq!(old.version().deprecation.as_deref(), Some("studio.example.com/v1beta1 RenderFarm is deprecated"));
         assert_eq!(old.row().columns.iter().map(|c| c.name).collect::<Vec<_>>(), ["Name", "Age"]);
         let new = Custom::new(kind.clone(), "v1").expect("version");
-        assert_eq!(new.row().columns.iter().map(|c| c.name).collect::<Vec<_>>(), ["Name", "Spec"]);
+        assert_eq!(new.row().columns.iter().map(|c| c.name).collect::<Vec<_>>(), ["Name", "Resolution"]);
         assert_eq!(new.row().subresources.iter().map(|s| s.name).collect::<Vec<_>>(), ["status", "scale"]);
         assert_eq!(kind.common_version(), Some("v1"));
         assert!(Custom::new(kind, "v2").is_none());

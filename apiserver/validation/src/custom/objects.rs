@@ -161,12 +161,12 @@ mod tests {
     fn custom_with(has_status: bool, status: Value) -> Custom {
         let subresources = if has_status { json!({"status": {}}) } else { json!({}) };
         let definition = json!({
-            "metadata": {"name": "crontabs.example.com"},
-            "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "crontabs", "kind": "CronTab"},
+            "metadata": {"name": "renderfarms.example.com"},
+            "spec": {"group": "example.com", "scope": "Namespaced", "names": {"plural": "renderfarms", "kind": "RenderFarm"},
                 "versions": [{"name": "v1", "served": true, "storage": true, "subresources": subresources,
                     "schema": {"openAPIV3Schema": {"type": "object", "required": ["spec"], "properties": {
-                        "spec": {"type": "object", "required": ["cron"], "properties": {
-                            "cron": {"type": "string", "minLength": 3}, "replicas": {"type": "integer", "default": 1,
+                        "spec": {"type": "object", "required": ["size"], "properties": {
+                            "size": {"type": "string", "minLength": 3}, "replicas": {"type": "integer", "default": 1,
                                 "x-kubernetes-validations": [{"rule": "self < 10", "message": "too many"}]}}},
                         "status": status}}}}]},
         });
@@ -174,24 +174,24 @@ mod tests {
     }
 
     fn object(spec: Value) -> Value {
-        json!({"apiVersion": "example.com/v1", "kind": "CronTab", "metadata": {"name": "a", "namespace": "b"}, "spec": spec})
+        json!({"apiVersion": "example.com/v1", "kind": "RenderFarm", "metadata": {"name": "a", "namespace": "b"}, "spec": spec})
     }
 
     #[test]
     fn unknown_fields_are_dropped_warned_of_or_refused() {
-        let mut sent = object(json!({"cron": "* * *", "odd": 1}));
+        let mut sent = object(json!({"size": "4x3", "odd": 1}));
         sent["metadata"]["odd"] = json!(1);
         let warnings = custom(true).receive(&mut sent.clone(), FieldValidation::Warn).expect("taken");
         assert_eq!(warnings, ["unknown field \"spec.odd\"", "unknown field \"metadata.odd\""]);
         let error = custom(true).receive(&mut sent.clone(), FieldValidation::Strict).expect_err("strict");
         assert_eq!(
             error.message,
-            "CronTab in version \"v1\" cannot be handled as a CronTab: strict decoding error: unknown field \"spec.odd\", \
+            "RenderFarm in version \"v1\" cannot be handled as a RenderFarm: strict decoding error: unknown field \"spec.odd\", \
              unknown field \"metadata.odd\""
         );
         let mut taken = sent;
         assert_eq!(custom(true).receive(&mut taken, FieldValidation::Ignore), Ok(Vec::new()));
-        assert_eq!(taken, object(json!({"cron": "* * *"})));
+        assert_eq!(taken, object(json!({"size": "4x3"})));
         let mut wrong = object(json!({}));
         wrong["metadata"]["labels"] = json!({"a": 1});
         let error = custom(true).receive(&mut wrong, FieldValidation::Warn).expect_err("labels are text");
@@ -204,27 +204,27 @@ mod tests {
             let causes = custom(true).validate(&object(spec));
             causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect::<Vec<_>>()
         };
-        assert_eq!(said(json!({"cron": "* * *", "replicas": 3})), Vec::<String>::new());
+        assert_eq!(said(json!({"size": "4x3", "replicas": 3})), Vec::<String>::new());
         assert_eq!(
-            said(json!({"cron": "* * *", "replicas": 30})),
+            said(json!({"size": "4x3", "replicas": 30})),
             ["spec.replicas: Invalid value: \"integer\": too many"]
         );
         assert_eq!(
             said(json!({"replicas": 30})),
-            ["spec.cron: Required value".to_owned(), format!("<nil>: Invalid value: \"null\": {RULES_SKIPPED}")]
+            ["spec.size: Required value".to_owned(), format!("<nil>: Invalid value: \"null\": {RULES_SKIPPED}")]
         );
     }
 
     #[test]
     fn existing_errors_are_ratcheted() {
-        let old = object(json!({"cron": "x", "replicas": 3}));
+        let old = object(json!({"size": "x", "replicas": 3}));
         let mut new = old.clone();
         new["metadata"]["labels"] = json!({"a": "b"});
         assert_eq!(custom(true).validate_update(&new, &old), Vec::new());
-        new["spec"]["cron"] = json!("y");
+        new["spec"]["size"] = json!("y");
         assert_eq!(custom(true).validate_update(&new, &old).len(), 1);
         // A rule gives the same error for both values.
-        let [old, new] = [11, 5_000].map(|replicas| object(json!({"cron": "* * *", "replicas": replicas})));
+        let [old, new] = [11, 5_000].map(|replicas| object(json!({"size": "4x3", "replicas": replicas})));
         assert_eq!(custom(true).validate_update(&old, &old), Vec::new());
         assert_eq!(custom(true).validate_update(&new, &old).len(), 1);
         let without_spec = json!({"metadata": old["metadata"], "status": {"replicas": 1}});
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn generations_count_all_but_metadata_and_status() {
-        let old = object(json!({"cron": "* * *"}));
+        let old = object(json!({"size": "4x3"}));
         let mut status = old.clone();
         status["status"] = json!({"replicas": 1});
         assert!(!custom(true).spec_changed(&status, &old) && custom(false).spec_changed(&status, &old));
@@ -254,7 +254,7 @@ mod tests {
         filled["default"] = json!({"replicas": 0});
         filled["properties"]["replicas"] = json!({"type": "integer"});
         for (schema, expected) in [(phase, Value::Null), (filled, json!({"phase": "Pending", "replicas": 0}))] {
-            let mut created = object(json!({"cron": "* * *"}));
+            let mut created = object(json!({"size": "4x3"}));
             created["status"] = json!({"phase": "Done"});
             custom_with(true, schema).prepare_create(&mut created);
             assert_eq!(created["status"], expected);

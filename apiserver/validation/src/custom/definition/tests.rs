@@ -3,18 +3,18 @@
 use super::*;
 use jiff::Timestamp;
 
-fn crontab() -> Value {
+fn render_farm() -> Value {
     json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-        "metadata": {"name": "crontabs.stable.example.com"},
-        "spec": {"group": "stable.example.com", "scope": "Namespaced",
-            "names": {"plural": "crontabs", "kind": "CronTab", "shortNames": ["ct"]},
+        "metadata": {"name": "renderfarms.studio.example.com"},
+        "spec": {"group": "studio.example.com", "scope": "Namespaced",
+            "names": {"plural": "renderfarms", "kind": "RenderFarm", "shortNames": ["rf"]},
             "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object",
                 "properties": {"spec": {"type": "object", "properties": {
-                    "cronSpec": {"type": "string"}, "replicas": {"type": "integer"}}}}}}}]}})
+                    "resolution": {"type": "string"}, "replicas": {"type": "integer"}}}}}}}]}})
 }
 
 fn with(pointer: &str, value: Value) -> Value {
-    let mut definition = crontab();
+    let mut definition = render_farm();
     default(&mut definition);
     let (holder, key) = pointer.rsplit_once('/').expect("pointer");
     match definition.pointer_mut(holder).expect(pointer) {
@@ -32,10 +32,10 @@ fn said(definition: &Value) -> Vec<String> {
 
 #[test]
 fn defaults_are_those_of_kubernetes() {
-    let mut definition = crontab();
+    let mut definition = render_farm();
     default(&mut definition);
-    assert_eq!(definition["spec"]["names"]["singular"], "crontab");
-    assert_eq!(definition["spec"]["names"]["listKind"], "CronTabList");
+    assert_eq!(definition["spec"]["names"]["singular"], "renderfarm");
+    assert_eq!(definition["spec"]["names"]["listKind"], "RenderFarmList");
     assert_eq!(definition["spec"]["conversion"], json!({"strategy": "None"}));
     assert_eq!(said(&definition), Vec::<String>::new());
 }
@@ -44,20 +44,20 @@ fn defaults_are_those_of_kubernetes() {
 fn invalid_crds_are_rejected() {
     let no_schema = json!([{"name": "v1", "served": true, "storage": true}]);
     let column = |column: Value| {
-        let mut version = crontab()["spec"]["versions"][0].clone();
+        let mut version = render_farm()["spec"]["versions"][0].clone();
         version["additionalPrinterColumns"] = json!([column]);
         json!([version])
     };
     let scale = |scale: Value| {
-        let mut version = crontab()["spec"]["versions"][0].clone();
+        let mut version = render_farm()["spec"]["versions"][0].clone();
         version["subresources"] = json!({"scale": scale});
         json!([version])
     };
     for (pointer, value, expected) in [
         (
             "/metadata/name",
-            json!("crontab.stable.example.com"),
-            "metadata.name: Invalid value: \"crontab.stable.example.com\": must be spec.names.plural+\".\"+spec.group",
+            json!("renderfarm.studio.example.com"),
+            "metadata.name: Invalid value: \"renderfarm.studio.example.com\": must be spec.names.plural+\".\"+spec.group",
         ),
         (
             "/spec/group",
@@ -72,13 +72,13 @@ fn invalid_crds_are_rejected() {
         ("/spec/names/kind", json!(""), "spec.names.kind: Required value"),
         (
             "/spec/names/plural",
-            json!("Cron Tabs"),
-            "spec.names.plural: Invalid value: \"Cron Tabs\": a DNS-1035 label must consist",
+            json!("Render Farms"),
+            "spec.names.plural: Invalid value: \"Render Farms\": a DNS-1035 label must consist",
         ),
         (
             "/spec/names/listKind",
-            json!("CronTab"),
-            "spec.names.listKind: Invalid value: \"CronTab\": kind and listKind may not be the same",
+            json!("RenderFarm"),
+            "spec.names.listKind: Invalid value: \"RenderFarm\": kind and listKind may not be the same",
         ),
         (
             "/spec/names/shortNames/0",
@@ -138,8 +138,8 @@ fn invalid_crds_are_rejected() {
         let found = said(&with(pointer, value));
         assert!(found.iter().any(|told| told.starts_with(expected)), "{expected}: {found:?}");
     }
-    let mut protected = with("/spec/group", json!("stable.k8s.io"));
-    protected["metadata"]["name"] = json!("crontabs.stable.k8s.io");
+    let mut protected = with("/spec/group", json!("studio.k8s.io"));
+    protected["metadata"]["name"] = json!("renderfarms.studio.k8s.io");
     assert!(said(&protected)[0].starts_with("metadata.annotations[api-approved.kubernetes.io]: Required value"));
     protected["metadata"]["annotations"] = json!({"api-approved.kubernetes.io": "unapproved, an experiment"});
     assert_eq!(said(&protected), Vec::<String>::new());
