@@ -135,6 +135,14 @@ async fn processes_run_in_containers_with_input_terminal_and_exit_code() {
     }
     assert!(text.contains("45 123"), "{text:?}");
     assert_eq!(host.runtime.exit_code(&session.id).await.unwrap(), Some(3));
+    // The process exits with input unread.
+    let early = exec(&host.runtime, &id, &["sh", "-c", "read x; exit 4"], Some(&"y\n".repeat(60_000)), false).await;
+    assert_eq!(early, (String::new(), Some(4)));
+    host.cluster.create_pod(NODE, "ended", json!({"restartPolicy": "Never", "containers": [host.shell("c", ":")]}));
+    let succeeded = |pod: &Value| (pod["status"]["phase"] == "Succeeded").then(|| container_id(first(pod)));
+    let ended = host.cluster.wait_pod("ended", "its end", succeeded).await;
+    let refusal = host.runtime.attach(&ended, &spec).await.err().expect("no session").to_string();
+    assert!(refusal.contains("is not running"), "{refusal}");
     let unknown = exec(&host.runtime, &id, &["nothing-of-that-name"], None, false).await;
     assert!(unknown.0.contains("nothing-of-that-name") && unknown.1.is_some_and(|c| c != 0), "{unknown:?}");
 }
@@ -147,7 +155,7 @@ async fn runs(host: &Host, id: &str, command: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_whose_client_has_left_is_ended() {
+async fn abandon_kills_an_exec_process_with_its_children() {
     let host = Host::new("abandon").await;
     let _agent = host.agent().await;
     host.cluster.create_pod(NODE, "p", json!({"containers": [host.shell("c", "exec sleep 1000")]}));

@@ -152,6 +152,18 @@ async fn a_client_that_reads_nothing_stops_its_process_alone_and_is_missed() {
     eventually("the process is ended", || bench.runtime.sessions() == 0).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_outlives_its_client() {
+    let bench = Bench::new().await;
+    eventually("the first process has ended", || bench.runtime.sessions() == 0).await;
+    for command in [&["sleep", "infinity"][..], &["cat"]] {
+        let (mut sender, _receiver) = bench.open("early", exec(command)).await.unwrap();
+        sender.send(channel::STDIN, vec![b'x'; 200_000].into()).await.unwrap();
+        sender.end(None, "").await.unwrap();
+    }
+    eventually("only the process that waits for EOF ends", || bench.runtime.sessions() == 1).await;
+}
+
 /// Ten thousand streams, a hundred at a time: processes that end, clients that leave, connections that are half closed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_streams_leave_nothing_on_the_node() {

@@ -69,6 +69,7 @@ async fn hostile_clients_are_refused_or_bounded_and_harm_nobody() {
     let https = cluster.https(1);
     pods(&cluster, &https).await;
     let bystander = Bystander::begin(&https);
+    let stream_ends = a_killed_client(&https).await;
     tokens(&https).await;
     names(&https).await;
     nodes(&cluster, &https).await;
@@ -76,7 +77,7 @@ async fn hostile_clients_are_refused_or_bounded_and_harm_nobody() {
     bodies(&https).await;
     floods(&cluster, &https).await;
     idlers(&cluster, &https).await;
-    a_killed_client(&https).await;
+    stream_ends.await;
     bystander.end().await;
 }
 
@@ -494,10 +495,10 @@ async fn idlers(cluster: &Cluster, https: &Https) {
 }
 
 /// A client of SPDY, as kubectl was up to 1.30, that is killed while the process it started does not read its input:
-/// the process ends with it.
-async fn a_killed_client(https: &Https) {
+/// the stream ends once the input has stalled. Returns the wait for that.
+async fn a_killed_client(https: &Https) -> impl Future<Output = ()> {
     let [node, _] = NODES;
-    let streams = async || {
+    let streams = move || async move {
         let text = https.get(&format!("/metrics/node:{node}")).await.text();
         let line = text.lines().find_map(|line| line.strip_prefix("kubus_node_streams "));
         line.and_then(|count| count.parse::<u64>().ok()).unwrap_or_else(|| panic!("no count of streams in\n{text}"))
@@ -527,9 +528,11 @@ async fn a_killed_client(https: &Https) {
     }
     assert_eq!(streams().await, 1);
     drop(stream);
-    let deadline = Instant::now() + LIMIT;
-    while streams().await > 0 {
-        assert!(Instant::now() < deadline, "the process outlives its client");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    async move {
+        let deadline = Instant::now() + LIMIT;
+        while streams().await > 0 {
+            assert!(Instant::now() < deadline, "the stream outlives its client");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 }

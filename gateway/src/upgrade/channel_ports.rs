@@ -3,15 +3,18 @@
 
 use super::StreamOpener;
 use super::channels::{Decoded, PROTOCOLS as CHANNELS, Protocol};
-use super::web_socket::{self, Incoming, Messages, Socket};
+use super::draining::unless_stalled;
+use super::web_socket::{self, Incoming, Messages};
 use bytes::Bytes;
 use futures::future::join_all;
+use hyper::upgrade::Upgraded;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_proto::path::query_pairs;
 use kubus_proto::stream::channel;
 use kubus_proto::{ApiError, Reason};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Maximum ports per WebSocket. Channel numbers are one byte.
 const PORTS_LIMIT: usize = 64;
@@ -40,9 +43,13 @@ pub fn ports(query: &str) -> Result<Vec<u16>, ApiError> {
     }
 }
 
-/// Forwards the ports until the client disconnects.
-pub async fn serve(socket: Socket, protocol: &'static Protocol, ports: Vec<u16>, opener: Arc<StreamOpener>) {
-    web_socket::serve(socket, |incoming, messages| run_session(protocol, ports, opener, incoming, messages)).await;
+/// Forwards the ports until the client has disconnected and its data is delivered.
+pub async fn serve(upgraded: Upgraded, protocol: &'static Protocol, ports: Vec<u16>, opener: Arc<StreamOpener>) {
+    let (socket, disconnected) = web_socket::draining_socket(upgraded).await;
+    web_socket::serve(socket, |incoming, messages| {
+        run_session(protocol, ports, opener, incoming, messages, &disconnected)
+    })
+    .await;
 }
 
 async fn run_session(
@@ -51,6 +58,7 @@ async fn run_session(
     opener: Arc<StreamOpener>,
     mut incoming: Incoming,
     messages: Messages,
+    disconnected: &CancellationToken,
 ) -> Incoming {
     // The first message on each channel is its port number.
     for (channel, port) in (0u8..).step_by(2).zip(&ports) {
@@ -64,7 +72,7 @@ async fn run_session(
     for (channel, port) in (0u8..).step_by(2).zip(&ports) {
         let (queue, input) = mpsc::channel(MESSAGES_LIMIT);
         queues.push(queue);
-        forwards.push(forward(protocol, channel, *port, &opener, input, messages.clone()));
+        forwards.push(forward(protocol, channel, *port, &opener, input, messages.clone(), disconnected));
     }
     drop(messages);
     let reading = async {
@@ -77,6 +85,10 @@ async fn run_session(
                 let _ = queue.send(data).await;
             }
         }
+        // Each forward ends once its queue is empty.
+        drop(queues);
+        disconnected.cancel();
+        std::future::pending().await
     };
     tokio::select! {
         () = reading => {}
@@ -93,6 +105,7 @@ async fn forward(
     opener: &StreamOpener,
     mut input: mpsc::Receiver<Bytes>,
     messages: Messages,
+    disconnected: &CancellationToken,
 ) {
     let (mut sender, mut receiver): (StreamSender, StreamReceiver) = match opener.port(port).await {
         Ok(bus) => bus,
@@ -104,15 +117,18 @@ async fn forward(
     };
     let up = async {
         while let Some(data) = input.recv().await {
-            if sender.send(channel::STDIN, data).await.is_err() {
-                break;
+            match unless_stalled(disconnected, sender.send(channel::STDIN, data)).await {
+                Some(Ok(())) => {}
+                // The other direction still has the pod's last data.
+                Some(Err(_)) => std::future::pending().await,
+                None => return,
             }
         }
-        std::future::pending::<()>().await;
     };
     let down = async {
         loop {
             match receiver.next().await {
+                Ok(Received::Data { .. }) if disconnected.is_cancelled() => {}
                 Ok(Received::Data { data, .. }) => {
                     if messages.send(protocol.encode(channel, &data)).await.is_err() {
                         return;

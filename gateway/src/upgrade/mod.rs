@@ -3,6 +3,7 @@
 
 mod channel_ports;
 pub mod channels;
+mod draining;
 pub mod events;
 pub mod handshake;
 mod links;

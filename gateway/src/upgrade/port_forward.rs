@@ -72,7 +72,7 @@ pub async fn handle(
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                channel_ports::serve(web_socket::socket(upgraded).await, protocol, ports, opener).await;
+                channel_ports::serve(upgraded, protocol, ports, opener).await;
             });
             Ok(handshake::web_socket(&key, Some(protocol.name).filter(|_| !offered.is_empty())))
         }

@@ -1,6 +1,7 @@
 //! Exec and attach: connects a client to the standard streams of a process on a node, over WebSocket or SPDY.
 
 use super::channels::{self, Decoded, PROTOCOLS, Protocol};
+use super::draining::unless_stalled;
 use super::handshake::{self, UpgradeRequest};
 use super::web_socket::{self, Incoming, Messages};
 use super::{StreamOpener, failure, spawn, spdy_process};
@@ -17,6 +18,10 @@ use kubus_proto::path::{is_on, query_pairs};
 use kubus_proto::stream::channel;
 use kubus_proto::user::OnBehalf;
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+/// Output that is discarded while the input of a disconnected client is delivered.
+const DISCARD_LIMIT_BYTES: usize = 16 << 20;
 
 /// Input from the client.
 #[derive(Debug)]
@@ -93,9 +98,9 @@ pub async fn handle(
             let upgrade = hyper::upgrade::on(&mut request);
             spawn(gateway, slot, async move {
                 let Ok(upgraded) = upgrade.await else { return };
-                let socket = web_socket::socket(upgraded).await;
+                let (socket, disconnected) = web_socket::draining_socket(upgraded).await;
                 web_socket::serve(socket, |incoming, messages| {
-                    run_session(bus, options, protocol, incoming, messages, &command)
+                    run_session(bus, options, protocol, incoming, messages, &command, &disconnected)
                 })
                 .await;
             });
@@ -125,6 +130,7 @@ async fn run_session(
     mut incoming: Incoming,
     messages: Messages,
     command: &[String],
+    disconnected: &CancellationToken,
 ) -> Incoming {
     let first = if options.stdout {
         channel::STDOUT
@@ -147,7 +153,7 @@ async fn run_session(
             Decoded::Data { .. } | Decoded::Close { .. } | Decoded::Nothing => None,
         })
     });
-    join(bus, input, SocketOutput { protocol, messages }, command).await;
+    join(bus, input, SocketOutput { protocol, messages }, command, disconnected).await;
     incoming
 }
 
@@ -182,11 +188,13 @@ pub fn exit_message(status: &Value, as_status: bool) -> Option<String> {
 }
 
 /// Relays input and output until the process exits or `input` ends, which means that the client disconnected.
+/// `disconnected` may be cancelled earlier, while input is still buffered.
 pub async fn join(
     (mut sender, mut receiver): (StreamSender, StreamReceiver),
     input: impl Stream<Item = FromClient>,
     mut output: impl ToClient,
     command: &[String],
+    disconnected: &CancellationToken,
 ) {
     let up = async {
         let mut input = std::pin::pin!(input);
@@ -196,20 +204,31 @@ pub async fn join(
                 // Keep reading only to detect a disconnect.
                 continue;
             }
-            let sent = match message {
-                FromClient::Input(data) => sender.send(channel::STDIN, data).await,
-                FromClient::InputEnd => sender.close(channel::STDIN).await,
-                FromClient::Resize(data) => sender.send(channel::RESIZE, data).await,
+            let sending = async {
+                match message {
+                    FromClient::Input(data) => sender.send(channel::STDIN, data).await,
+                    FromClient::InputEnd => sender.close(channel::STDIN).await,
+                    FromClient::Resize(data) => sender.send(channel::RESIZE, data).await,
+                }
             };
+            let Some(sent) = unless_stalled(disconnected, sending).await else { return };
             open = sent.is_ok();
         }
     };
     let down = async {
+        let mut discarded = 0;
         loop {
             match receiver.next().await {
+                // A process that cannot write may never read the rest of its input.
+                Ok(Received::Data { data, .. }) if disconnected.is_cancelled() => {
+                    discarded += data.len();
+                    if discarded > DISCARD_LIMIT_BYTES {
+                        return;
+                    }
+                }
                 Ok(Received::Data { channel, data }) => {
                     if output.output(channel, data).await.is_err() {
-                        return;
+                        disconnected.cancel();
                     }
                 }
                 Ok(Received::Close { .. }) => {}

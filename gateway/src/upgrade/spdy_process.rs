@@ -1,5 +1,6 @@
 //! Exec and attach over SPDY, with one stream for each standard stream and one for the exit status.
 
+use super::draining::Draining;
 use super::process::{Disconnected, FromClient, StreamOptions, ToClient, exit_message, join};
 use super::spdy::{Connection, Stream, StreamReader, StreamWriter};
 use bytes::{Bytes, BytesMut};
@@ -57,7 +58,8 @@ pub async fn serve(
     protocol: &'static Protocol,
     command: &[String],
 ) {
-    let mut connection = Connection::new(TokioIo::new(upgraded));
+    let (io, disconnected) = Draining::new(TokioIo::new(upgraded));
+    let mut connection = Connection::new(io);
     let collecting = collect(&mut connection, expected(options, protocol));
     let Ok(Some(mut streams)) =
         tokio::time::timeout(Duration::from_millis(STREAM_CREATION_TIMEOUT_MS), collecting).await
@@ -75,13 +77,17 @@ pub async fn serve(
     let (stderr, _stderr) = writer("stderr").unzip();
     let output = Streams { protocol, stdout, stderr, error: error.writer };
     // EOF on stdin must not end the session, because the process may still write output.
-    let input = stream::select(stdin_input(stdin), sizes(resize)).chain(stream::pending());
-    // Reset any further streams until the connection closes.
-    let lasting = async { while connection.next().await.is_some() {} };
+    let until_disconnected = stream::pending().take_until(disconnected.cancelled());
+    let input = stream::select(stdin_input(stdin, options.tty), sizes(resize)).chain(until_disconnected);
+    let watching = async {
+        // Reset any further streams until the connection closes.
+        while connection.next().await.is_some() {}
+        disconnected.cancel();
+        std::future::pending().await
+    };
     tokio::select! {
-        () = join(bus, input, output, command) => {}
-        // Detects a disconnect even while input is blocked on a process that does not read.
-        () = lasting => {}
+        () = join(bus, input, output, command, &disconnected) => {}
+        () = watching => {}
     }
     connection.close().await;
 }
@@ -104,13 +110,16 @@ async fn collect(
     Some(streams)
 }
 
-fn stdin_input(reader: Option<StreamReader>) -> BoxStream<'static, FromClient> {
+/// Reads stdin. A reset is EOF, except on a terminal, whose output Docker would close.
+fn stdin_input(reader: Option<StreamReader>, is_terminal: bool) -> BoxStream<'static, FromClient> {
     let Some(reader) = reader else { return stream::empty().boxed() };
-    stream::unfold(Some(reader), |reader| async move {
+    stream::unfold(Some(reader), move |reader| async move {
         let mut reader = reader?;
         match reader.next().await {
             Ok(Some(data)) => Some((FromClient::Input(data), Some(reader))),
-            Ok(None) | Err(_) => Some((FromClient::InputEnd, None)),
+            Ok(None) => Some((FromClient::InputEnd, None)),
+            Err(_) if is_terminal => None,
+            Err(_) => Some((FromClient::InputEnd, None)),
         }
     })
     .boxed()

@@ -1,9 +1,12 @@
 //! The server side of a WebSocket: message queues, pings and graceful close.
 
+use super::draining::Draining;
 use futures::stream::{SplitSink, SplitStream};
 use futures::{SinkExt, Stream, StreamExt};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -11,6 +14,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Bytes, Message};
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
 
 /// Maximum size of a client message.
 const MESSAGE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
@@ -18,6 +23,9 @@ const MESSAGE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 const MESSAGES_LIMIT: usize = 8;
 /// Interval between pings.
 const PING_INTERVAL_MS: u64 = 5_000;
+/// Pings that are skipped in a row while input is blocked. A client that has closed its socket responds to a ping with a
+/// reset, which discards the input that its kernel still holds. kubectl times out after 60 s of silence.
+const SKIPPED_PINGS_LIMIT: u32 = 5;
 /// A client that sends nothing for this long is disconnected. The timeout is long because Python clients reply to pings
 /// only while they read, and may leave a shell idle. TCP detects a vanished host earlier, from unacknowledged pings.
 const READ_TIMEOUT_MS: u64 = 15 * 60 * 1_000;
@@ -25,14 +33,26 @@ const READ_TIMEOUT_MS: u64 = 15 * 60 * 1_000;
 const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
 /// A WebSocket over an upgraded HTTP connection.
-pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
+pub type Socket = WebSocketStream<Io>;
+
+type Io = Either<TokioIo<Upgraded>, Draining<TokioIo<Upgraded>>>;
 
 /// Wraps an upgraded connection as a server-side WebSocket.
 pub async fn socket(upgraded: Upgraded) -> Socket {
+    over(Either::Left(TokioIo::new(upgraded))).await
+}
+
+/// The same over a [`Draining`] connection, with its token.
+pub async fn draining_socket(upgraded: Upgraded) -> (Socket, CancellationToken) {
+    let (io, disconnected) = Draining::new(TokioIo::new(upgraded));
+    (over(Either::Right(io)).await, disconnected)
+}
+
+async fn over(io: Io) -> Socket {
     let config = WebSocketConfig::default()
         .max_message_size(Some(MESSAGE_LIMIT_BYTES))
         .max_frame_size(Some(MESSAGE_LIMIT_BYTES));
-    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
+    WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await
 }
 
 /// The queue of outgoing messages. Sending waits while the client is not reading.
@@ -46,11 +66,12 @@ where
 {
     let (sink, stream) = socket.split();
     let (messages, queue) = mpsc::channel(MESSAGES_LIMIT);
-    let mut writing = std::pin::pin!(write(sink, queue));
+    let is_reading = Arc::new(AtomicBool::new(false));
+    let mut writing = std::pin::pin!(write(sink, queue, is_reading.clone()));
     let mut incoming = tokio::select! {
         // The client disconnected.
         () = &mut writing => return,
-        incoming = work(Incoming { stream }, messages) => incoming,
+        incoming = work(Incoming { stream, is_reading }, messages) => incoming,
     };
     let ending = async {
         writing.await;
@@ -85,12 +106,17 @@ pub async fn send_all<E>(
 /// The messages from the client.
 pub struct Incoming {
     stream: SplitStream<Socket>,
+    /// A reader waits for the next message, so input is not blocked.
+    is_reading: Arc<AtomicBool>,
 }
 
 impl Incoming {
     /// Returns the next message, or `None` after a disconnect or read timeout.
     pub async fn next(&mut self) -> Option<Message> {
-        match tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), self.stream.next()).await {
+        self.is_reading.store(true, Ordering::Relaxed);
+        let next = tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), self.stream.next()).await;
+        self.is_reading.store(false, Ordering::Relaxed);
+        match next {
             Ok(Some(Ok(Message::Close(_)))) | Ok(Some(Err(_)) | None) | Err(_) => None,
             Ok(Some(Ok(message))) => Some(message),
         }
@@ -106,10 +132,11 @@ impl Incoming {
 }
 
 /// Writes queued messages and pings until all senders are dropped or the client disconnects.
-async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>) {
+async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>, is_reading: Arc<AtomicBool>) {
     let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pings.tick().await;
+    let mut skipped = 0;
     loop {
         let sent = tokio::select! {
             message = queue.recv() => match message {
@@ -117,6 +144,11 @@ async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<M
                 None => break,
             },
             _ = pings.tick() => {
+                if !is_reading.load(Ordering::Relaxed) && skipped < SKIPPED_PINGS_LIMIT {
+                    skipped += 1;
+                    continue;
+                }
+                skipped = 0;
                 // While a container does not read stdin, the client's pings are not read either. An unsolicited pong
                 // keeps the client from timing out.
                 let both = [Message::Ping(Bytes::new()), Message::Pong(Bytes::new())];

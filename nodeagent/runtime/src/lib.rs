@@ -672,7 +672,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Exit code of a session whose output has ended. Call either this or [`abandon`](Self::abandon) once for every
     /// session.
     fn exit_code<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<Option<i32>, RuntimeError>>;
-    /// Kills the process of an exec session whose client disconnected. An attached main process keeps running.
+    /// Kills the process of an exec session. An attached main process keeps running.
     fn abandon<'a>(&'a self, id: &'a SessionId) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Connects to a pod's port, from inside its network namespace if the runtime can enter it.
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)

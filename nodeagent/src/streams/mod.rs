@@ -30,7 +30,7 @@ const MEMORY: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
 /// Delay before subscribing again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Streams that this process serves at the moment, of all its nodes.
+/// Streams whose client is connected, of all nodes of this process.
 static OPEN: LazyLock<Gauge> = LazyLock::new(Gauge::default);
 
 /// Registers the stream metrics.
@@ -145,9 +145,19 @@ impl Server {
                 Ok(halves) => {
                     let slot = server.slots.clone().try_acquire_owned().ok();
                     drop(opening);
+                    let mut client = halves.0.watcher();
+                    let session = server.session(open, halves, slot.is_some());
+                    let mut session = std::pin::pin!(kubus_client::internal::panics::contain(session));
                     OPEN.inc();
-                    kubus_client::internal::panics::contain(server.session(open, halves, slot.is_some())).await;
+                    let is_detached = tokio::select! {
+                        _ = &mut session => false,
+                        () = client.over() => true,
+                    };
                     OPEN.dec();
+                    if is_detached {
+                        // It keeps its slot while it delivers the remaining input.
+                        session.await;
+                    }
                 }
                 Err(error) => tracing::debug!(%error, pod = %open.pod, "the client did not accept the stream"),
             }

@@ -6,7 +6,11 @@ use crate::runtime::{Connection, Runtime};
 use bytes::BytesMut;
 use kubus_client::stream::{Received, StreamReceiver, StreamSender};
 use kubus_proto::stream::{FRAME_BYTES, channel};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// How long the pod may take to read what a client sent before it disconnected.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Copies bytes until both directions are closed or one side disconnects.
 pub(super) async fn run(
@@ -27,20 +31,26 @@ pub(super) async fn carry(
     sender: &mut StreamSender,
     receiver: &mut StreamReceiver,
 ) -> Result<(), StreamFailure> {
-    let mut client = sender.watcher();
+    let (mut reader, mut client) = (sender.watcher(), sender.watcher());
     let (mut read, mut write) = tokio::io::split(connection);
-    let from_pod = async {
-        sender.ready().await.map_err(StreamFailure::of)?;
+    // A disconnected client is no error here, because its data may still be queued.
+    let forwarding = async {
+        let mut sent = sender.ready().await;
         let mut buffer = BytesMut::new();
-        loop {
+        while sent.is_ok() {
             buffer.reserve(FRAME_BYTES);
-            match read.read_buf(&mut buffer).await {
-                Ok(0) => return sender.close(channel::STDOUT).await.map_err(StreamFailure::of),
-                Ok(_) => {
-                    sender.send(channel::STDOUT, buffer.split().freeze()).await.map_err(StreamFailure::of)?;
-                }
-                Err(error) => return Err(StreamFailure::of(error)),
+            if read.read_buf(&mut buffer).await.map_err(StreamFailure::of)? == 0 {
+                let _ = sender.close(channel::STDOUT).await;
+                break;
             }
+            sent = sender.send(channel::STDOUT, buffer.split().freeze()).await;
+        }
+        Ok::<(), StreamFailure>(())
+    };
+    let from_pod = async {
+        tokio::select! {
+            forwarded = forwarding => forwarded,
+            () = reader.over() => Ok(()),
         }
     };
     let to_pod = async {
@@ -57,8 +67,12 @@ pub(super) async fn carry(
         }
     };
     let both = async { tokio::try_join!(from_pod, to_pod).map(|((), ())| ()) };
+    let expired = async {
+        client.over().await;
+        tokio::time::sleep(DELIVERY_TIMEOUT).await;
+    };
     tokio::select! {
         carried = both => carried,
-        () = client.over() => Ok(()),
+        () = expired => Ok(()),
     }
 }

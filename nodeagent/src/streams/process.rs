@@ -1,13 +1,22 @@
 //! exec and attach: connects a process's stdio to a client's stream.
+//!
+//! As in Kubernetes, a process outlives its client: it gets the input that was sent, then EOF, and runs on.
 
 use super::StreamFailure;
 use crate::pod::view::View;
-use crate::runtime::{ExecSpec, Output, Runtime, Session, SessionId};
-use futures::StreamExt;
-use kubus_client::stream::{Received, StreamReceiver, StreamSender};
+use crate::runtime::{ExecSpec, Output, Runtime, RuntimeError, Session, SessionId};
+use futures::{Stream, StreamExt};
+use kubus_client::stream::{Received, StreamError, StreamReceiver, StreamSender};
 use kubus_proto::stream::{Operation, channel};
 use serde::Deserialize;
+use std::convert::Infallible;
+use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+/// How long the agent stays connected to a process whose client has disconnected. The process runs on after that.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(600);
+/// Output of such a process at which it is killed. Docker would discard an endless output at full speed.
+const DISCARD_LIMIT_BYTES: usize = 8 << 20;
 
 /// Size of a terminal as clients send it.
 #[derive(Deserialize)]
@@ -25,36 +34,66 @@ pub(super) async fn run(
     sender: &mut StreamSender,
     receiver: &mut StreamReceiver,
 ) -> Result<Option<i32>, StreamFailure> {
-    let Session { id, mut output, input } = open(view, operation, runtime).await?;
-    let mut client = sender.watcher();
-    let send = async {
-        sender.ready().await.map_err(StreamFailure::of)?;
-        while let Some(item) = output.next().await {
-            let (channel, data) = match item.map_err(StreamFailure::of)? {
-                Output::Stdout(data) => (channel::STDOUT, data),
-                Output::Stderr(data) => (channel::STDERR, data),
-            };
-            sender.send(channel, data).await.map_err(StreamFailure::of)?;
+    // A terminal has no EOF; Docker would close its output instead, which is right only for an attach.
+    let sends_eof = !matches!(operation, Operation::Exec { tty: true, .. });
+    let only_reads = matches!(operation, Operation::Attach { stdin: false, .. });
+    let Session { id, output, input } = open(view, operation, runtime).await?;
+    let (mut output, mut client) = (output.fuse(), sender.watcher());
+    let serving = async {
+        tokio::select! {
+            forwarded = forward(&mut output, sender, &id, runtime) => {
+                if let Ok(ended) = forwarded {
+                    return ended.map_err(StreamFailure::of);
+                }
+            }
+            () = client.over() => {}
         }
-        match &id {
-            SessionId::Exec(_) => runtime.exit_code(&id).await.map_err(StreamFailure::of),
-            // The exit of the main process is reported in the pod's status.
-            SessionId::Attach(_) => Ok(None),
+        if !only_reads
+            && let Ok(Err(error)) = tokio::time::timeout(DETACHED_TIMEOUT, discard(&mut output, &id, runtime)).await
+        {
+            tracing::debug!(%error, "cannot follow a process whose client disconnected");
         }
+        Err(StreamFailure("the client has gone away".to_owned()))
     };
-    let sent = tokio::select! {
-        sent = send => sent,
-        // A client that ends or is lost while it neither reads nor is read from.
-        () = client.over() => Err(StreamFailure("the client has gone away".to_owned())),
-        () = receive(receiver, input, &id, runtime) => Err(StreamFailure("the client has gone away".to_owned())),
-    };
-    if sent.is_err()
-        && let Err(error) = runtime.abandon(&id).await
-    {
-        // Output that cannot be had or sent is as good as a client that has left.
-        tracing::debug!(%error, "cannot kill an exec process whose client disconnected");
+    tokio::select! {
+        served = serving => served,
+        never = receive(receiver, input, sends_eof, &id, runtime) => match never {},
     }
-    sent
+}
+
+/// Sends the output and returns the exit code. The outer error is the client's, the inner one the runtime's.
+async fn forward(
+    output: &mut (impl Stream<Item = Result<Output, RuntimeError>> + Unpin),
+    sender: &mut StreamSender,
+    id: &SessionId,
+    runtime: &dyn Runtime,
+) -> Result<Result<Option<i32>, RuntimeError>, StreamError> {
+    sender.ready().await?;
+    while let Some(item) = output.next().await {
+        match item {
+            Ok(Output::Stdout(data)) => sender.send(channel::STDOUT, data).await?,
+            Ok(Output::Stderr(data)) => sender.send(channel::STDERR, data).await?,
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+    Ok(runtime.exit_code(id).await)
+}
+
+/// Discards the output until the process ends. Docker drops undelivered input once its output is no longer read.
+async fn discard(
+    output: &mut (impl Stream<Item = Result<Output, RuntimeError>> + Unpin),
+    id: &SessionId,
+    runtime: &dyn Runtime,
+) -> Result<(), RuntimeError> {
+    let mut discarded = 0;
+    while let Some(item) = output.next().await {
+        let (Output::Stdout(data) | Output::Stderr(data)) = item?;
+        discarded += data.len();
+        if discarded > DISCARD_LIMIT_BYTES {
+            return runtime.abandon(id).await;
+        }
+    }
+    runtime.exit_code(id).await.map(drop)
 }
 
 async fn open(view: &View, operation: Operation, runtime: &dyn Runtime) -> Result<Session, StreamFailure> {
@@ -80,13 +119,14 @@ async fn open(view: &View, operation: Operation, runtime: &dyn Runtime) -> Resul
     runtime.attach(id, &spec).await.map_err(StreamFailure::of)
 }
 
-/// Passes on what the client sends; ready when the client is gone.
+/// Delivers what the client sends, including what is still queued when it disconnects.
 async fn receive(
     receiver: &mut StreamReceiver,
     mut input: std::pin::Pin<Box<dyn AsyncWrite + Send>>,
+    sends_eof: bool,
     id: &SessionId,
     runtime: &dyn Runtime,
-) {
+) -> Infallible {
     let mut open = true;
     loop {
         match receiver.next().await {
@@ -107,7 +147,12 @@ async fn receive(
                 open = false;
             }
             Ok(Received::Data { .. } | Received::Close { .. }) => {}
-            Ok(Received::End { .. }) | Err(_) => return,
+            Ok(Received::End { .. }) | Err(_) => break,
         }
     }
+    if open && sends_eof {
+        // The process may have ended.
+        let _ = input.shutdown().await;
+    }
+    std::future::pending().await
 }

@@ -75,6 +75,9 @@ fn frames(
     // that has already written everything would appear silent.
     let read = AsyncReadExt::chain(io::Cursor::new(buffer), read);
     let frames = FramedRead::with_capacity(read, decoder, READ_BYTES);
+    // The daemon resets the connection, after all output, if the process exits without reading its input.
+    let is_reset = |item: &io::Result<Output>| item.as_ref().is_err_and(|e| e.kind() == io::ErrorKind::ConnectionReset);
+    let frames = frames.take_while(move |item| std::future::ready(!is_reset(item)));
     frames.map(|item| item.map_err(|error| RuntimeError::Unreachable(error.to_string()))).boxed()
 }
 

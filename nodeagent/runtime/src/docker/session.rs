@@ -1,8 +1,8 @@
 //! Logs, exec and attach. Output is read from the daemon only as fast as the client reads it.
 
 use super::hijack::{Hijacked, get, hijack};
-use super::{DockerRuntime, failure, process};
-use crate::{ExecSpec, LogQuery, Output, RuntimeError, Session, SessionId};
+use super::{DockerRuntime, failure, listing, process};
+use crate::{ExecSpec, LogQuery, Output, RunState, RuntimeError, Session, SessionId};
 use bollard::Docker;
 use bollard::container::LogOutput;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
@@ -14,6 +14,8 @@ use std::time::Duration;
 const EXIT_POLL_MS: u64 = 5;
 /// The longest such interval, in milliseconds.
 const EXIT_POLL_LIMIT_MS: u64 = 500;
+/// How long an attach to a container that has exited waits for its last output.
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn output(id: &str, item: Result<LogOutput, bollard::errors::Error>) -> Result<Output, RuntimeError> {
     match item {
@@ -87,6 +89,18 @@ pub(super) async fn exec(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -> 
 
 /// Attaches to a container's main process; `spec.tty` says whether that has a TTY.
 pub(super) async fn attach(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -> Result<Session, RuntimeError> {
+    let mut session = connect(runtime, id, spec).await?;
+    // The daemon closes the sessions that exist when a container exits. A later one would wait for a restart, forever.
+    if !matches!(listing::inspect(&runtime.docker, id).await?.state, RunState::Running { .. }) {
+        let Ok(Some(first)) = tokio::time::timeout(LAST_OUTPUT_TIMEOUT, session.output.next()).await else {
+            return Err(RuntimeError::Refused(format!("container {id} is not running")));
+        };
+        session.output = stream::iter([first]).chain(session.output).boxed();
+    }
+    Ok(session)
+}
+
+async fn connect(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -> Result<Session, RuntimeError> {
     let docker = &runtime.docker;
     let ExecSpec { stdin, stdout, stderr, tty, .. } = *spec;
     if let Some(socket) = &runtime.socket {
@@ -106,7 +120,7 @@ pub(super) async fn attach(runtime: &DockerRuntime, id: &str, spec: &ExecSpec) -
     Ok(Session { id: SessionId::Attach(id.to_owned()), output: items, input: attached.input })
 }
 
-/// Kills the process of an exec session whose client disconnected. An attached main process keeps running.
+/// Kills the process of an exec session. An attached main process keeps running.
 pub(super) async fn abandon(docker: &Docker, id: &SessionId) -> Result<(), RuntimeError> {
     let SessionId::Exec(exec) = id else { return Ok(()) };
     let details = docker.inspect_exec(exec).await.map_err(|e| failure(exec, e))?;
