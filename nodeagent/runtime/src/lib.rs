@@ -677,6 +677,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Connects to a pod's port, from inside its network namespace if the runtime can enter it.
     fn dial<'a>(&'a self, sandbox: &'a SandboxInfo, port: u16)
     -> BoxFuture<'a, Result<Box<dyn Connection>, DialError>>;
+    /// Connects to an address as the node's host network sees it.
+    #[doc(hidden)]
+    fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {
+        Box::pin(async move { Ok(Box::new(tokio::net::TcpStream::connect(address).await?) as Box<dyn Connection>) })
+    }
     /// Connects to a pod's IP address; unlike [`dial`](Self::dial), it does not reach servers on the pod's loopback.
     fn reach<'a>(
         &'a self,

@@ -1,7 +1,7 @@
 //! Connects to a pod's ports from inside its network namespace, which also reaches servers that listen only on
 //! loopback. If the agent may not enter the namespace, it connects to the pod's IP address.
 
-use super::process;
+use super::{DockerRuntime, process};
 use crate::{Connection, DialError, SandboxInfo};
 use bollard::Docker;
 use nix::sched::{CloneFlags, setns};
@@ -34,6 +34,15 @@ pub(super) async fn reach(
     address: SocketAddr,
 ) -> io::Result<Box<dyn Connection>> {
     Ok(Box::new(connect(docker, sandbox, vec![address], address).await?))
+}
+
+/// Connects to an address for the node. A node with its own address has its own loopback too.
+pub(super) async fn from_node(runtime: &DockerRuntime, address: SocketAddr) -> io::Result<Box<dyn Connection>> {
+    let is_local = address.ip().is_loopback() || address.ip().is_unspecified();
+    match runtime.settings.node_sandbox.clone().filter(|_| is_local) {
+        Some(id) => reach(&runtime.docker, &SandboxInfo { id, ..SandboxInfo::default() }, address).await,
+        None => Ok(Box::new(tokio::net::TcpStream::connect(address).await?)),
+    }
 }
 
 async fn connect(

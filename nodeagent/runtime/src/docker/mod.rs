@@ -283,6 +283,10 @@ impl Runtime for DockerRuntime {
         dial::dial(&self.docker, sandbox, port).boxed()
     }
 
+    fn connect_from_node(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {
+        dial::from_node(self, address).boxed()
+    }
+
     fn reach<'a>(
         &'a self,
         sandbox: &'a SandboxInfo,

@@ -1,6 +1,7 @@
 //! Probe and lifecycle hook handlers: HTTP, TCP, gRPC, exec and sleep.
 
 use super::context::Context;
+use super::expansion::expand;
 use super::hook::Hook;
 use super::probe::{Kind, Outcome};
 use super::state::{containers, spec};
@@ -12,10 +13,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 mod grpc;
 mod http;
+mod url;
 
 /// Seconds a probe may take where it does not say.
 const DEFAULT_TIMEOUT_S: u64 = 1;
@@ -72,12 +73,18 @@ impl Target<'_> {
 
     /// Connects to a port of the pod or, as the node sees it, of another host.
     async fn connect(&self, host: &str, port: u16) -> io::Result<Box<dyn Connection>> {
-        match self.address() {
-            Ok(address) if host.parse() == Ok(address) => {
-                self.context.runtime.reach(self.network, SocketAddr::new(address, port)).await
-            }
-            _ => Ok(Box::new(TcpStream::connect((host, port)).await?)),
+        let runtime = &self.context.runtime;
+        if let Some(address) = self.address().ok().filter(|address| host.parse() == Ok(*address)) {
+            return runtime.reach(self.network, SocketAddr::new(address, port)).await;
         }
+        let mut first_error = None;
+        for address in tokio::net::lookup_host((host, port)).await? {
+            match runtime.connect_from_node(address).await {
+                Ok(connection) => return Ok(connection),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| io::Error::other("no such host")))
     }
 
     /// Host of a request: the one that is given or the pod.
@@ -151,9 +158,18 @@ pub(super) async fn probe(target: Target<'_>, kind: Kind) -> Outcome {
     try_probe(&target, &probe, limit).await.unwrap_or_else(Outcome::Error)
 }
 
+/// Expands `$(NAME)` in a probe's command. As in the kubelet, only literal values count: one from `valueFrom` is empty.
+fn probe_command(container: &Container, command: &[String]) -> Vec<String> {
+    let lookup = |name: &str| {
+        let variable = container.env.iter().flatten().rfind(|variable| variable.name == name)?;
+        Some(variable.value.clone().unwrap_or_default())
+    };
+    command.iter().map(|word| expand(word, lookup)).collect()
+}
+
 async fn try_probe(target: &Target<'_>, probe: &Probe, limit: Duration) -> Result<Outcome, String> {
     if let Some(action) = &probe.exec {
-        let command = action.command.clone().unwrap_or_default();
+        let command = probe_command(target.container()?, action.command.as_deref().unwrap_or_default());
         return Ok(match target.run(&command, limit).await {
             Ok((_, Some(0) | None)) => Outcome::Success,
             Ok((output, Some(_))) => Outcome::Failure(output),
@@ -206,8 +222,7 @@ async fn try_hook(target: &Target<'_>, handler: &LifecycleHandler) -> Result<(),
         };
     }
     if let Some(action) = &handler.http_get {
-        // Any response is a success; only a failed request fails the hook.
-        return http::get(target, action, limit).await?.map(drop);
+        return http::hook(target, action, limit).await;
     }
     if let Some(action) = &handler.sleep {
         let seconds = u64::try_from(action.seconds).unwrap_or(0);
@@ -215,4 +230,17 @@ async fn try_hook(target: &Target<'_>, handler: &LifecycleHandler) -> Result<(),
         return Ok(());
     }
     Err("invalid handler".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn probe_commands_expand_literal_variables() {
+        let env = json!([{"name": "A", "value": "a"}, {"name": "B", "value": "$(A)"}, {"name": "N", "valueFrom": {}}]);
+        let container = serde_json::from_value(json!({"name": "c", "env": env})).expect("a container");
+        assert_eq!(probe_command(&container, &["$(A) $(B) [$(N)] $(X) $$(A)".to_owned()]), ["a $(A) [] $(X) $(A)"]);
+    }
 }
