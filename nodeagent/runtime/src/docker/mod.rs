@@ -33,6 +33,7 @@ pub mod oom;
 pub mod pause;
 mod process;
 mod pull;
+mod pull_progress;
 mod purge;
 mod session;
 mod settings;

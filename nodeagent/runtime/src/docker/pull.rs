@@ -1,20 +1,27 @@
 //! Pulls an image, and gives up when the daemon reports no progress.
 
+use super::pull_progress::PullProgress;
 use super::{DockerRuntime, hijack, images};
 use crate::{ImageInfo, Login, PullError, RuntimeError};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
+use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptions;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use serde_json::Value;
 use std::path::Path;
+use std::time::Duration;
 use tokio::io::AsyncReadExt;
+use tokio::time::Instant;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
 /// The longest progress message.
 const MESSAGE_LIMIT_BYTES: usize = 1 << 20;
+/// How many progress deadlines a pull may wait for a download slot. There must be a limit, because the daemon does not
+/// report getting one: a registry that then sends nothing looks the same.
+const QUEUE_DEADLINES: u32 = 30;
 /// Parts of the daemon's errors when it cannot connect to a registry.
 const UNREACHABLE: [&str; 8] = [
     "no such host",
@@ -27,7 +34,7 @@ const UNREACHABLE: [&str; 8] = [
     "request canceled while waiting for connection",
 ];
 
-type Progress<'a> = BoxStream<'a, Result<(), RuntimeError>>;
+type Messages<'a> = BoxStream<'a, Result<CreateImageInfo, RuntimeError>>;
 
 pub(super) async fn pull(
     runtime: &DockerRuntime,
@@ -40,27 +47,45 @@ pub(super) async fn pull(
         identitytoken: login.identity_token.clone(),
         ..DockerCredentials::default()
     });
-    let mut progress = match &runtime.socket {
+    let messages = match &runtime.socket {
         Some(socket) => stream::once(over_socket(runtime, socket, reference, credentials)).try_flatten().boxed(),
         None => over_tcp(runtime, reference, credentials),
     };
-    let deadline = runtime.settings.pull_progress_deadline;
-    let stalled = |_| {
-        let seconds = deadline.as_secs();
-        PullError::RegistryUnreachable(format!(
-            "the pull made no progress for {seconds} s (--image-pull-progress-deadline)"
-        ))
-    };
-    while let Some(step) = tokio::time::timeout(deadline, progress.next()).await.map_err(stalled)? {
-        if let Err(text) = step.map_err(|error| error.to_string()) {
-            let is_unreachable = UNREACHABLE.iter().any(|sign| text.contains(sign));
-            return Err(if is_unreachable { PullError::RegistryUnreachable(text) } else { PullError::Refused(text) });
-        }
-    }
+    follow(messages, runtime.settings.pull_progress_deadline).await?;
     match images::find(&runtime.docker, reference).await {
         Ok(Some(image)) => Ok(image),
         Ok(None) => Err(PullError::Refused(format!("the Docker daemon has no image {reference} after pulling it"))),
         Err(error) => Err(PullError::Refused(error.to_string())),
+    }
+}
+
+/// Reads the daemon's messages until the pull ends, fails or stalls.
+async fn follow(mut messages: Messages<'_>, deadline: Duration) -> Result<(), PullError> {
+    let (mut progress, mut advanced_at) = (PullProgress::default(), Instant::now());
+    loop {
+        let limit = deadline.saturating_mul(if progress.is_queued() { QUEUE_DEADLINES } else { 1 });
+        let Ok(message) = tokio::time::timeout(limit.saturating_sub(advanced_at.elapsed()), messages.next()).await
+        else {
+            let cause = if progress.is_queued() {
+                "while it waited for a download slot (max-concurrent-downloads of the Docker daemon)"
+            } else {
+                "(--image-pull-progress-deadline)"
+            };
+            let text = format!("the pull made no progress for {} s {cause}", limit.as_secs());
+            return Err(PullError::RegistryUnreachable(text));
+        };
+        match message.transpose().map_err(|error| error.to_string()) {
+            Ok(None) => return Ok(()),
+            Ok(Some(message)) => {
+                if progress.advances(message) {
+                    advanced_at = Instant::now();
+                }
+            }
+            Err(text) if UNREACHABLE.iter().any(|sign| text.contains(sign)) => {
+                return Err(PullError::RegistryUnreachable(text));
+            }
+            Err(text) => return Err(PullError::Refused(text)),
+        }
     }
 }
 
@@ -70,7 +95,7 @@ async fn over_socket(
     socket: &Path,
     reference: &str,
     credentials: Option<DockerCredentials>,
-) -> Result<Progress<'static>, RuntimeError> {
+) -> Result<Messages<'static>, RuntimeError> {
     let encoded =
         credentials.and_then(|credentials| serde_json::to_vec(&credentials).ok()).map(|json| URL_SAFE.encode(json));
     let header = encoded.map(|encoded| format!("X-Registry-Auth: {encoded}\r\n")).unwrap_or_default();
@@ -88,7 +113,7 @@ async fn over_socket(
         let message: Value = serde_json::from_str(&line).unwrap_or_default();
         match message["errorDetail"]["message"].as_str().or(message["error"].as_str()) {
             Some(error) => Err(RuntimeError::Refused(error.to_owned())),
-            None => Ok(()),
+            None => Ok(serde_json::from_value(message).unwrap_or_default()),
         }
     };
     Ok(lines.map(step).boxed())
@@ -98,11 +123,28 @@ fn over_tcp<'a>(
     runtime: &'a DockerRuntime,
     reference: &'a str,
     credentials: Option<DockerCredentials>,
-) -> Progress<'a> {
+) -> Messages<'a> {
     let options = CreateImageOptions { from_image: Some(reference.to_owned()), ..CreateImageOptions::default() };
     let failure = move |error| match error {
         Error::DockerResponseServerError { message, .. } => RuntimeError::Refused(message),
         other => super::failure(reference, other),
     };
-    runtime.docker.create_image(Some(options), None, credentials).map_ok(drop).map_err(failure).boxed()
+    runtime.docker.create_image(Some(options), None, credentials).map_err(failure).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_messages_time_out_and_a_queued_pull_waits_longer() {
+        for (status, expected) in [("Downloading", "no progress for 10 s"), ("Waiting", "no progress for 300 s")] {
+            let messages = stream::repeat(()).then(|()| async {
+                tokio::time::sleep(Duration::from_millis(700)).await;
+                Ok(CreateImageInfo { status: Some(status.to_owned()), ..CreateImageInfo::default() })
+            });
+            let error = follow(messages.boxed(), Duration::from_secs(10)).await.expect_err("it stalls").to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }
