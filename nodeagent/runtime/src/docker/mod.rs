@@ -23,6 +23,7 @@ mod events;
 mod helper;
 mod hijack;
 mod host;
+mod image_store;
 mod images;
 mod lifecycle;
 mod listing;

@@ -1,6 +1,6 @@
 //! Resource usage of containers and their host.
 
-use super::{DockerRuntime, cgroup_files, failure, listing};
+use super::{DockerRuntime, cgroup_files, failure, image_store, listing};
 use crate::disk_usage;
 use crate::{Counters, HostCounters, Layer, RuntimeError, label};
 use bollard::Docker;
@@ -81,7 +81,7 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
 /// Usage of the host, which the agent and the daemon share, and of the disks for pod files and images.
 pub(super) async fn host(runtime: &DockerRuntime) -> Result<HostCounters, RuntimeError> {
     let info = runtime.docker.info().await.map_err(|e| failure("daemon", e))?;
-    let images = info.docker_root_dir.unwrap_or_default();
+    let images = image_store::directories(&info).await;
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let (memory_bytes, memory_available_bytes) = memory(&read("/proc/meminfo"));
     let own = disk(&runtime.data_dir).unwrap_or_default();
@@ -93,7 +93,7 @@ pub(super) async fn host(runtime: &DockerRuntime) -> Result<HostCounters, Runtim
         pids,
         pids_available,
         disk: own,
-        image_disk: disk(Path::new(&images)).unwrap_or(own),
+        image_disk: images.iter().find_map(|directory| disk(directory)).unwrap_or(own),
     })
 }
 
