@@ -1,6 +1,6 @@
 //! The resizes that the runtime has not applied yet. Until it has, the pod's status shows the old resources. Pure.
 
-use super::state::{PodState, Run, Running};
+use super::state::{Intent, PodState, Run, Running, containers};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
 use std::collections::BTreeMap;
@@ -36,6 +36,17 @@ fn running<'a>(state: &'a PodState, id: &str) -> Option<(usize, &'a Running)> {
         Run::Running(running) if running.id == id => Some((index, running)),
         _ => None,
     })
+}
+
+/// Whether a container is being restarted for a resize. Between its two runs only `was_resizing` tells that from other
+/// restarts.
+pub fn restarts_for_resize(state: &PodState, was_resizing: bool) -> bool {
+    state.intent == Intent::Run
+        && containers(&state.pod).zip(&state.containers).any(|((spec, _), container)| match &container.run {
+            Run::Running(running) => running.stop.is_some() && running.resources != spec.resources,
+            Run::Ended(ended) => was_resizing && ended.replaced,
+            Run::Idle | Run::Starting => was_resizing && container.last.as_ref().is_some_and(|last| last.replaced),
+        })
 }
 
 impl ResizeProgress {

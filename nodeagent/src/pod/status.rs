@@ -186,6 +186,7 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
         Run::Ended(e) => e.image.clone(),
         Run::Idle | Run::Starting => c.last.as_ref().map_or_else(ImageInfo::default, |l| l.image.clone()),
     };
+    let spec = super::state::containers(&state.pod).map(|(spec, _)| spec).find(|spec| spec.name == c.name);
     let id = c.id().map(|id| format!("docker://{id}"));
     let ready = match c.role {
         Role::Init => ended.is_some_and(|e| e.exit.code == 0),
@@ -202,7 +203,7 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
         container_id: id,
         state: Some(present),
         last_state: Some(last.map_or_else(ApiState::default, terminated_state)),
-        allocated_resources: running.and_then(|r| r.resources.as_ref()?.requests.clone()),
+        allocated_resources: running.and(spec).and_then(|spec| spec.resources.as_ref()?.requests.clone()),
         resources: running.and_then(|r| r.resources.clone()),
         ..ContainerStatus::default()
     }

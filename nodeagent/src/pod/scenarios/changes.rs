@@ -1,6 +1,7 @@
 //! Changes of a pod that runs: containers added to look into it, other resources, other images.
 
 use super::*;
+use crate::pod::resize_progress::restarts_for_resize;
 
 #[test]
 fn a_container_is_added_to_a_running_pod() {
@@ -37,7 +38,15 @@ fn resources_change_with_or_without_a_restart() {
     let resources = cpu("2");
     let commands = story.update(|o| o["spec"]["containers"][0]["resources"] = resources);
     assert_eq!(brief(&commands), ["Killing!", "SIGTERM c-0", "wake 30"]);
+    assert!(restarts_for_resize(&story.state, false));
+    assert_eq!(story.container()["allocatedResources"]["cpu"], "2");
+    assert_eq!(story.container()["resources"], cpu("1"));
     assert_eq!(brief(&story.ended("c", 0, 143)), ["image 0"], "whatever the pod's policy");
+    assert!(restarts_for_resize(&story.state, true));
+    story.fetched(0);
+    assert!(restarts_for_resize(&story.state, true));
+    story.started(0, 1);
+    assert!(!restarts_for_resize(&story.state, true));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::{Task, instant};
 use crate::pod::perform;
+use crate::pod::resize_progress::restarts_for_resize;
 use crate::pod::status::{RESIZE_IN_PROGRESS, condition, status};
 use futures::FutureExt;
 use jiff::Timestamp;
@@ -30,7 +31,8 @@ impl Task {
         crate::pod::volumes::report_mounts(&self.state.pod, &mut next, self.context.runtime.has_recursive_read_only());
         let pending = self.managers.allocations().pending(self.state.uid());
         let pending = pending.map(|pending| (RESIZE_PENDING, (true, Some(pending.reason), Some(pending.message))));
-        let in_progress = self.resizes.in_progress();
+        let was_resizing = self.status.conditions.iter().flatten().any(|c| c.type_ == RESIZE_IN_PROGRESS);
+        let in_progress = self.resizes.in_progress().or(restarts_for_resize(&self.state, was_resizing).then_some(None));
         let in_progress = in_progress.map(|error| (RESIZE_IN_PROGRESS, (true, error.as_ref().map(|_| "Error"), error)));
         let conditions = next.conditions.get_or_insert_default();
         for (kind, verdict) in pending.into_iter().chain(in_progress) {
