@@ -3,6 +3,7 @@
 use crate::csi::Csi;
 use crate::devices::Devices;
 use crate::mounts::KubeletDir;
+use crate::pod::accounts::Accounts;
 use crate::pod::admission::Policy;
 use crate::pod::allocation::Allocations;
 use crate::pod_logs::PodLogs;
@@ -15,6 +16,8 @@ pub struct Managers {
     pub policy: Policy,
     /// What its pods occupy.
     pub allocations: Mutex<Allocations>,
+    /// The users of its images.
+    pub accounts: Accounts,
     /// `None` for simulated nodes and for an agent that may not mount.
     pub host: Option<HostManagers>,
     /// `None` for the default.

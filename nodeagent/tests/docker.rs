@@ -147,6 +147,28 @@ async fn processes_run_in_containers_with_input_terminal_and_exit_code() {
     assert!(unknown.0.contains("nothing-of-that-name") && unknown.1.is_some_and(|c| c != 0), "{unknown:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn containers_get_and_report_the_groups_of_their_policy() {
+    let host = Host::new("groups").await;
+    let _agent = host.agent().await;
+    let cases = [
+        ("merge", json!({"runAsUser": 1500, "runAsGroup": 9}), 9, [9, 50]),
+        ("strict", json!({"runAsUser": 1500, "fsGroup": 66, "supplementalGroupsPolicy": "Strict"}), 1001, [66, 1001]),
+    ];
+    for (name, context, ..) in &cases {
+        let spec = json!({"securityContext": context, "containers": [host.shell("c", "exec sleep 1000")]});
+        host.cluster.create_pod(NODE, name, spec);
+    }
+    for (name, _, gid, [a, b]) in cases {
+        let pod = host.cluster.running(name).await;
+        assert_eq!(first(&pod)["user"]["linux"], json!({"uid": 1500, "gid": gid, "supplementalGroups": [a, b]}));
+        let (status, _) =
+            exec(&host.runtime, &container_id(first(&pod)), &["cat", "/proc/1/status"], None, false).await;
+        let has = |line: String| status.contains(&line);
+        assert!(has(format!("Gid:\t{gid}\t")) && has(format!("Groups:\t{a} {b} \n")), "{status}");
+    }
+}
+
 /// Whether a process with this command line runs in a container.
 async fn runs(host: &Host, id: &str, command: &str) -> bool {
     let script = "for f in /proc/[0-9]*/cmdline; do cat $f; echo; done";

@@ -653,6 +653,11 @@ pub trait Runtime: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), RuntimeError>> {
         Box::pin(std::future::ready(Ok(())))
     }
+    /// The contents of `/etc/passwd` and `/etc/group` of the image with this id; `None` if images have no files.
+    #[doc(hidden)]
+    fn image_accounts<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<Option<[String; 2]>, RuntimeError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Changes the limits of a running container.
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>>;
     /// Sends a signal (`SIGTERM`, `SIGKILL`). A container that is not running is not an error.

@@ -1,5 +1,6 @@
 //! Pods on this node: their state, state machine and status, and the task that runs each one.
 
+pub(crate) mod accounts;
 pub(crate) mod admission;
 pub mod adopt;
 pub(crate) mod allocation;

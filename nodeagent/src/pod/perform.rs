@@ -10,6 +10,7 @@ use super::context::Context;
 use super::env::{self, Needs, Sources};
 use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
+use super::user::Identities;
 use super::volumes::{self, Claimed};
 use super::{etc_hosts, resources, runtime_class, seccomp, service_links, termination, user};
 use crate::api::ApiFailure;
@@ -243,26 +244,29 @@ pub struct ContainerStart {
 
 /// Makes and starts a container.
 pub async fn start_container(context: &Context, pod: &Arc<Pod>, start: ContainerStart) -> Event {
-    start_container_with(context, &Managers::default(), pod, start).await
+    start_container_with(context, &Managers::default(), &Identities::default(), pod, start).await
 }
 
 pub(super) async fn start_container_with(
     context: &Context,
     managers: &Managers,
+    identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
 ) -> Event {
     let index = start.index;
-    Event::Started { index, result: try_start(context, managers, pod, start).await }
+    Event::Started { index, result: try_start(context, managers, identities, pod, start).await }
 }
 
 async fn try_start(
     context: &Context,
     managers: &Managers,
+    identities: &Identities,
     pod: &Arc<Pod>,
     start: ContainerStart,
 ) -> Result<Box<Found>, StartFailure> {
     let config = |message: String| StartFailure::Create { reason: "CreateContainerConfigError", message };
+    let create = |message: String| StartFailure::Create { reason: "CreateContainerError", message };
     let Some(container) = container_at(pod, start.index) else {
         return Err(config("the pod has no such container any more".to_owned()));
     };
@@ -307,6 +311,14 @@ async fn try_start(
         seccomp,
         processes_of: start.processes_of,
     });
+    let name = user::account_name(pod, container, &start.image);
+    let account = managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
+    // Docker reports a name that the image lacks.
+    if let Some(account) = account.map_err(|error| create(error.to_string()))? {
+        let identity = user::identity(pod, container, account);
+        user::assign(&identity, &mut spec);
+        identities.set(&container.name, identity);
+    }
     let devices = match &managers.host {
         Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
         None => Devices::default(),
@@ -316,9 +328,7 @@ async fn try_start(
     };
     match context.runtime.start_container_with(&spec, &devices).await {
         Ok(observed) => Ok(Box::new(found(context, pod, Observed { image: start.image, ..observed }).await)),
-        Err(StartError::Create(error)) => {
-            Err(StartFailure::Create { reason: "CreateContainerError", message: error.to_string() })
-        }
+        Err(StartError::Create(error)) => Err(create(error.to_string())),
         Err(error @ StartError::Start { .. }) => {
             let message = error.to_string();
             let StartError::Start { id, exit_code, .. } = error else { return Err(config(message)) };

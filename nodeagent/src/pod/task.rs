@@ -12,6 +12,7 @@ use super::placement;
 use super::resize_progress::{Attempt, ResizeProgress};
 use super::state::{Cause, Intent, PodState, Removal, Run, Verdict, Volumes};
 use super::status_writer::StatusWriter;
+use super::user::Identities;
 use super::view::View;
 use super::{container, volumes};
 use crate::api::ApiFailure;
@@ -108,6 +109,7 @@ pub(crate) fn spawn_with(
         refusal: container::refusal(&pod),
         resizes: ResizeProgress::default(),
         resizing: FuturesUnordered::new(),
+        identities: Arc::default(),
         volume_setup: CancellationToken::new(),
         log_copies: LogCopies::default(),
         state,
@@ -151,6 +153,7 @@ struct Task {
     refusal: Option<String>,
     resizes: ResizeProgress,
     resizing: FuturesUnordered<BoxFuture<'static, (Attempt, Result<(), String>)>>,
+    identities: Arc<Identities>,
     /// Cancelled before the volumes are unmounted, so that no mount follows.
     volume_setup: CancellationToken,
     log_copies: LogCopies,
@@ -328,7 +331,9 @@ impl Task {
             Command::FetchImage { index } => async move { perform::fetch_image(&context, &pod, index).await }.boxed(),
             Command::StartContainer { index, attempt, sandbox, image, processes_of } => {
                 let start = ContainerStart { index, attempt, sandbox, image, processes_of };
-                async move { perform::start_container_with(&context, &managers, &pod, start).await }.boxed()
+                let identities = self.identities.clone();
+                async move { perform::start_container_with(&context, &managers, &identities, &pod, start).await }
+                    .boxed()
             }
             Command::Resize { index, id } => {
                 let mut reported =

@@ -1,10 +1,14 @@
 //! The user and groups of a container's process.
 //! <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>
 
+use super::accounts::Account;
 use super::state::spec;
-use crate::runtime::ImageInfo;
-use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext};
-use std::sync::LazyLock;
+use crate::runtime::{ContainerSpec, ImageInfo};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerStatus, ContainerUser, LinuxContainerUser, Pod, PodSecurityContext, PodStatus, SecurityContext,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 static SHARED: LazyLock<PodSecurityContext> = LazyLock::new(PodSecurityContext::default);
 static OWN: LazyLock<SecurityContext> = LazyLock::new(SecurityContext::default);
@@ -32,21 +36,70 @@ pub(super) fn user(pod: &Pod, container: &Container, image: &ImageInfo) -> Strin
     }
 }
 
+fn pod_groups(pod: &Pod) -> impl Iterator<Item = i64> {
+    let shared = spec(pod).security_context.iter();
+    shared.flat_map(|s| s.supplemental_groups.iter().flatten().chain(s.fs_group.iter())).copied()
+}
+
 /// Groups it has beside its own.
 pub(super) fn groups(pod: &Pod) -> Vec<String> {
-    let shared = spec(pod).security_context.as_ref();
-    let groups = shared.into_iter().flat_map(|s| s.supplemental_groups.iter().flatten().chain(s.fs_group.iter()));
-    groups.map(ToString::to_string).collect()
+    pod_groups(pod).map(|group| group.to_string()).collect()
+}
+
+/// The name or uid to look up in the image. As in the kubelet, a group in the image's `USER` does not count.
+pub(super) fn account_name(pod: &Pod, container: &Container, image: &ImageInfo) -> String {
+    let (shared, own) = contexts(pod, container);
+    own.run_as_user.or(shared.run_as_user).map_or_else(|| image_user(image).to_owned(), |uid| uid.to_string())
+}
+
+/// The ids of a container's process, as containerd chooses them.
+pub(super) fn identity(pod: &Pod, container: &Container, account: Account) -> LinuxContainerUser {
+    let (shared, own) = contexts(pod, container);
+    let gid = own.run_as_group.or(shared.run_as_group).unwrap_or(account.gid);
+    let merges = shared.supplemental_groups_policy.as_deref() != Some("Strict");
+    let of_image = account.groups.into_iter().filter(|_| merges);
+    let groups: BTreeSet<i64> = of_image.chain(pod_groups(pod)).chain([gid]).collect();
+    LinuxContainerUser { uid: account.uid, gid, supplemental_groups: Some(groups.into_iter().collect()) }
+}
+
+/// Gives a container exactly these ids. With an explicit group, Docker adds none of the image's.
+pub(super) fn assign(identity: &LinuxContainerUser, spec: &mut ContainerSpec) {
+    spec.user = format!("{}:{}", identity.uid, identity.gid);
+    let others = identity.supplemental_groups.iter().flatten().filter(|group| **group != identity.gid);
+    spec.groups = others.map(ToString::to_string).collect();
+}
+
+/// The ids that a pod's containers were last started with, by container name.
+#[derive(Default)]
+pub(super) struct Identities(Mutex<BTreeMap<String, LinuxContainerUser>>);
+
+impl Identities {
+    pub fn set(&self, container: &str, identity: LinuxContainerUser) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(container.to_owned(), identity);
+    }
+
+    /// Sets `user` in the container statuses. A container that `before` has keeps its own, also across agent restarts.
+    pub fn report(&self, status: &mut PodStatus, before: &PodStatus) {
+        let started = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let old = [&before.init_container_statuses, &before.container_statuses, &before.ephemeral_container_statuses];
+        let new = [
+            &mut status.init_container_statuses,
+            &mut status.container_statuses,
+            &mut status.ephemeral_container_statuses,
+        ];
+        for container in new.into_iter().flatten().flatten().filter(|container| container.container_id.is_some()) {
+            let is_same = |old: &&ContainerStatus| old.container_id == container.container_id;
+            container.user = match old.into_iter().flatten().flatten().find(is_same) {
+                Some(same) => same.user.clone(),
+                None => started.get(&container.name).map(|linux| ContainerUser { linux: Some(linux.clone()) }),
+            };
+        }
+    }
 }
 
 /// Why a container may not start as its user.
 pub(super) fn refusal(pod: &Pod, container: &Container, image: &ImageInfo) -> Option<String> {
     let (shared, own) = contexts(pod, container);
-    // Docker leaves out the image's supplementary groups only when it is given the primary group.
-    let effective = Some(user(pod, container, image)).filter(|user| !user.is_empty()).unwrap_or(image.user.clone());
-    if shared.supplemental_groups_policy.as_deref() == Some("Strict") && !effective.contains(':') {
-        return Some("supplementalGroupsPolicy Strict needs runAsGroup on this runtime".to_owned());
-    }
     if own.run_as_non_root.or(shared.run_as_non_root) != Some(true) {
         return None;
     }
@@ -96,6 +149,21 @@ mod tests {
             assert_eq!(user(&pod, &spec(&pod).containers[0], &image), expected);
         }
         assert_eq!(groups(&pod(json!({"supplementalGroups": [1, 2], "fsGroup": 3}), json!({}))), ["1", "2", "3"]);
+    }
+
+    #[test]
+    fn groups_of_the_image_are_merged_unless_the_policy_is_strict() {
+        for (shared, user, groups) in [
+            (json!({}), "1000:1001", "50"),
+            (json!({"runAsGroup": 9, "fsGroup": 9}), "1000:9", "50"),
+            (json!({"fsGroup": 7, "supplementalGroups": [66, 50]}), "1000:1001", "7 50 66"),
+            (json!({"supplementalGroups": [66], "supplementalGroupsPolicy": "Strict"}), "1000:1001", "66"),
+        ] {
+            let (pod, mut built) = (pod(shared, json!({})), ContainerSpec::default());
+            let account = Account { uid: 1000, gid: 1001, groups: vec![50] };
+            assign(&identity(&pod, &spec(&pod).containers[0], account), &mut built);
+            assert_eq!((built.user.as_str(), built.groups.join(" ").as_str()), (user, groups));
+        }
     }
 
     #[test]

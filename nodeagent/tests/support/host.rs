@@ -121,6 +121,13 @@ async fn import_busybox(docker: &Docker, image: &str) {
         link.set_size(0);
         archive.append_link(&mut link, format!("bin/{name}"), "busybox").unwrap();
     }
+    for (path, text) in [("etc/users", "app:x:1500:1001::/tmp:/bin/sh\n"), ("etc/group", "extra:x:50:app\n")] {
+        header.set_size(text.len() as u64);
+        archive.append_data(&mut header, path, text.as_bytes()).unwrap();
+    }
+    header.set_entry_type(tar::EntryType::Symlink);
+    header.set_size(0);
+    archive.append_link(&mut header, "etc/passwd", "../etc/users").unwrap();
     for name in ["tmp/", "dev/"] {
         let mut directory = tar::Header::new_gnu();
         directory.set_entry_type(tar::EntryType::Directory);

@@ -237,6 +237,10 @@ impl Runtime for DockerRuntime {
         unpack::image(self, id, directory).boxed()
     }
 
+    fn image_accounts<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<[String; 2]>, RuntimeError>> {
+        unpack::accounts(self, id).map(|files| files.map(Some)).boxed()
+    }
+
     fn resize_container<'a>(&'a self, id: &'a str, limits: &'a Limits) -> BoxFuture<'a, Result<(), RuntimeError>> {
         lifecycle::resize(self, id, limits).boxed()
     }

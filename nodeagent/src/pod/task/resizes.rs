@@ -27,6 +27,7 @@ impl Task {
     /// The status of the state, with what only this task knows.
     pub(super) fn next_status(&self, now: Timestamp) -> PodStatus {
         let mut next = status(&self.state, &self.status, &self.context.node.host_ip, now);
+        self.identities.report(&mut next, &self.status);
         self.resizes.amend(&mut next);
         crate::pod::volumes::report_mounts(&self.state.pod, &mut next, self.context.runtime.has_recursive_read_only());
         let pending = self.managers.allocations().pending(self.state.uid());
