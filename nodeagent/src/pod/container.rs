@@ -137,7 +137,7 @@ pub fn build(start: Start<'_>) -> ContainerSpec {
     };
     let (command, args) = (expanded(&container.command), expanded(&container.args));
     let own = container.security_context.clone().unwrap_or_default();
-    let capabilities = own.capabilities.clone().unwrap_or_default();
+    let (cap_add, cap_drop) = super::security::capabilities(own.capabilities.clone().unwrap_or_default());
     let mut security_options = Vec::new();
     if own.allow_privilege_escalation == Some(false) {
         security_options.push("no-new-privileges".to_owned());
@@ -171,8 +171,8 @@ pub fn build(start: Start<'_>) -> ContainerSpec {
         groups: user::groups(pod),
         privileged: own.privileged == Some(true),
         read_only: own.read_only_root_filesystem == Some(true),
-        cap_add: capabilities.add.unwrap_or_default(),
-        cap_drop: capabilities.drop.unwrap_or_default(),
+        cap_add,
+        cap_drop,
         security_options,
         all_of_proc: own.proc_mount.as_deref() == Some("Unmasked"),
         processes,

@@ -153,6 +153,14 @@ pub fn resolve(
     Ok(env.list)
 }
 
+/// The first of the resolved variables that comes from a Secret value that is not UTF-8. Docker's API cannot carry it.
+pub(super) fn binary_variable<'a>(env: &'a [(String, String)], sources: &Sources) -> Option<&'a str> {
+    let values = sources.secrets.values().flatten().flat_map(|secret| secret.data.iter().flat_map(BTreeMap::values));
+    let binary = values.filter(|value| str::from_utf8(&value.0).is_err());
+    let damaged: Vec<_> = binary.map(|value| String::from_utf8_lossy(&value.0)).collect();
+    env.iter().find(|(_, value)| damaged.iter().any(|text| text == value)).map(|(name, _)| name.as_str())
+}
+
 struct Variables {
     list: Vec<(String, String)>,
 }
@@ -322,6 +330,14 @@ mod tests {
             node_memory_bytes: 1 << 30,
         };
         resolve(&pod, &super::super::state::spec(&pod).containers[0], &sources, &downward)
+    }
+
+    #[test]
+    fn only_a_binary_secret_value_that_is_used_is_reported() {
+        let secret = serde_json::from_value(serde_json::json!({"data": {"binary": "Yf9i", "text": "YQ=="}}));
+        let sources = Sources { secrets: [("s".to_owned(), secret.ok())].into(), ..Sources::default() };
+        let env = [("TEXT", "a"), ("BINARY", "a\u{fffd}b")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!((binary_variable(&env[..1], &sources), binary_variable(&env, &sources)), (None, Some("BINARY")));
     }
 
     #[test]

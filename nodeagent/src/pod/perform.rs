@@ -283,6 +283,9 @@ async fn try_start(
     };
     let downward = context.downward_values(&start.sandbox);
     let env = env::resolve(pod, container, &sources, &downward).map_err(|e| config(e.to_string()))?;
+    if let Some(name) = env::binary_variable(&env, &sources) {
+        return Err(create(format!("variable {name} contains invalid UTF-8; mount its Secret as a volume instead")));
+    }
     volumes::setup::set_up_late(context, managers, pod, container).await.map_err(|e| config(e.to_string()))?;
     let (mounts, memory) = {
         let has_recursive = context.runtime.has_recursive_read_only();

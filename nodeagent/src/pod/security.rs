@@ -1,11 +1,20 @@
-//! A container's AppArmor profile and SELinux label, as Docker's security options.
+//! A container's capabilities, AppArmor profile and SELinux label, as Docker's options.
 
 use super::state::spec;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::{Capabilities, Container, Pod};
 
 /// The prefix of the annotation that named a container's profile before the field existed.
 const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 const UNCONFINED: &str = "unconfined";
+
+/// The capabilities to add and to drop. Under containerd a drop wins, and dropping `ALL` undoes adding `ALL`; Docker
+/// lets the addition win in both cases.
+pub fn capabilities(wanted: Capabilities) -> (Vec<String>, Vec<String>) {
+    let plain = |name: &str| name.to_uppercase().trim_start_matches("CAP_").to_owned();
+    let (mut add, drop) = (wanted.add.unwrap_or_default(), wanted.drop.unwrap_or_default());
+    add.retain(|added| !drop.iter().any(|dropped| plain(dropped) == plain(added)));
+    (add, drop)
+}
 
 /// The name of the AppArmor profile that the container asks for; empty for Docker's default.
 fn app_armor<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
@@ -49,6 +58,16 @@ pub fn options(pod: &Pod, container: &Container) -> Vec<String> {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_dropped_capability_is_not_added() {
+        for (add, drop, added) in
+            [("NET_ADMIN CHOWN", "cap_net_admin", "CHOWN"), ("ALL KILL", "all", "KILL"), ("ALL", "CHOWN", "ALL")]
+        {
+            let list = |text: &str| Some(text.split(' ').map(str::to_owned).collect());
+            assert_eq!(capabilities(Capabilities { add: list(add), drop: list(drop) }).0, [added]);
+        }
+    }
 
     #[test]
     fn the_container_field_wins_over_the_annotation_and_that_over_the_pod_field() {
