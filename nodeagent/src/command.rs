@@ -11,6 +11,7 @@ use crate::mounts::{self, KubeletDir};
 use crate::network::{Network, NetworkConfig, Options};
 use crate::options::NodeOptions;
 use crate::pod::admission::Policy;
+use crate::pod::seccomp::Seccomp;
 use crate::pod::volumes::helper;
 use crate::pod_logs::PodLogs;
 use crate::runtime::Runtime;
@@ -172,7 +173,10 @@ async fn start(
     };
     let node = arguments.node.clone().unwrap_or_else(|| own.to_owned());
     ensure!(node == own, "the credentials are for the node {own:?}, not for {node:?}");
-    let mut policy = Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), ..Policy::default() };
+    let seccomp =
+        Seccomp { is_unconfined_by_default: !options.seccomp_default, kubelet_dir: Some(options.kubelet_dir.clone()) };
+    let mut policy =
+        Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), seccomp, ..Policy::default() };
     let runtime: Arc<dyn Runtime> = match arguments.runtime {
         RuntimeKind::Docker => {
             let docker = connect_docker(arguments, options, &node, data_dir).await;

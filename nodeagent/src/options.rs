@@ -31,6 +31,9 @@ pub struct NodeOptions {
     /// Time between heartbeats; keep it below a quarter of the cluster's --node-grace-ms [default: 1s]
     #[arg(long, value_name = "DURATION", value_parser = deadline)]
     pub heartbeat_interval: Option<std::time::Duration>,
+    /// Whether containers without a seccomp profile get Docker's; false runs them unconfined, as a kubelet does
+    #[arg(long, value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set)]
+    pub seccomp_default: bool,
     /// Unsafe sysctls that pods may set, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,

@@ -1,5 +1,6 @@
 //! The checks of a new pod that depend only on the node's settings. Pure.
 
+use super::seccomp::Seccomp;
 use super::security;
 use super::state::{Verdict, containers, spec};
 use k8s_openapi::api::core::v1::Pod;
@@ -29,6 +30,8 @@ pub struct Policy {
     pub lacks_app_armor: bool,
     /// It is known to run without SELinux.
     pub lacks_se_linux: bool,
+    /// Which seccomp profiles containers get.
+    pub seccomp: Seccomp,
 }
 
 /// A pod that fails admission for `reason`.

@@ -27,7 +27,7 @@ pub mod resources;
 pub mod restart;
 mod restart_all;
 pub mod runtime_class;
-mod seccomp;
+pub(crate) mod seccomp;
 mod security;
 pub mod service_links;
 pub mod state;

@@ -12,7 +12,7 @@ use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
 use super::volumes::{self, Claimed};
-use super::{etc_hosts, resources, runtime_class, seccomp, service_links, termination, user};
+use super::{etc_hosts, resources, runtime_class, service_links, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
@@ -274,7 +274,8 @@ async fn try_start(
     if let Some(refusal) = user::refusal(pod, container, &start.image) {
         return Err(config(refusal));
     }
-    let seccomp = seccomp::profile(context, pod, container).await.map_err(config)?;
+    let seccomp = managers.policy.seccomp.profile(&context.node.data_dir, pod, container).await;
+    let seccomp = seccomp.map_err(|error| create(error.to_string()))?;
     let mut sources = sources(context, pod, env::needs(container)).await.map_err(|e| config(e.to_string()))?;
     sources.services = match services(context, pod).await {
         // Static pods also run without the API server.
