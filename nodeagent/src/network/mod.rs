@@ -46,6 +46,7 @@ use firewall::Openings;
 use ipv6::Ipv6;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use kubus_proto::network_policy::Member;
+use resolver::ResolvConf;
 use services::Services;
 use status::{Fault, Status};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -177,9 +178,9 @@ impl Network {
         }
     }
 
-    /// Sets the sandbox's Docker network and, if the node serves cluster DNS, its resolver configuration.
+    /// Sets the sandbox's Docker network and its resolver configuration.
     pub async fn configure_sandbox(&self, pod: &Pod, sandbox: &mut SandboxSpec) -> Result<(), NotReady> {
-        self.name_servers(pod, sandbox);
+        self.configure_resolver(pod, sandbox);
         let Some(mut layout) = self.layout.clone().filter(|_| !sandbox.host_network) else { return Ok(()) };
         let known = tokio::time::timeout(POD_CIDR_TIMEOUT, layout.wait_for(Option::is_some)).await;
         let Ok(Ok(layout)) = known else { return Err(NotReady) };
@@ -187,10 +188,20 @@ impl Network {
         Ok(())
     }
 
-    fn name_servers(&self, pod: &Pod, sandbox: &mut SandboxSpec) {
-        if self.notices.is_some() {
-            let host = std::fs::read_to_string(dns::RESOLV_CONF).unwrap_or_default();
-            resolver::use_cluster_dns(self.options.cluster_dns, pod, &resolver::host_domains(&host), sandbox);
+    fn configure_resolver(&self, pod: &Pod, sandbox: &mut SandboxSpec) {
+        let cluster_dns = self.notices.as_ref().map(|_| self.options.cluster_dns);
+        // Docker's defaults are better here, since its daemon may be rootless or in a virtual machine.
+        if cluster_dns.is_none() && pod.spec.as_ref().is_none_or(|spec| spec.dns_config.is_none()) {
+            return;
+        }
+        let mut host = ResolvConf::of_host();
+        if !sandbox.host_network || self.options.own_address.is_some() {
+            host = host.outside_host_network(cluster_dns);
+        }
+        for message in resolver::configure(cluster_dns, pod, host, sandbox) {
+            if let Some(status) = &self.status {
+                status.recorder.record(status::pod_warning(pod, "DNSConfigForming", message));
+            }
         }
     }
 

@@ -1,11 +1,12 @@
 //! Reports network faults as node conditions and events.
 
 use crate::api::{Change, NodeApi};
-use crate::event::Recorder;
+use crate::event::{About, News, Recorder};
 use futures::StreamExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,6 +109,13 @@ impl Status {
     pub fn unavailable(&self) -> Option<String> {
         first(&self.faults.borrow(), UNAVAILABLE).map(|(_, message)| message.clone())
     }
+}
+
+/// A warning event about a pod.
+pub(super) fn pod_warning(pod: &Pod, reason: &str, message: String) -> News {
+    let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
+    let about = About { kind: "Pod".to_owned(), namespace, name: pod.name_any(), uid, ..About::default() };
+    News { about, warning: true, reason: reason.to_owned(), message }
 }
 
 fn first<'a>(faults: &'a Faults, condition: &str) -> Option<(&'a Fault, &'a String)> {

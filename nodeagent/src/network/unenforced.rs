@@ -2,8 +2,9 @@
 
 use super::cache::{Key, follow};
 use super::policy::selects;
+use super::status::pod_warning;
 use crate::api::NodeApi;
-use crate::event::{About, News, Recorder};
+use crate::event::{News, Recorder};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -66,19 +67,6 @@ async fn run(api: Arc<dyn NodeApi>, recorder: Recorder, policies: watch::Sender<
 }
 
 fn warnings(policies: &Policies, pods: &BTreeMap<Key, Pod>) -> HashSet<News> {
-    let warning = |policy: &NetworkPolicy, (namespace, name): Key, pod: &Pod| News {
-        about: About {
-            kind: "Pod".to_owned(),
-            namespace,
-            name,
-            uid: pod.uid().unwrap_or_default(),
-            ..About::default()
-        },
-        warning: true,
-        reason: "NetworkPolicyNotEnforced".to_owned(),
-        message: message(policy, pod),
-    };
-    pods.iter()
-        .flat_map(|(key, pod)| selecting(policies, pod).map(move |policy| warning(policy, key.clone(), pod)))
-        .collect()
+    let warning = |policy, pod| pod_warning(pod, "NetworkPolicyNotEnforced", message(policy, pod));
+    pods.values().flat_map(|pod| selecting(policies, pod).map(move |policy| warning(policy, pod))).collect()
 }

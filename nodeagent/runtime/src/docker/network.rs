@@ -85,17 +85,21 @@ pub(super) async fn remove(docker: &Docker, labels: Vec<String>) -> Result<(), R
     Ok(())
 }
 
-/// Overwrites the sandbox's `resolv.conf`. On a user-defined network Docker points it at its embedded DNS server, which
-/// resolves container names. Kubernetes' Docker integrations do the same.
+/// Overwrites the sandbox's `resolv.conf`. Docker fills empty lists with the host's settings, and on a user-defined network
+/// points the file at its embedded DNS server. Kubernetes' Docker integrations do the same.
 pub(super) async fn write_name_servers(docker: &Docker, id: &str, spec: &SandboxSpec) -> Result<(), RuntimeError> {
-    if spec.network.is_empty() || spec.host_network || spec.dns_servers.is_empty() {
+    if spec.dns_servers.is_empty() {
         return Ok(());
     }
     let details = docker.inspect_container(id, None).await.map_err(|e| failure(id, e))?;
+    // A sandbox in the node's container has that container's file; see `node_sandbox::write_resolver`.
+    if details.host_config.and_then(|host| host.network_mode).is_some_and(|mode| mode.starts_with("container:")) {
+        return Ok(());
+    }
     let path = details.resolv_conf_path.unwrap_or_default();
     // Write in place: containers have this inode mounted.
     if let Err(error) = tokio::fs::write(&path, name_servers(spec)).await {
-        tracing::warn!(%error, path, "cannot write the pod's resolv.conf; it uses Docker's embedded DNS server");
+        tracing::warn!(%error, path, "cannot write the pod's resolv.conf; it keeps the one that Docker wrote");
     }
     Ok(())
 }

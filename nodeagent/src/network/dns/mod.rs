@@ -18,9 +18,6 @@ use zone::Zone;
 #[doc(hidden)]
 pub use crate::compat::dns::*;
 
-/// The host's resolver configuration.
-pub(super) const RESOLV_CONF: &str = "/etc/resolv.conf";
-
 /// The state of the node's DNS server.
 #[derive(Debug, Default)]
 pub(super) struct DnsState {

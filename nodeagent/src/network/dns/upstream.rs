@@ -1,6 +1,6 @@
 //! Sends queries unchanged to upstream name servers.
 
-use super::RESOLV_CONF;
+use crate::network::resolver::ResolvConf;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, Record, RecordType};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,14 +13,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a UDP query is sent again.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
 
-/// The host's name servers. They are read each time, because they change when the host changes networks.
+/// The host's name servers.
 pub fn servers() -> Vec<SocketAddr> {
-    parse(&std::fs::read_to_string(RESOLV_CONF).unwrap_or_default())
+    addresses(&ResolvConf::of_host())
 }
 
-fn parse(text: &str) -> Vec<SocketAddr> {
-    let address = |line: &str| line.strip_prefix("nameserver")?.trim().parse::<IpAddr>().ok();
-    text.lines().filter_map(address).map(|address| SocketAddr::new(address, 53)).collect()
+fn addresses(settings: &ResolvConf) -> Vec<SocketAddr> {
+    settings.servers.iter().filter_map(|server| Some(SocketAddr::new(server.parse().ok()?, 53))).collect()
 }
 
 /// Tries the servers in order and returns the first response.
@@ -88,7 +87,7 @@ mod tests {
         let text =
             "# nameserver 9.9.9.9\nsearch example.com\nnameserver 192.0.2.53\nnameserver  2001:db8::53\nnameserver x\n";
         let expected = ["192.0.2.53:53", "[2001:db8::53]:53"].map(|address| address.parse().expect("an address"));
-        assert_eq!(parse(text), expected);
+        assert_eq!(addresses(&ResolvConf::read(text)), expected);
     }
 
     #[tokio::test]
