@@ -2,7 +2,7 @@
 
 use super::cache::Cache;
 use super::settings::Settings;
-use super::upstream;
+use super::upstream::{self, Upstreams};
 use crate::api::NodeApi;
 use hickory_proto::rr::{Name, Record, RecordType};
 use std::net::SocketAddr;
@@ -19,6 +19,7 @@ const REFRESH: Duration = Duration::from_secs(60);
 pub struct Forwarder {
     settings: RwLock<Settings>,
     cache: Mutex<Cache>,
+    upstreams: Upstreams,
 }
 
 impl Forwarder {
@@ -29,7 +30,7 @@ impl Forwarder {
         if let Some(known) = cache().find(query, Instant::now()).filter(|_| !stream) {
             return Some(known);
         }
-        let response = upstream::forward(query, stream, &self.servers(name)).await?;
+        let response = self.upstreams.forward(query, stream, &self.servers(name)).await?;
         if !stream {
             cache().keep(query, &response, Instant::now());
         }
@@ -38,7 +39,7 @@ impl Forwarder {
 
     /// Records of a name.
     pub async fn look_up(&self, name: &Name, kind: RecordType) -> Vec<Record> {
-        upstream::look_up(name, kind, &self.servers(&name.to_ascii())).await
+        self.upstreams.look_up(name, kind, &self.servers(&name.to_ascii())).await
     }
 
     fn servers(&self, name: &str) -> Vec<SocketAddr> {

@@ -212,7 +212,7 @@ fn local(port: u16) -> std::net::SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::super::records::Records;
-    use super::super::upstream;
+    use super::super::upstream::Upstreams;
     use super::*;
     use hickory_proto::op::Query;
     use k8s_openapi::api::core::v1::Service;
@@ -274,7 +274,7 @@ mod tests {
         assert_eq!((whole.metadata.truncation, whole.answers.len()), (false, 200));
         assert_eq!((&whole.answers[0], &whole.answers[1]), (&part.answers[0], &next.answers[0]));
         let port = start(known).await.expect("a port");
-        let aliased = upstream::look_up(&name, RecordType::A, &[local(port)]).await;
+        let aliased = Upstreams::default().look_up(&name, RecordType::A, &[local(port)]).await;
         assert_eq!(aliased.len(), 200, "what does not fit is asked for by TCP");
     }
 
@@ -294,7 +294,7 @@ mod tests {
             request.add_query(Query::query(Name::from_ascii(name).expect("a name"), RecordType::A));
             let bytes = request.to_vec().expect("a message");
             for stream in [false, true] {
-                let answer = upstream::forward(&bytes, stream, &[local(port)]).await.expect("an answer");
+                let answer = Upstreams::default().forward(&bytes, stream, &[local(port)]).await.expect("an answer");
                 let answer = Message::from_vec(&answer).expect("a message");
                 assert_eq!((answer.metadata.response_code, answer.answers.len()), (code, answers), "{name}");
                 assert_eq!(answer.metadata.id, request.metadata.id);

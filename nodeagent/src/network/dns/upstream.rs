@@ -3,8 +3,10 @@
 use crate::network::resolver::ResolvConf;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, Record, RecordType};
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -12,6 +14,10 @@ use tokio::net::{TcpStream, UdpSocket};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a UDP query is sent again.
 const RETRANSMIT_DELAY: Duration = Duration::from_millis(600);
+/// How often a server that is down is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Servers that are remembered as down, including those that are no longer configured.
+const DOWN_LIMIT: usize = 256;
 
 /// The host's name servers.
 pub fn servers() -> Vec<SocketAddr> {
@@ -22,15 +28,82 @@ fn addresses(settings: &ResolvConf) -> Vec<SocketAddr> {
     settings.servers.iter().filter_map(|server| Some(SocketAddr::new(server.parse().ok()?, 53))).collect()
 }
 
-/// Tries the servers in order and returns the first response.
-pub async fn forward(query: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
-    for server in servers {
-        let asked = async { if stream { over_tcp(query, *server).await } else { over_udp(query, *server).await } };
-        if let Ok(Ok(response)) = tokio::time::timeout(TIMEOUT, asked).await {
-            return Some(response);
+/// Remembers which servers do not respond, so that only the first queries wait for them. Clones share that.
+#[derive(Clone, Debug, Default)]
+pub struct Upstreams {
+    /// When each of them last failed or was probed.
+    down: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
+}
+
+impl Upstreams {
+    /// Tries the servers in order, those that are down last, and returns the first response.
+    pub async fn forward(&self, query: &[u8], stream: bool, servers: &[SocketAddr]) -> Option<Vec<u8>> {
+        let (servers, due) = self.plan(servers, Instant::now());
+        for server in due {
+            tokio::spawn(self.clone().probe(server));
+        }
+        for server in servers {
+            if let Some(response) = self.exchange(query, stream, server).await {
+                return Some(response);
+            }
+        }
+        None
+    }
+
+    /// Records of a name outside the cluster.
+    pub async fn look_up(&self, name: &Name, kind: RecordType, servers: &[SocketAddr]) -> Vec<Record> {
+        let Some(query) = query(name, kind) else { return Vec::new() };
+        let read = |response: Vec<u8>| Message::from_vec(&response).ok();
+        let mut response = self.forward(&query, false, servers).await.and_then(read);
+        if response.as_ref().is_some_and(|part| part.metadata.truncation) {
+            response = self.forward(&query, true, servers).await.and_then(read).or(response);
+        }
+        response.map(|response| response.answers).unwrap_or_default()
+    }
+
+    /// The order in which to try `servers`, and those of them to probe now.
+    fn plan(&self, servers: &[SocketAddr], now: Instant) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
+        let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut order, mut due) = (servers.to_vec(), Vec::new());
+        order.sort_by_key(|server| down.contains_key(server));
+        // The query itself probes the first.
+        for server in order.iter().skip(1) {
+            if let Some(since) = down.get_mut(server).filter(|since| now >= **since + PROBE_INTERVAL) {
+                *since = now;
+                due.push(*server);
+            }
+        }
+        (order, due)
+    }
+
+    /// Any response shows that the server is back.
+    async fn probe(self, server: SocketAddr) {
+        if let Some(query) = query(&Name::root(), RecordType::NS) {
+            self.exchange(&query, false, server).await;
         }
     }
-    None
+
+    async fn exchange(&self, query: &[u8], stream: bool, server: SocketAddr) -> Option<Vec<u8>> {
+        let exchange = async { if stream { over_tcp(query, server).await } else { over_udp(query, server).await } };
+        let response = tokio::time::timeout(TIMEOUT, exchange).await.ok().and_then(Result::ok);
+        let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
+        if response.is_some() {
+            down.remove(&server);
+        } else {
+            if down.len() >= DOWN_LIMIT {
+                down.clear();
+            }
+            down.insert(server, Instant::now());
+        }
+        response
+    }
+}
+
+fn query(name: &Name, kind: RecordType) -> Option<Vec<u8>> {
+    let mut query = Message::query();
+    query.metadata.recursion_desired = true;
+    query.add_query(Query::query(name.clone(), kind));
+    query.to_vec().ok()
 }
 
 async fn over_udp(query: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> {
@@ -63,21 +136,6 @@ async fn over_tcp(query: &[u8], server: SocketAddr) -> std::io::Result<Vec<u8>> 
     Ok(response)
 }
 
-/// Records of a name outside the cluster.
-pub async fn look_up(name: &Name, kind: RecordType, servers: &[SocketAddr]) -> Vec<Record> {
-    let mut query = Message::query();
-    query.metadata.recursion_desired = true;
-    query.add_query(Query::query(name.clone(), kind));
-    let Ok(bytes) = query.to_vec() else { return Vec::new() };
-    let read = |response: Vec<u8>| Message::from_vec(&response).ok();
-    let mut response = forward(&bytes, false, servers).await.and_then(read);
-    if response.as_ref().is_some_and(|part| part.metadata.truncation) {
-        // Truncated: retry over TCP.
-        response = forward(&bytes, true, servers).await.and_then(read).or(response);
-    }
-    response.map(|response| response.answers).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,6 +158,30 @@ mod tests {
             let (length, client) = server.recv_from(&mut query).await.expect("the same question");
             server.send_to(&query[..length], client).await.expect("sent");
         });
-        assert_eq!(forward(&[1, 2, 3], false, &[address]).await, Some(vec![1, 2, 3]));
+        assert_eq!(Upstreams::default().forward(&[1, 2, 3], false, &[address]).await, Some(vec![1, 2, 3]));
+    }
+
+    async fn echo(socket: UdpSocket) {
+        let mut query = [0; 64];
+        while let Ok((length, client)) = socket.recv_from(&mut query).await {
+            socket.send_to(&query[..length], client).await.expect("sent");
+        }
+    }
+
+    #[tokio::test]
+    async fn silent_server_is_tried_last_until_it_responds_to_a_probe() {
+        let bind = async || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
+        let (silent, working) = (bind().await, bind().await);
+        let servers = [&silent, &working].map(|socket| socket.local_addr().expect("an address"));
+        tokio::spawn(echo(working));
+        let (upstreams, start) = (Upstreams::default(), Instant::now());
+        assert_eq!(upstreams.forward(&[1, 2], false, &servers).await, Some(vec![1, 2]));
+        let (reversed, later) = (vec![servers[1], servers[0]], Instant::now() + PROBE_INTERVAL);
+        assert_eq!(upstreams.plan(&servers, start), (reversed.clone(), vec![]));
+        assert_eq!(upstreams.plan(&servers, later), (reversed.clone(), vec![servers[0]]));
+        assert_eq!(upstreams.plan(&servers, later), (reversed, vec![]), "one probe at a time");
+        tokio::spawn(echo(silent));
+        upstreams.clone().probe(servers[0]).await;
+        assert_eq!(upstreams.plan(&servers, later), (servers.to_vec(), vec![]));
     }
 }
