@@ -7,6 +7,7 @@ mod forwarder;
 pub mod records;
 pub(super) mod server;
 mod settings;
+mod socket;
 mod upstream;
 pub mod zone;
 

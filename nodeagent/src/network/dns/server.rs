@@ -2,6 +2,7 @@
 
 use super::DnsState;
 use super::records::{Lookup, QueryType, RecordData};
+use super::socket::Socket;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -11,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinSet};
 
@@ -36,24 +37,24 @@ const ALIAS_LIMIT: usize = 8;
 pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
     let tcp = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     let port = tcp.local_addr()?.port();
-    let udp = Arc::new(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).await?);
+    let udp = Arc::new(Socket::bind(port).await?);
     let permits = Arc::new(Semaphore::new(QUERIES_LIMIT));
     tokio::spawn(serve_datagrams(udp, names.clone(), permits.clone()));
     tokio::spawn(serve_connections(tcp, names, permits));
     Ok(port)
 }
 
-async fn serve_datagrams(socket: Arc<UdpSocket>, names: Arc<DnsState>, permits: Arc<Semaphore>) {
+async fn serve_datagrams(socket: Arc<Socket>, names: Arc<DnsState>, permits: Arc<Semaphore>) {
     let mut buffer = vec![0; 65_535];
     loop {
         // An error concerns one client, which closed its port before the response arrived.
-        let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
+        let Ok((length, client)) = socket.receive(&mut buffer).await else { continue };
         let Ok(permit) = permits.clone().acquire_owned().await else { return };
         let (request, socket, names) = (buffer[..length].to_vec(), socket.clone(), names.clone());
         tokio::spawn(async move {
             let _permit = permit;
             if let Some(answer) = contain(answer(&request, &names, false)).await.flatten() {
-                let _ = socket.send_to(&answer, client).await;
+                let _ = socket.send(&answer, &client).await;
             }
         });
     }
