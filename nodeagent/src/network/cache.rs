@@ -7,7 +7,7 @@ use super::policy::PolicyChains;
 use super::slices::Slices;
 use super::{NetworkConfig, Services};
 use crate::api::Change;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::ResourceExt;
 use kubus_proto::network_policy::Member;
@@ -33,6 +33,8 @@ pub struct Cache {
     pub services: Services,
     /// Their EndpointSlices.
     pub slices: Slices,
+    /// Every Namespace, under an empty namespace.
+    pub namespaces: BTreeMap<Key, Namespace>,
     /// Every NetworkPolicy.
     pub policies: BTreeMap<Key, NetworkPolicy>,
     /// The node's pods by uid, as the API has them.

@@ -36,6 +36,7 @@ struct Synced {
     services: bool,
     slices: bool,
     policies: bool,
+    namespaces: bool,
     pods: bool,
     /// The pods that a previous agent started.
     own: bool,
@@ -78,9 +79,10 @@ pub(super) async fn run(
     };
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods, mut node) = (api.watch_network_policies(), api.watch_pods(), api.watch_node());
+    let mut namespaces = api.watch_namespaces().fuse();
     let mut controller = Controller {
         name: host::table(&config.cluster, &config.node),
-        service_sync: ServiceSync::new(names),
+        service_sync: ServiceSync::new(names.clone()),
         cache: Cache { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Cache::default() },
         table: Table::default(),
         is_loaded: false,
@@ -99,7 +101,8 @@ pub(super) async fn run(
     let mut check = tokio::time::interval(CHECK);
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let is_synced = synced.services && synced.slices && synced.policies && synced.pods && synced.own;
+        let is_synced =
+            synced.services && synced.slices && synced.policies && synced.namespaces && synced.pods && synced.own;
         if is_synced {
             controller.status.clear(Fault::NotSynced);
         } else if sync_deadline.is_elapsed() {
@@ -130,6 +133,12 @@ pub(super) async fn run(
                 due = soon();
                 follow(&mut controller.cache.policies, change);
                 (synced.policies, controller.has_stale_policies) = (true, true);
+            }
+            Some(change) = namespaces.next() => {
+                for key in follow(&mut controller.cache.namespaces, change) {
+                    names.set_namespace(&key.1, controller.cache.namespaces.contains_key(&key));
+                }
+                synced.namespaces = true;
             }
             () = &mut sync_deadline, if !is_synced && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {

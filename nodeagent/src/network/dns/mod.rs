@@ -5,7 +5,9 @@
 mod cache;
 mod forwarder;
 pub mod records;
+mod response;
 pub(super) mod server;
+mod service;
 mod settings;
 mod socket;
 mod upstream;
@@ -31,6 +33,11 @@ impl DnsState {
     /// Replaces the records of a Service; `None` removes them.
     pub(super) fn set(&self, service: super::cache::Key, names: Option<Records>) {
         self.cluster.write().unwrap_or_else(PoisonError::into_inner).set(service, names);
+    }
+
+    /// Records whether a namespace exists.
+    pub(super) fn set_namespace(&self, name: &str, exists: bool) {
+        self.cluster.write().unwrap_or_else(PoisonError::into_inner).set_namespace(name, exists);
     }
 
     /// Looks up a name in the cluster zone.

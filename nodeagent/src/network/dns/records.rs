@@ -1,12 +1,13 @@
 //! The DNS records of Services and pods. Pure.
 
+use super::service::{ServiceNames, pointers, undashed};
 use crate::network::CLUSTER_DOMAIN;
-use crate::network::frontend::protocol;
+use crate::network::cache::Key;
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use kubus_proto::endpoints::is_ready;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::OnceLock;
 
 /// The record type of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +24,15 @@ pub enum QueryType {
     Other,
 }
 
+impl QueryType {
+    /// The type of an address's record.
+    pub(super) fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() { Self::Address } else { Self::Ipv6Address }
+    }
+}
+
 /// The data of one record.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RecordData {
     /// A or AAAA.
     Address(IpAddr),
@@ -57,137 +65,79 @@ pub fn inner(name: &str) -> Option<&str> {
 /// The records of a set of Services.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
-    known: BTreeMap<String, Vec<RecordData>>,
-    namespaces: BTreeSet<String>,
+    pub(super) services: BTreeMap<Key, ServiceNames>,
+    reverse_names: OnceLock<BTreeSet<String>>,
 }
 
 impl Records {
-    /// The records of `services`, including those of the endpoints of headless Services.
+    /// The records of `services` and of their ready endpoints.
     pub fn new<'a>(
         services: impl IntoIterator<Item = &'a Service>,
         slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
     ) -> Self {
-        let mut names = Self::default();
-        for service in services {
-            let namespace = service.metadata.namespace.clone().unwrap_or_default();
-            let name = service.metadata.name.clone().unwrap_or_default();
-            let slices = slices.get(&(namespace.clone(), name.clone())).map(Vec::as_slice).unwrap_or_default();
-            names.add(service, &format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}"), slices);
-            names.namespaces.insert(namespace);
-        }
-        names
+        let names = |service: &Service| {
+            let text = |text: &Option<String>| text.clone().unwrap_or_default();
+            let key = (text(&service.metadata.namespace), text(&service.metadata.name));
+            let host = format!("{}.{}.svc.{CLUSTER_DOMAIN}", key.1, key.0);
+            let slices = slices.get(&key).map(Vec::as_slice).unwrap_or_default();
+            Some((key, ServiceNames::new(host, service.spec.as_ref()?, slices)))
+        };
+        Self { services: services.into_iter().filter_map(names).collect(), ..Self::default() }
     }
 
     /// The names that have PTR records.
     pub fn addresses(&self) -> impl Iterator<Item = &String> {
-        self.known.keys().filter(|name| name.ends_with(".arpa"))
-    }
-
-    fn insert(&mut self, name: &str, data: RecordData) {
-        let known = self.known.entry(name.to_lowercase()).or_default();
-        if !known.contains(&data) {
-            known.push(data);
-        }
-    }
-
-    fn add(&mut self, service: &Service, host: &str, slices: &[&EndpointSlice]) {
-        let Some(spec) = &service.spec else { return };
-        if let Some(elsewhere) = spec.external_name.as_ref().filter(|_| spec.type_.as_deref() == Some("ExternalName")) {
-            return self.insert(host, RecordData::Alias(elsewhere.trim_end_matches('.').to_owned()));
-        }
-        let not_ready_too = spec.publish_not_ready_addresses == Some(true);
-        let answers = |endpoint: &&Endpoint| not_ready_too || is_ready(endpoint);
-        let slices = || slices.iter().filter(|slice| slice.address_type != "FQDN");
-        let addresses = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-        let addresses: Vec<IpAddr> = addresses.filter_map(|address| address.parse().ok()).collect();
-        if !addresses.is_empty() {
-            for address in addresses {
-                self.insert(host, RecordData::Address(address));
-                self.insert(&reverse(address), RecordData::Name(host.to_owned()));
-            }
-            for port in spec.ports.iter().flatten() {
-                let Ok(number) = u16::try_from(port.port) else { continue };
-                // As in CoreDNS, the Service's own name has SRV records for all ports. Peer discovery relies on them.
-                self.insert(host, RecordData::Port(number, host.to_owned()));
-                if let Some(name) = &port.name {
-                    self.insert(
-                        &format!("_{name}._{}.{host}", protocol(port)),
-                        RecordData::Port(number, host.to_owned()),
-                    );
-                }
-            }
-            // As in CoreDNS, StatefulSet pods have their own names under any Service.
-            for endpoint in slices().flat_map(|slice| slice.endpoints.iter().flatten()).filter(answers) {
-                let address = endpoint.addresses.first().and_then(|address| address.parse().ok());
-                if let (Some(name), Some(address)) = (&endpoint.hostname, address) {
-                    self.insert(&format!("{name}.{host}"), RecordData::Address(address));
-                }
-            }
-            return;
-        }
-        // The specification requires NXDOMAIN for a headless Service without ready endpoints.
-        for slice in slices() {
-            for endpoint in slice.endpoints.iter().flatten().filter(answers) {
-                let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else {
-                    continue;
-                };
-                let label = endpoint.hostname.clone().unwrap_or_else(|| dashed(address));
-                let own = format!("{label}.{host}");
-                self.insert(host, RecordData::Address(address));
-                self.insert(&own, RecordData::Address(address));
-                self.insert(&reverse(address), RecordData::Name(own.clone()));
-                for port in slice.ports.iter().flatten() {
-                    let name = port.name.clone().unwrap_or_default();
-                    let Some(Ok(number)) = port.port.map(u16::try_from) else { continue };
-                    self.insert(host, RecordData::Port(number, own.clone()));
-                    if !name.is_empty() {
-                        let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
-                        self.insert(&format!("_{name}._{protocol}.{host}"), RecordData::Port(number, own.clone()));
-                    }
-                }
-            }
-        }
+        let all = || self.services.values().flat_map(ServiceNames::addresses).map(reverse).collect();
+        self.reverse_names.get_or_init(all).iter()
     }
 
     /// Looks up `name`, ignoring case and a trailing dot.
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
-        let name = name.trim_end_matches('.').to_lowercase();
-        if let Some(known) = self.known.get(&name) {
-            let fits = |data: &&RecordData| match data {
-                RecordData::Address(IpAddr::V4(_)) => wanted == QueryType::Address,
-                RecordData::Address(IpAddr::V6(_)) => wanted == QueryType::Ipv6Address,
-                RecordData::Port(..) => wanted == QueryType::Port,
-                RecordData::Name(_) => wanted == QueryType::Name,
-                RecordData::Alias(_) => true,
-            };
-            return Lookup::Known(known.iter().filter(fits).cloned().collect());
-        }
-        let Some(inner) = inner(&name) else { return Lookup::Foreign };
-        let labels: Vec<&str> = inner.split('.').collect();
-        match labels.as_slice() {
-            // Every pod IP name resolves, whether or not the pod exists.
-            [address, _, "pod"] => match (undashed(address), wanted) {
-                (Some(address @ IpAddr::V4(_)), QueryType::Address)
-                | (Some(address @ IpAddr::V6(_)), QueryType::Ipv6Address) => {
-                    Lookup::Known(vec![RecordData::Address(address)])
-                }
-                (Some(_), _) => Lookup::Known(Vec::new()),
-                (None, _) => Lookup::Unknown,
-            },
-            [""] | ["svc" | "pod"] => Lookup::Known(Vec::new()),
-            [namespace, "svc"] if self.namespaces.contains(*namespace) => Lookup::Known(Vec::new()),
-            _ => Lookup::Unknown,
-        }
+        lookup(&self.services, None, |address| pointers(self.services.values(), address), name, wanted)
     }
 }
 
-fn dashed(address: IpAddr) -> String {
-    address.to_string().replace(['.', ':'], "-")
+/// Looks up `name` among `services`. If the cluster's `namespaces` are unknown, pod names resolve in any.
+pub(super) fn lookup(
+    services: &BTreeMap<Key, ServiceNames>,
+    namespaces: Option<&BTreeSet<String>>,
+    pointers: impl FnOnce(IpAddr) -> Vec<RecordData>,
+    name: &str,
+    wanted: QueryType,
+) -> Lookup {
+    let name = name.trim_end_matches('.').to_lowercase();
+    let Some(inner) = inner(&name) else {
+        let found = unreversed(&name).filter(|_| wanted == QueryType::Name).map(pointers);
+        return found.filter(|found| !found.is_empty()).map_or(Lookup::Foreign, Lookup::Known);
+    };
+    let exists = |namespace: &str| match namespaces {
+        Some(all) => all.contains(namespace),
+        None => services.keys().any(|key| key.0 == namespace),
+    };
+    let found = match inner.split('.').collect::<Vec<_>>().as_slice() {
+        [""] | ["svc" | "pod"] => Some(Vec::new()),
+        [namespace, "svc" | "pod"] => exists(namespace).then(Vec::new),
+        // Every address resolves, whether or not a pod has it.
+        [address, namespace, "pod"] if namespaces.is_none() || exists(namespace) => undashed(address)
+            .map(|address| Vec::from_iter((wanted == QueryType::of(address)).then_some(RecordData::Address(address)))),
+        [prefix @ .., service, namespace, "svc"] => services
+            .get(&((*namespace).to_owned(), (*service).to_owned()))
+            .and_then(|names| names.lookup(&prefix.join("."), wanted)),
+        _ => None,
+    };
+    found.map_or(Lookup::Unknown, Lookup::Known)
 }
 
-fn undashed(text: &str) -> Option<IpAddr> {
-    let v4 = text.replace('-', ".").parse::<Ipv4Addr>().map(IpAddr::from);
-    v4.or_else(|_| text.replace('-', ":").parse::<Ipv6Addr>().map(IpAddr::from)).ok()
+/// The address that a reverse lookup name stands for.
+fn unreversed(name: &str) -> Option<IpAddr> {
+    let address: IpAddr = match name.strip_suffix(".in-addr.arpa") {
+        Some(labels) => labels.rsplit('.').collect::<Vec<_>>().join(".").parse::<Ipv4Addr>().ok()?.into(),
+        None => {
+            let digits: String = name.strip_suffix(".ip6.arpa")?.rsplit('.').collect();
+            Ipv6Addr::from_bits(u128::from_str_radix(&digits, 16).ok()?).into()
+        }
+    };
+    (reverse(address) == name).then_some(address)
 }
 
 /// The reverse lookup name of an address.
@@ -279,6 +229,14 @@ mod tests {
             ("mongo.default.svc.cluster.local", QueryType::Address, vec![one.clone(), two.clone()]),
             ("mongo-0.mongo.default.svc.cluster.local", QueryType::Address, vec![one]),
             ("10-0-0-2.mongo.default.svc.cluster.local", QueryType::Address, vec![two]),
+            ("10-0-0-5.board.default.svc.cluster.local", QueryType::Address, vec![ip("10.0.0.5")]),
+            ("5.0.0.10.in-addr.arpa", QueryType::Name, vec![Name("10-0-0-5.board.default.svc.cluster.local".into())]),
+            ("_http._tcp.board.default.svc.cluster.local", QueryType::Address, vec![ip("10.96.0.7")]),
+            (
+                "mongo-0.mongo.default.svc.cluster.local",
+                QueryType::Port,
+                vec![Port(27_017, "mongo-0.mongo.default.svc.cluster.local".into())],
+            ),
             ("outside.default.svc.cluster.local", QueryType::Address, vec![Alias("api.example.com".into())]),
             ("10-1-2-3.default.pod.cluster.local", QueryType::Address, vec![ip("10.1.2.3")]),
             ("fd00--3.default.pod.cluster.local", QueryType::Ipv6Address, vec![ip("fd00::3")]),
@@ -292,6 +250,10 @@ mod tests {
         for unknown in [
             "nobody.default.svc.cluster.local",
             "idle.default.svc.cluster.local",
+            "10-0-0-4.board.default.svc.cluster.local",
+            "mongo-2.mongo.default.svc.cluster.local",
+            "_http._udp.board.default.svc.cluster.local",
+            "www.outside.default.svc.cluster.local",
             "a.nowhere.svc.cluster.local",
             "x.y.cluster.local",
         ] {

@@ -1,11 +1,8 @@
 //! The node's DNS server, on one port for UDP and TCP.
 
 use super::DnsState;
-use super::records::{Lookup, QueryType, RecordData};
+use super::response::answer;
 use super::socket::Socket;
-use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SRV};
-use hickory_proto::rr::{Name, RData, Record, RecordType};
 use kubus_client::internal::panics::contain;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,22 +13,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinSet};
 
-/// TTL of cluster records in seconds. It is short because Services change.
-const TTL_S: u32 = 5;
 /// Concurrent queries; further ones wait.
 const QUERIES_LIMIT: usize = 1_024;
-/// The longest query. Longer ones are dropped, since compressed names take much more memory once they are parsed.
-const QUERY_LIMIT_BYTES: usize = 4_096;
 /// Concurrent TCP connections; further ones wait.
 const CONNECTIONS_LIMIT: usize = 512;
 /// TCP connections per client. Further ones are closed, so that one pod cannot take them all.
 const CLIENT_CONNECTIONS_LIMIT: usize = 64;
-/// Largest UDP response unless the client advertises more with EDNS.
-const DATAGRAM_LIMIT: usize = 512;
 /// Read and write timeout of a TCP connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest CNAME chain that is followed.
-const ALIAS_LIMIT: usize = 8;
 
 /// Starts the server and returns its port.
 pub async fn start(names: Arc<DnsState>) -> std::io::Result<u16> {
@@ -103,107 +92,6 @@ async fn serve_connection(mut stream: TcpStream, names: &DnsState, permits: &Sem
     Ok(())
 }
 
-/// The response to a message; `None` if it is not a query.
-async fn answer(bytes: &[u8], names: &DnsState, stream: bool) -> Option<Vec<u8>> {
-    if bytes.len() > QUERY_LIMIT_BYTES {
-        return None;
-    }
-    let message = Message::from_vec(bytes).ok()?;
-    let query = message.queries.first()?;
-    let lookup = names.lookup(&query.name().to_ascii(), wanted(query.query_type()));
-    if lookup == Lookup::Foreign {
-        return match names.forwarder.forward(&query.name().to_ascii(), bytes, stream).await {
-            Some(answer) => Some(answer),
-            None => respond(&message, ResponseCode::ServFail, Vec::new(), stream),
-        };
-    }
-    let (code, records) = match lookup {
-        Lookup::Known(mut found) => {
-            // Most clients use the first record, so rotate them by the query id.
-            let first = usize::from(message.metadata.id).checked_rem(found.len()).unwrap_or(0);
-            found.rotate_left(first);
-            (ResponseCode::NoError, records(query.name(), &found))
-        }
-        Lookup::Unknown | Lookup::Foreign => (ResponseCode::NXDomain, Vec::new()),
-    };
-    let records = follow_aliases(records, query.query_type(), names).await;
-    respond(&message, code, records, stream)
-}
-
-fn wanted(kind: RecordType) -> QueryType {
-    match kind {
-        RecordType::A => QueryType::Address,
-        RecordType::AAAA => QueryType::Ipv6Address,
-        RecordType::SRV => QueryType::Port,
-        RecordType::PTR => QueryType::Name,
-        _ => QueryType::Other,
-    }
-}
-
-fn respond(request: &Message, code: ResponseCode, answers: Vec<Record>, stream: bool) -> Option<Vec<u8>> {
-    let mut response = Message::response(request.metadata.id, request.metadata.op_code);
-    response.metadata.response_code = code;
-    response.metadata.authoritative = code != ResponseCode::ServFail;
-    response.metadata.recursion_desired = request.metadata.recursion_desired;
-    response.metadata.recursion_available = true;
-    response.queries.clone_from(&request.queries);
-    response.answers = answers;
-    let whole = response.to_vec().ok()?;
-    let limit =
-        request.edns.as_ref().map_or(DATAGRAM_LIMIT, |edns| usize::from(edns.max_payload()).max(DATAGRAM_LIMIT));
-    if stream || whole.len() <= limit {
-        return Some(whole);
-    }
-    // The client retries over TCP. Those that cannot, such as musl before 1.2.4, use the records that fit.
-    response.metadata.truncation = true;
-    // Binary search for how many fit. Records differ in size, because only the first names are compressed.
-    let all = std::mem::take(&mut response.answers);
-    let (mut part, mut fitting, mut too_many) = (response.to_vec().ok()?, 0, all.len());
-    while too_many - fitting > 1 {
-        let count = usize::midpoint(fitting, too_many);
-        response.answers = all[..count].to_vec();
-        let bytes = response.to_vec().ok()?;
-        if bytes.len() <= limit {
-            (part, fitting) = (bytes, count);
-        } else {
-            too_many = count;
-        }
-    }
-    Some(part)
-}
-
-fn records(name: &Name, found: &[RecordData]) -> Vec<Record> {
-    let data = |data: &RecordData| {
-        let other = |text: &str| Name::from_ascii(format!("{text}.")).ok();
-        Some(match data {
-            RecordData::Address(IpAddr::V4(address)) => RData::A(A(*address)),
-            RecordData::Address(IpAddr::V6(address)) => RData::AAAA(AAAA(*address)),
-            RecordData::Alias(to) => RData::CNAME(CNAME(other(to)?)),
-            RecordData::Port(port, host) => RData::SRV(SRV::new(0, 100, *port, other(host)?)),
-            RecordData::Name(name) => RData::PTR(PTR(other(name)?)),
-        })
-    };
-    found.iter().filter_map(data).map(|data| Record::from_rdata(name.clone(), TTL_S, data)).collect()
-}
-
-/// Appends the records of each CNAME's target, inside or outside the cluster.
-async fn follow_aliases(mut records: Vec<Record>, kind: RecordType, names: &DnsState) -> Vec<Record> {
-    for _ in 0..ALIAS_LIMIT {
-        let Some(RData::CNAME(CNAME(target))) = records.last().map(|record| record.data.clone()) else { break };
-        let lookup = names.lookup(&target.to_ascii(), wanted(kind));
-        let more = match lookup {
-            Lookup::Known(found) => self::records(&target, &found),
-            Lookup::Unknown => Vec::new(),
-            Lookup::Foreign => names.forwarder.look_up(&target, kind).await,
-        };
-        if more.is_empty() {
-            break;
-        }
-        records.extend(more);
-    }
-    records
-}
-
 /// The server's address in tests.
 #[cfg(test)]
 fn local(port: u16) -> std::net::SocketAddr {
@@ -213,9 +101,11 @@ fn local(port: u16) -> std::net::SocketAddr {
 #[cfg(test)]
 mod tests {
     use super::super::records::Records;
+    use super::super::response::DATAGRAM_LIMIT;
     use super::super::upstream::Upstreams;
     use super::*;
-    use hickory_proto::op::Query;
+    use hickory_proto::op::{Message, Query, ResponseCode};
+    use hickory_proto::rr::{Name, RecordType};
     use k8s_openapi::api::core::v1::Service;
     use k8s_openapi::api::discovery::v1::EndpointSlice;
     use serde_json::json;

@@ -1,68 +1,59 @@
 //! The cluster's DNS zone, stored by Service so that a change recomputes only that Service's records. Pure.
 
-use super::records::{Lookup, QueryType, Records, inner};
+use super::records::{self, Lookup, QueryType, Records};
+use super::service::{ServiceNames, pointers};
 use crate::network::cache::Key;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
 
 /// All DNS records of the cluster.
 #[derive(Debug, Default)]
 pub struct Zone {
-    services: BTreeMap<Key, Records>,
-    /// The Services that have a PTR record for each reverse name. A pod may back several.
-    addresses: HashMap<String, BTreeSet<Key>>,
+    services: BTreeMap<Key, ServiceNames>,
+    /// The Services that have a PTR record for each address. A pod may back several.
+    addresses: HashMap<IpAddr, Vec<Arc<Key>>>,
+    /// `None` until they are listed.
+    namespaces: Option<BTreeSet<String>>,
 }
 
 impl Zone {
     /// Replaces the records of a Service; `None` removes them.
     pub fn set(&mut self, service: Key, names: Option<Records>) {
-        if let Some(before) = self.services.remove(&service) {
-            for address in before.addresses() {
-                if let Some(known) = self.addresses.get_mut(address) {
-                    known.remove(&service);
-                    if known.is_empty() {
-                        self.addresses.remove(address);
-                    }
+        for address in self.services.remove(&service).iter().flat_map(ServiceNames::addresses) {
+            if let Some(known) = self.addresses.get_mut(&address) {
+                known.retain(|key| **key != service);
+                if known.is_empty() {
+                    self.addresses.remove(&address);
                 }
             }
         }
-        if let Some(names) = names {
+        if let Some(names) = names.and_then(|mut names| names.services.remove(&service)) {
+            let key = Arc::new(service.clone());
             for address in names.addresses() {
-                self.addresses.entry(address.clone()).or_default().insert(service.clone());
+                self.addresses.entry(address).or_default().push(key.clone());
             }
             self.services.insert(service, names);
         }
     }
 
-    /// Looks up `name`, like [`Records::lookup`].
-    pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
-        let name = name.trim_end_matches('.').to_lowercase();
-        if let Some(services) = self.addresses.get(&name) {
-            let replies =
-                services.iter().filter_map(|service| self.services.get(service)).map(|n| n.lookup(&name, wanted));
-            let known = replies.filter_map(|lookup| match lookup {
-                Lookup::Known(found) => Some(found),
-                Lookup::Unknown | Lookup::Foreign => None,
-            });
-            return Lookup::Known(known.flatten().collect());
-        }
-        match self.of(&name) {
-            Some(names) => names.lookup(&name, wanted),
-            None => Records::default().lookup(&name, wanted),
+    /// Records whether a namespace exists.
+    pub(super) fn set_namespace(&mut self, name: &str, exists: bool) {
+        let all = self.namespaces.get_or_insert_default();
+        if exists {
+            all.insert(name.to_owned());
+        } else {
+            all.remove(name);
         }
     }
 
-    /// The records of the name's Service or, if there is none, of any Service in its namespace, which prove that the
-    /// namespace exists.
-    fn of(&self, name: &str) -> Option<&Records> {
-        let mut labels = inner(name)?.strip_suffix(".svc")?.rsplit('.');
-        let namespace = labels.next()?.to_owned();
-        let service = labels.next().unwrap_or_default().to_owned();
-        let key = (namespace, service);
-        self.services.get(&key).or_else(|| {
-            let (namespace, _) = key;
-            let (first, names) = self.services.range((namespace.clone(), String::new())..).next()?;
-            (first.0 == namespace).then_some(names)
-        })
+    /// Looks up `name`, like [`Records::lookup`].
+    pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
+        let reverse = |address: IpAddr| {
+            let keys = self.addresses.get(&address).into_iter().flatten();
+            pointers(keys.filter_map(|key| self.services.get(&**key)), address)
+        };
+        records::lookup(&self.services, self.namespaces.as_ref(), reverse, name, wanted)
     }
 }
 
@@ -113,6 +104,10 @@ mod tests {
         for foreign in ["example.com", "a.default.svc.mycluster.local"] {
             assert_eq!(all.lookup(foreign, QueryType::Address), Lookup::Foreign, "{foreign}");
         }
+        all.set_namespace("empty", true);
+        assert_eq!(known(&all, "empty.svc.cluster.local", QueryType::Address), Some(0));
+        assert_eq!(known(&all, "10-1-2-3.empty.pod.cluster.local", QueryType::Address), Some(1));
+        assert_eq!(known(&all, "10-1-2-3.other.pod.cluster.local", QueryType::Address), None);
         all.set(headless("a").0, None);
         let left = Lookup::Known(vec![RecordData::Name("pod.b.default.svc.cluster.local".to_owned())]);
         assert_eq!(all.lookup("1.0.0.10.in-addr.arpa", QueryType::Name), left);
