@@ -3,6 +3,7 @@
 use super::content;
 use super::health::Health;
 use super::protocol::Protocol;
+use super::services::is_proxied;
 use super::sources::Sources;
 use super::topology::Scope;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
@@ -64,13 +65,12 @@ pub fn frontends<'a>(
     let mut all = Vec::new();
     for service in services {
         let (namespace, name) = (text(&service.metadata.namespace), text(&service.metadata.name));
-        let Some(spec) = &service.spec else { continue };
+        let Some(spec) = service.spec.as_ref().filter(|_| is_proxied(service)) else { continue };
         let cluster_addresses = addresses(spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip));
         if cluster_addresses.is_empty() {
             continue;
         }
-        let key = (namespace.to_owned(), name.to_owned());
-        let slices = slices.get(&key).map(Vec::as_slice).unwrap_or_default();
+        let slices = &proxied_slices(slices, namespace, name);
         let balanced = balanced(service);
         let is_entry_point =
             balanced.iter().any(|(ip, _)| ip.parse().is_ok_and(|ip: Ipv4Addr| place.addresses.contains(&ip)));
@@ -98,6 +98,15 @@ pub fn frontends<'a>(
         }
     }
     all
+}
+
+fn proxied_slices<'a>(
+    slices: &BTreeMap<(String, String), Vec<&'a EndpointSlice>>,
+    namespace: &str,
+    name: &str,
+) -> Vec<&'a EndpointSlice> {
+    let all = slices.get(&(namespace.to_owned(), name.to_owned())).into_iter().flatten();
+    all.copied().filter(|slice| is_proxied(*slice)).collect()
 }
 
 fn text(value: &Option<String>) -> &str {
@@ -138,11 +147,11 @@ pub fn local_health<'a>(
     let mut found = BTreeMap::new();
     for service in services {
         let port = service.spec.as_ref().and_then(|spec| spec.health_check_node_port).map_or(0, number);
-        if port == 0 {
+        if port == 0 || !is_proxied(service) {
             continue;
         }
         let (namespace, name) = (text(&service.metadata.namespace).to_owned(), text(&service.metadata.name).to_owned());
-        let slices = slices.get(&(namespace.clone(), name.clone())).map(Vec::as_slice).unwrap_or_default();
+        let slices = proxied_slices(slices, &namespace, &name);
         let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
         let local = endpoints.filter(|endpoint| endpoint.node_name.as_deref() == Some(node) && is_ready(endpoint));
         let addresses: BTreeSet<&String> = local.filter_map(|endpoint| endpoint.addresses.first()).collect();
@@ -231,6 +240,27 @@ mod tests {
         };
         assert_eq!(found, [expected]);
         assert!(one(json!({"clusterIP": "None", "ports": [{"port": 80}]}), json!({}), endpoints()).is_empty());
+    }
+
+    #[test]
+    fn labelled_services_and_slices_are_not_proxied() {
+        let backends = |service: &Value, slice: &Value| {
+            let spec = json!({"clusterIP": "10.96.0.7", "ports": [{"port": 80}]});
+            let service = json!({"metadata": {"labels": service}, "spec": spec});
+            let service: Service = serde_json::from_value(service).expect("a service");
+            let slice = json!({"metadata": {"labels": slice}, "addressType": "IPv4", "ports": [{"port": 80}],
+                "endpoints": endpoints()});
+            let slice: EndpointSlice = serde_json::from_value(slice).expect("a slice");
+            let place = NodeLocation { node: "n1", addresses: &BTreeSet::new(), zone: "" };
+            let found = frontends([&service], &[(Default::default(), vec![&slice])].into(), place);
+            found.first().map(|frontend| frontend.backends.len())
+        };
+        let none = json!({});
+        assert_eq!(backends(&none, &none), Some(2));
+        for label in ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"] {
+            let labels = json!({label: ""});
+            assert_eq!((backends(&labels, &none), backends(&none, &labels)), (None, Some(0)), "{label}");
+        }
     }
 
     #[test]

@@ -3,8 +3,17 @@
 use super::cache::{Key, follow};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+/// Labels that tell proxies to ignore a Service or an EndpointSlice, whatever their value. DNS does not ignore it.
+const UNPROXIED_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
+
+/// Whether nodes route traffic for this Service or EndpointSlice.
+pub fn is_proxied(object: &impl ResourceExt) -> bool {
+    !UNPROXIED_LABELS.iter().any(|label| object.labels().contains_key(*label))
+}
 
 /// All services by namespace and name. Clones share them.
 #[derive(Clone, Debug, Default)]

@@ -9,6 +9,7 @@ use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
 use super::host::{CHECK, allow_ipv6, has_table, table};
 use super::policy::PolicyChains;
+use super::services::is_proxied;
 use super::status::Fault;
 use super::subnet::Layout;
 use super::udp::UdpBackends;
@@ -191,11 +192,11 @@ async fn run(
             },
             Ok(()) = layouts.changed() => {}
             Some(change) = services.next() => {
-                follow(&mut cache.services, only(change, |service| services::address(service).is_some()));
+                follow(&mut cache.services, only(change, |service| is_proxied(service) && services::address(service).is_some()));
                 synced[0] = true;
             }
             Some(change) = slices.next() => {
-                follow(&mut cache.slices, only(change, |slice: &EndpointSlice| slice.address_type == "IPv6"));
+                follow(&mut cache.slices, only(change, |slice| is_proxied(slice) && slice.address_type == "IPv6"));
                 synced[1] = true;
             }
             Some(change) = policies.next() => {
