@@ -1,7 +1,7 @@
 //! The cached cluster objects that the node's network is computed from. No I/O.
 
 use super::dns::records::Records;
-use super::frontend::{Frontend, NodeLocation, frontends, local_health};
+use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
 use super::policy::PolicyChains;
 use super::slices::Slices;
@@ -51,7 +51,7 @@ pub struct Cache {
 #[derive(Default)]
 pub struct Served {
     /// Its ports.
-    pub frontends: Vec<Frontend>,
+    pub(super) ports: Vec<Port>,
     /// Its DNS records; `None` if it was deleted.
     pub names: Option<Records>,
     /// Its health check responses by port.
@@ -109,9 +109,10 @@ impl Cache {
         let Some(service) = services.get(key) else { return Served::default() };
         let slices = [(key.clone(), self.slices.of(key))].into();
         let place = NodeLocation { node: &config.node, addresses: &self.addresses, zone: &self.zone };
-        let mut frontends = frontends([service], &slices, place);
+        let mut ports = ports([service], &slices, place);
         // Gateways are not pods; only this node knows their addresses.
-        for api in frontends.iter_mut().filter(|f| f.name.starts_with("default/kubernetes/")) {
+        for api in ports.iter_mut().map(|port| &mut port.frontend).filter(|f| f.name.starts_with("default/kubernetes/"))
+        {
             if api.backends.iter().all(|backend| api.cluster_addresses.contains(backend.ip())) {
                 api.backends.clone_from(&config.gateways);
             }
@@ -119,7 +120,7 @@ impl Cache {
         Served {
             names: Some(Records::new([service], &slices)),
             health: local_health([service], &slices, &config.node),
-            frontends,
+            ports,
         }
     }
 

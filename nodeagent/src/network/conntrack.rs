@@ -8,7 +8,8 @@ use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for a node port.
+/// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for any of the
+/// node's addresses in a destination, and for any address at all in a backend.
 pub type Backends = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
 
 /// Constants of `linux/netlink.h`, `linux/netfilter/nfnetlink.h` and `nfnetlink_conntrack.h`.
@@ -47,12 +48,17 @@ struct Flow {
     reply_from: SocketAddr,
 }
 
-/// Deletes the entries for destinations in `wanted` whose backend is not listed there. Returns their number. Blocks.
-pub fn delete_stale(wanted: &Backends) -> io::Result<usize> {
+/// Deletes the entries for destinations in `wanted` whose backend is not listed there. `own_address` is that of a
+/// node that has its own. Returns their number. Blocks.
+pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Result<usize> {
+    let interfaces =
+        nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
+    let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect();
     let mut socket = Socket::new(Domain::from(number::FAMILY), Type::RAW, Some(Protocol::from(number::NETFILTER)))?;
     socket.set_read_timeout(Some(TIMEOUT))?;
     let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
-    let stale: Vec<Flow> = list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted)).collect();
+    let stale: Vec<Flow> =
+        list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted, &local)).collect();
     for flow in &stale {
         socket.write_all(&message(number::DELETE, number::REQUEST | number::ACKNOWLEDGE, family, &flow.name))?;
         // Ignore the result: the entry may have expired.
@@ -61,11 +67,11 @@ pub fn delete_stale(wanted: &Backends) -> io::Result<usize> {
     Ok(stale.len())
 }
 
-fn is_stale(flow: &Flow, wanted: &Backends) -> bool {
-    // A flow without DNAT goes to the same port on another host, and is left alone.
-    let of_node = || wanted.get(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, flow.to.port())));
-    let backends = wanted.get(&flow.to).or_else(|| of_node().filter(|_| flow.reply_from != flow.to));
-    backends.is_some_and(|backends| !backends.contains(&flow.reply_from))
+fn is_stale(flow: &Flow, wanted: &Backends, local: &BTreeSet<IpAddr>) -> bool {
+    let any_address = |end: SocketAddr| SocketAddr::from((Ipv4Addr::UNSPECIFIED, end.port()));
+    let is_local = flow.to.ip().is_loopback() || local.contains(&flow.to.ip());
+    let backends = wanted.get(&flow.to).or_else(|| wanted.get(&any_address(flow.to)).filter(|_| is_local));
+    backends.is_some_and(|valid| !valid.contains(&flow.reply_from) && !valid.contains(&any_address(flow.reply_from)))
 }
 
 fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
@@ -186,8 +192,10 @@ mod tests {
         let backends: BTreeSet<SocketAddr> = [address("10.0.0.1:53")].into();
         let places = [("10.96.0.7:53", backends.clone()), ("0.0.0.0:30053", backends)];
         let of_ipv6 = ("[fd00:96::7]:53", [address("[fd00::1]:53")].into());
+        let dns = ("10.96.0.10:53", [address("0.0.0.0:40000")].into());
+        let local = [IpAddr::from([192, 0, 2, 1])].into();
         let wanted: Backends =
-            places.into_iter().chain([of_ipv6]).map(|(place, backends)| (address(place), backends)).collect();
+            places.into_iter().chain([of_ipv6, dns]).map(|(place, backends)| (address(place), backends)).collect();
         for (protocol, to, reply_from, expected) in [
             (17, "10.96.0.7:53", "10.0.0.1:53", Some(false)),
             (17, "10.96.0.7:53", "10.0.0.2:53", Some(true)),
@@ -197,6 +205,11 @@ mod tests {
             (6, "10.96.0.7:53", "10.0.0.2:53", None),
             (17, "192.0.2.1:30053", "10.0.0.1:53", Some(false)),
             (17, "192.0.2.1:30053", "10.0.0.2:53", Some(true)),
+            (17, "192.0.2.1:30053", "192.0.2.1:30053", Some(true)),
+            (17, "127.0.0.2:30053", "127.0.0.2:30053", Some(true)),
+            (17, "10.96.0.9:30053", "10.0.0.2:53", Some(false)),
+            (17, "10.96.0.10:53", "10.0.0.254:40000", Some(false)),
+            (17, "10.96.0.10:53", "10.0.0.254:40001", Some(true)),
             (17, "9.9.9.9:30053", "9.9.9.9:30053", Some(false)),
             (17, "[fd00:96::7]:53", "[fd00::1]:53", Some(false)),
             (17, "[fd00:96::7]:53", "[fd00::2]:53", Some(true)),
@@ -205,7 +218,7 @@ mod tests {
             let name = tuple(1, protocol, client, to);
             let bytes = [name.clone(), tuple(2, protocol, reply_from, client)].concat();
             let found = flow(&bytes);
-            assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted)), expected, "{to} {reply_from}");
+            assert_eq!(found.as_ref().map(|flow| is_stale(flow, &wanted, &local)), expected, "{to} {reply_from}");
             assert!(found.is_none_or(|flow| flow.name == name));
         }
     }

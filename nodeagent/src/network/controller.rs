@@ -11,10 +11,11 @@ use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules};
+use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules, udp};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -45,7 +46,7 @@ struct Synced {
 struct Controller {
     config: NetworkConfig,
     status: Status,
-    dns_address: std::net::Ipv4Addr,
+    dns_address: Ipv4Addr,
     dns_port: u16,
     own_address: Option<OwnAddress>,
     /// Name of the table.
@@ -173,7 +174,8 @@ impl Controller {
     /// already scheduled.
     fn handle(&mut self, notice: Notice, is_due: bool) -> bool {
         match notice {
-            Notice::Joined(address, pod, done) => {
+            Notice::Joined(address, pod, host_ports, done) => {
+                self.service_sync.datagrams.invalidate(host_ports);
                 self.cache.own.insert(address, pod);
                 self.joining.push(done);
             }
@@ -263,10 +265,16 @@ impl Controller {
         }
         self.table.mark_applied();
         self.drains.release(&self.cache.slices);
+        if !had_table {
+            self.service_sync.datagrams.invalidate_all();
+        }
         let mut changed = self.service_sync.datagrams.take_changed();
         // DNS queries are redirected to the agent, whatever endpoints that Service has.
         changed.retain(|frontend, _| frontend.ip() != self.dns_address);
-        delete_stale_flows(changed);
+        if !had_table {
+            changed.extend(udp::dns(self.dns_address, &host::listening()));
+        }
+        delete_stale_flows(changed, self.own_address.as_ref().map(|own| own.address));
         None
     }
 
@@ -284,11 +292,11 @@ impl Controller {
 }
 
 /// Deletes stale UDP conntrack entries in the background, after the new rules are in place.
-pub(super) fn delete_stale_flows(datagrams: Backends) {
+pub(super) fn delete_stale_flows(datagrams: Backends, own_address: Option<Ipv4Addr>) {
     if datagrams.is_empty() {
         return;
     }
-    tokio::task::spawn_blocking(move || match conntrack::delete_stale(&datagrams) {
+    tokio::task::spawn_blocking(move || match conntrack::delete_stale(&datagrams, own_address) {
         Ok(count) => tracing::debug!(count, "deleted stale UDP conntrack entries"),
         Err(error) => {
             tracing::warn!(%error, "cannot delete stale UDP conntrack entries; traffic may go to removed endpoints")

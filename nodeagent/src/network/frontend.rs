@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use kubus_proto::endpoints::{Endpoints, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 #[doc(hidden)]
 pub use crate::compat::frontend::*;
@@ -45,6 +45,23 @@ pub struct Frontend {
     pub sources: Option<Sources>,
 }
 
+/// A [`Frontend`] with the endpoints that its traffic policies may exclude.
+#[derive(Clone, Debug)]
+pub(super) struct Port {
+    pub frontend: Frontend,
+    /// Backends on all nodes. Clients in the cluster reach them at external addresses and node ports.
+    pub cluster_backends: Vec<SocketAddrV4>,
+    /// The endpoints that may keep their UDP flows, including terminating ones. Empty for other protocols.
+    pub serving: BTreeSet<SocketAddr>,
+}
+
+impl From<Frontend> for Port {
+    fn from(frontend: Frontend) -> Self {
+        let serving = frontend.backends.iter().copied().map(SocketAddr::from).collect();
+        Self { cluster_backends: frontend.backends.clone(), serving, frontend }
+    }
+}
+
 /// The name, addresses and zone of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeLocation<'a> {
@@ -62,6 +79,15 @@ pub fn frontends<'a>(
     slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
     place: NodeLocation<'_>,
 ) -> Vec<Frontend> {
+    ports(services, slices, place).into_iter().map(|port| port.frontend).collect()
+}
+
+/// The same, with all their endpoints.
+pub(super) fn ports<'a>(
+    services: impl IntoIterator<Item = &'a Service>,
+    slices: &BTreeMap<(String, String), Vec<&EndpointSlice>>,
+    place: NodeLocation<'_>,
+) -> Vec<Port> {
     let mut all = Vec::new();
     for service in services {
         let (namespace, name) = (text(&service.metadata.namespace), text(&service.metadata.name));
@@ -82,7 +108,7 @@ pub fn frontends<'a>(
             let inside_local = spec.internal_traffic_policy.as_deref() == Some("Local");
             let outside_local = spec.external_traffic_policy.as_deref() == Some("Local");
             let port_name = port.name.clone().unwrap_or_else(|| port.port.to_string());
-            all.push(Frontend {
+            let frontend = Frontend {
                 name: content::name(&format!("{namespace}/{name}/{protocol}-{port_name}")),
                 port: number(port.port),
                 cluster_addresses: cluster_addresses.clone(),
@@ -90,11 +116,13 @@ pub fn frontends<'a>(
                 node_ports: node_ports(spec, port, is_entry_point),
                 affinity_s: affinity(spec),
                 backends: if inside_local { local() } else { all_backends.clone() },
-                external_backends: if outside_local { local() } else { all_backends },
+                external_backends: if outside_local { local() } else { all_backends.clone() },
                 keeps_source: outside_local,
                 sources: Sources::of(spec, addresses(taken_anywhere()), is_entry_point),
                 protocol,
-            });
+            };
+            let serving = if protocol == Protocol::Udp { serving(slices, port) } else { BTreeSet::new() };
+            all.push(Port { frontend, cluster_backends: all_backends, serving });
         }
     }
     all
@@ -171,6 +199,11 @@ fn affinity(spec: &ServiceSpec) -> Option<u32> {
     let wanted = spec.session_affinity.as_deref() == Some("ClientIP");
     let configured = || spec.session_affinity_config.as_ref()?.client_ip.as_ref()?.timeout_seconds;
     wanted.then(|| configured().and_then(|seconds| u32::try_from(seconds).ok()).unwrap_or(AFFINITY_DEFAULT_S))
+}
+
+fn serving(slices: &[&EndpointSlice], port: &ServicePort) -> BTreeSet<SocketAddr> {
+    let found = Endpoints::<Ipv4Addr>::find(slices, port.name.as_deref(), port.protocol.as_deref(), |_| true);
+    found.ready.into_iter().chain(found.ending).map(SocketAddr::from).collect()
 }
 
 /// The usable endpoints of a port; only those on this node if `is_local`.

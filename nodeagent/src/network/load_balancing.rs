@@ -23,19 +23,36 @@ pub struct EntryPoint {
     backends: &'static str,
     /// The address part of a map key, and its type; empty for node ports.
     address: (&'static str, &'static str),
+    /// Whether its clients are outside the cluster.
+    is_outside: bool,
 }
 
 const ADDRESS: (&str, &str) = ("ip daddr . ", "ipv4_addr . ");
 
 /// Traffic to Service addresses from pods and the node itself.
 pub const INSIDE: EntryPoint =
-    EntryPoint { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS };
+    EntryPoint { name: "inside", verdicts: "services", backends: "backends", address: ADDRESS, is_outside: false };
+/// The same to external addresses, where `internalTrafficPolicy` gives them other backends than the cluster IP.
+pub const INSIDE_EXTERNAL: EntryPoint = EntryPoint { name: "to-external", ..INSIDE };
 /// Traffic to Service addresses from anywhere else.
-pub const OUTSIDE: EntryPoint =
-    EntryPoint { name: "outside", verdicts: "external", backends: "external_backends", address: ADDRESS };
+pub const OUTSIDE: EntryPoint = EntryPoint {
+    name: "outside",
+    verdicts: "external",
+    backends: "external_backends",
+    address: ADDRESS,
+    is_outside: true,
+};
 /// Traffic to node ports.
 pub const NODE: EntryPoint =
-    EntryPoint { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", "") };
+    EntryPoint { name: "node", verdicts: "node_ports", backends: "node_backends", address: ("", ""), is_outside: true };
+/// The same from pods and the node itself, which `externalTrafficPolicy: Local` does not restrict.
+pub const INSIDE_NODE: EntryPoint = EntryPoint {
+    name: "to-node",
+    verdicts: "inside_ports",
+    backends: "inside_port_backends",
+    is_outside: false,
+    ..NODE
+};
 
 impl EntryPoint {
     /// Declares the map of its backends.
@@ -56,7 +73,7 @@ impl EntryPoint {
             return;
         }
         // Pods have routes back to clients in the cluster. Replies to other clients must pass through this node.
-        let is_outside = self.name != INSIDE.name;
+        let is_outside = self.is_outside;
         let hides_source = is_outside && !frontend.keeps_source;
         let (chain, rules) = match frontend.affinity_s {
             Some(affinity_s) => {

@@ -101,8 +101,8 @@ pub struct NotReady;
 /// A pod notification for the controller.
 #[derive(Debug)]
 enum Notice {
-    /// A pod got an address. The sender is notified once its rules are loaded.
-    Joined(Ipv4Addr, Joined, oneshot::Sender<()>),
+    /// A pod with these UDP host ports got an address. The sender is notified once its rules are loaded.
+    Joined(Ipv4Addr, Joined, conntrack::Backends, oneshot::Sender<()>),
     /// The pods that a previous agent started.
     Found(Vec<(Ipv4Addr, Joined)>),
     /// A pod released its address.
@@ -221,7 +221,8 @@ impl Network {
         let member = Member { address: Some(address), ..Member::of(pod) };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let (done, joined) = oneshot::channel();
-        if notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, done)).await.is_ok() {
+        let host_ports = udp::host_ports(pod, address, self.options.own_address.unwrap_or(Ipv4Addr::UNSPECIFIED));
+        if notices.send(Notice::Joined(address, Joined { uid, pod: Some(member) }, host_ports, done)).await.is_ok() {
             // This fails only if the agent is stopping.
             let _ = joined.await;
         }

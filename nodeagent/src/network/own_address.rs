@@ -56,6 +56,7 @@ impl OwnAddress {
         let mut script = format!(
             "add chain ip {table} {CHAIN}\n{rule} enter ct state new {own} meta l4proto . th dport vmap @guarded_ports\n"
         );
+        script += &format!("{rule} prerouting ip saddr @pods {own} meta l4proto . th dport vmap @inside_ports\n");
         for chain in ["prerouting", "output"] {
             script += &format!(
                 "{rule} {chain} {own} meta l4proto . th dport vmap @node_ports\n{rule} {chain} {own} jump {CHAIN}\n"

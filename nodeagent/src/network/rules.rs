@@ -4,8 +4,8 @@
 
 use super::content::Content;
 use super::firewall::PEER_MARK;
-use super::frontend::Frontend;
-use super::load_balancing::{INSIDE, MASQUERADE_MARK, NODE, OUTSIDE};
+use super::frontend::{Frontend, Port};
+use super::load_balancing::{INSIDE, INSIDE_EXTERNAL, INSIDE_NODE, MASQUERADE_MARK, NODE, OUTSIDE};
 use super::marks::{self, OWN, SERVICE};
 use super::policy::PolicyChains;
 use super::protocol::Protocol;
@@ -47,26 +47,39 @@ impl HostPorts {
 
 /// The rules for the ports of a Service.
 pub fn services(frontends: &[Frontend], host: &HostPorts) -> Content {
+    ports(&frontends.iter().cloned().map(Port::from).collect::<Vec<_>>(), host)
+}
+
+/// The same for ports with all their endpoints.
+pub(super) fn ports(ports: &[Port], host: &HostPorts) -> Content {
     let mut content = Content::default();
-    for frontend in frontends {
+    for Port { frontend, cluster_backends, .. } in ports {
         let (protocol, port) = (frontend.protocol, frontend.port);
         let is_free = |address: &&Ipv4Addr| host.leaves(**address, protocol, port);
         let external = || frontend.external_addresses.iter().filter(is_free);
         let place = |address: &Ipv4Addr| format!("{address} . {protocol} . {port}");
-        let within = frontend.cluster_addresses.iter().chain(external()).map(place);
-        if frontend.backends.is_empty() {
-            content.put("silent", within);
-        } else {
-            INSIDE.add_backends(&mut content, frontend, &frontend.backends, within.collect());
+        content.put("cluster_ips", frontend.cluster_addresses.iter().map(ToString::to_string));
+        let to_external = if frontend.backends == *cluster_backends { INSIDE } else { INSIDE_EXTERNAL };
+        for (entry_point, backends, keys) in [
+            (INSIDE, &frontend.backends, frontend.cluster_addresses.iter().map(place).collect::<Vec<_>>()),
+            (to_external, cluster_backends, external().map(place).collect()),
+        ] {
+            match backends.is_empty() {
+                true => content.put("silent", keys),
+                false => entry_point.add_backends(&mut content, frontend, backends, keys),
+            }
         }
         OUTSIDE.add_backends(&mut content, frontend, &frontend.external_backends, external().map(place).collect());
         if frontend.external_backends.is_empty() {
             // Drop instead of reject if other nodes have endpoints, since a retransmission may reach one of them.
-            let set = if frontend.backends.is_empty() { "refused" } else { "dropped" };
+            let set = if cluster_backends.is_empty() { "refused" } else { "dropped" };
             content.put(set, external().map(place));
         }
         let free = frontend.node_ports.iter().filter(|port| !host.taken.contains(&(protocol, **port)));
-        let free = free.map(|port| format!("{protocol} . {port}")).collect();
+        let free: Vec<String> = free.map(|port| format!("{protocol} . {port}")).collect();
+        if frontend.keeps_source {
+            INSIDE_NODE.add_backends(&mut content, frontend, cluster_backends, free.clone());
+        }
         NODE.add_backends(&mut content, frontend, &frontend.external_backends, free);
         sources::guard(&mut content, frontend, host);
     }
@@ -125,7 +138,7 @@ pub fn base_table(table: &str, dns_port: u16) -> String {
         port => format!("    meta l4proto {{ tcp, udp }} th dport {port} iifname != \"lo\" ip saddr != @pods drop\n"),
     };
     let backends: String =
-        [INSIDE, OUTSIDE, NODE].iter().map(|entry_point| format!("  {}\n", entry_point.map())).collect();
+        [INSIDE, OUTSIDE, NODE, INSIDE_NODE].iter().map(|entry_point| format!("  {}\n", entry_point.map())).collect();
     let (is_own, classify) = (OWN.test("=="), marks::chains("ip"));
     format!(
         "add table ip {table}
@@ -133,6 +146,7 @@ delete table ip {table}
 table ip {table} {{
   set pods {{ type ipv4_addr; }}
   set peers {{ type ipv4_addr; }}
+  set cluster_ips {{ type ipv4_addr; }}
   set inside {{ type ipv4_addr; flags interval; }}
   set pod_cidrs {{ type ipv4_addr; flags interval; }}
   set selves {{ type ipv4_addr . ipv4_addr; }}
@@ -142,6 +156,7 @@ table ip {table} {{
   map services {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
   map external {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
   map node_ports {{ type inet_proto . inet_service : verdict; }}
+  map inside_ports {{ type inet_proto . inet_service : verdict; }}
 {backends}  map guarded {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
   map guarded_ports {{ type inet_proto . inet_service : verdict; }}
   map leaving {{ type ipv4_addr : verdict; }}
@@ -155,11 +170,13 @@ table ip {table} {{
     type nat hook prerouting priority -105; policy accept;
     ip saddr @pods ip daddr . meta l4proto . th dport vmap @services
     ip daddr . meta l4proto . th dport vmap @external
+    ip saddr @pods fib daddr type local meta l4proto . th dport vmap @inside_ports
     fib daddr type local meta l4proto . th dport vmap @node_ports
   }}
   chain output {{
     type nat hook output priority -105; policy accept;
     ip daddr . meta l4proto . th dport vmap @services
+    fib daddr type local meta l4proto . th dport vmap @inside_ports
     fib daddr type local meta l4proto . th dport vmap @node_ports
   }}
   chain postrouting {{
@@ -178,6 +195,7 @@ table ip {table} {{
   chain forward {{
     type filter hook forward priority -5; policy accept;
     ct state new ip saddr @pods ip daddr . meta l4proto . th dport @silent reject
+    ct state new ip saddr @pods ip daddr @cluster_ips reject
     ct state new ip daddr . meta l4proto . th dport @refused reject
     ct state new ip daddr . meta l4proto . th dport @dropped drop
   }}
@@ -196,6 +214,7 @@ table ip {table} {{
 {classify}  chain refuse {{
     type filter hook output priority -5; policy accept;
     ct state new ip daddr . meta l4proto . th dport @silent reject
+    ct state new ip daddr @cluster_ips reject
   }}
 }}
 "
@@ -331,6 +350,24 @@ mod tests {
         assert!(whole(&[outside(&[])]).contains("t refused { 198.51.100.1 . tcp . 80 }"));
         let inside = whole(&[service(&[])]);
         assert!(!inside.contains(" t refused ") && !inside.contains(" t dropped "), "{inside}");
+    }
+
+    #[test]
+    fn local_policies_do_not_restrict_inside_clients_of_external_addresses_and_node_ports() {
+        let external_addresses = vec![Ipv4Addr::new(198, 51, 100, 1)];
+        let frontend = Frontend { external_addresses, keeps_source: true, ..service(&[]) };
+        let port = Port { cluster_backends: service(&["10.0.1.1:8080"]).backends, ..frontend.into() };
+        let script = ports(&[port], &HostPorts::default()).after(&Content::default(), "t");
+        for part in [
+            "silent { 10.96.0.7 . tcp . 80 }",
+            "cluster_ips { 10.96.0.7 }",
+            "dropped { 198.51.100.1 . tcp . 80 }",
+            "services { 198.51.100.1 . tcp . 80 : goto to-external-tcp-1 }",
+            "tcp . 30080 : goto to-node-tcp-1",
+        ] {
+            assert!(script.contains(part), "{part} in\n{script}");
+        }
+        assert!(!script.contains(" t node_ports "), "{script}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::NetworkConfig;
 use super::cache::{Cache, Key, Served};
 use super::dns::DnsState;
-use super::frontend::Frontend;
+use super::frontend::Port;
 use super::health::{Health, HealthPorts};
 use super::host::listening;
 use super::protocol::Protocol;
@@ -75,7 +75,7 @@ impl ServiceSync {
         let mut all: BTreeMap<Key, Served> = std::mem::take(&mut self.stale).into_iter().map(look).collect();
         let mut is_outward = false;
         for (key, served) in &all {
-            let ports = outward(&served.frontends);
+            let ports = outward(&served.ports);
             self.outward.remove(key);
             if !ports.is_empty() {
                 is_outward = true;
@@ -88,9 +88,9 @@ impl ServiceSync {
             all.extend(others);
         }
         let mut health_changed = false;
-        for (key, Served { frontends, names, health }) in all {
-            table.set(Part::Service(key.clone()), &rules::services(&frontends, &self.host));
-            self.datagrams.set(&key, &frontends);
+        for (key, Served { ports, names, health }) in all {
+            table.set(Part::Service(key.clone()), &rules::ports(&ports, &self.host));
+            self.datagrams.set(&key, &ports, &self.host);
             self.names.set(key.clone(), names);
             let before = self.health.remove(&key).unwrap_or_default();
             health_changed |= before != health;
@@ -114,8 +114,8 @@ impl ServiceSync {
 }
 
 /// The externally reachable ports of a Service.
-fn outward(frontends: &[Frontend]) -> BTreeSet<(Protocol, u16)> {
-    let ports = frontends.iter().flat_map(|frontend| {
+fn outward(ports: &[Port]) -> BTreeSet<(Protocol, u16)> {
+    let ports = ports.iter().flat_map(|Port { frontend, .. }| {
         let outside = (!frontend.external_addresses.is_empty()).then_some(frontend.port);
         outside.into_iter().chain(frontend.node_ports.iter().copied()).map(move |port| (frontend.protocol, port))
     });

@@ -2,8 +2,10 @@
 
 use super::cache::Key;
 use super::conntrack::Backends;
-use super::frontend::Frontend;
+use super::frontend::{Frontend, Port};
 use super::protocol::Protocol;
+use super::rules::HostPorts;
+use k8s_openapi::api::core::v1::Pod;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -11,13 +13,24 @@ use std::net::{Ipv4Addr, SocketAddr};
 #[derive(Debug, Default)]
 pub struct UdpBackends {
     known: BTreeMap<Key, Backends>,
+    /// A traffic policy can give a flow a backend although the endpoints stay the same.
+    frontends: BTreeMap<Key, Vec<Frontend>>,
     changed: Backends,
 }
 
 impl UdpBackends {
-    /// Updates a Service from its frontends.
-    pub fn set(&mut self, service: &Key, frontends: &[Frontend]) {
-        self.set_backends(service, backends(frontends));
+    /// Updates a Service from its ports.
+    pub(super) fn set(&mut self, service: &Key, ports: &[Port], host: &HostPorts) {
+        let ports = || ports.iter().filter(|port| port.frontend.protocol == Protocol::Udp);
+        let now: Backends = ports().flat_map(|port| destinations(port, host)).collect();
+        let frontends: Vec<Frontend> = ports().map(|port| port.frontend.clone()).collect();
+        if self.frontends.remove(service).unwrap_or_default() != frontends {
+            self.invalidate(now.clone());
+        }
+        if !frontends.is_empty() {
+            self.frontends.insert(service.clone(), frontends);
+        }
+        self.set_backends(service, now);
     }
 
     /// Replaces a Service's backends.
@@ -33,25 +46,49 @@ impl UdpBackends {
         }
     }
 
+    /// Counts these destinations as changed.
+    pub fn invalidate(&mut self, destinations: Backends) {
+        self.changed.extend(destinations);
+    }
+
+    /// Counts all Services as changed, since flows that began while the kernel had no table lead nowhere.
+    pub fn invalidate_all(&mut self) {
+        self.changed.extend(self.known.values().flat_map(Backends::clone));
+    }
+
     /// Returns the destinations that changed since the last call.
     pub fn take_changed(&mut self) -> Backends {
         std::mem::take(&mut self.changed)
     }
 }
 
-/// The backends of each UDP destination. Node ports have the unspecified address.
-fn backends(frontends: &[Frontend]) -> Backends {
+/// The backends of each destination of a port. Node ports have the unspecified address.
+fn destinations(Port { frontend, serving, .. }: &Port, host: &HostPorts) -> Backends {
+    let external =
+        frontend.external_addresses.iter().filter(|address| host.leaves(**address, Protocol::Udp, frontend.port));
+    let addresses = frontend.cluster_addresses.iter().chain(external).map(|address| (*address, frontend.port));
+    let free = frontend.node_ports.iter().filter(|port| !host.taken.contains(&(Protocol::Udp, **port)));
+    let places = addresses.chain(free.map(|port| (Ipv4Addr::UNSPECIFIED, *port)));
+    places.map(|place| (place.into(), serving.clone())).collect()
+}
+
+/// The UDP host ports of a pod with this `address`. Those without a `hostIP` are on `node`, which is unspecified if the
+/// node has the host's addresses.
+pub fn host_ports(pod: &Pod, address: Ipv4Addr, node: Ipv4Addr) -> Backends {
+    let ports = crate::pod::container::sandbox(pod, 0).ports.into_iter().filter(|port| port.protocol == "udp");
     let mut found = Backends::new();
-    for frontend in frontends.iter().filter(|frontend| frontend.protocol == Protocol::Udp) {
-        let addresses = frontend.cluster_addresses.iter().chain(&frontend.external_addresses);
-        let places = addresses.map(|address| (*address, frontend.port));
-        let ports = frontend.node_ports.iter().map(|port| (Ipv4Addr::UNSPECIFIED, *port));
-        for place in places.chain(ports) {
-            let backends = frontend.backends.iter().chain(&frontend.external_backends).copied();
-            found.insert(place.into(), backends.map(SocketAddr::from).collect::<BTreeSet<_>>());
-        }
+    for port in ports {
+        let host = port.host_ip.parse().ok().filter(|host: &Ipv4Addr| !host.is_unspecified()).unwrap_or(node);
+        found.entry((host, port.host_port).into()).or_default().insert((address, port.container_port).into());
     }
     found
+}
+
+/// The valid backends of the cluster DNS address: the ports that host processes are `listening` on, among which is that of
+/// every running agent. A restarted agent has a new one.
+pub fn dns(address: Ipv4Addr, listening: &BTreeSet<(Protocol, u16)>) -> Backends {
+    let ports = listening.iter().filter(|(protocol, port)| *protocol == Protocol::Udp && *port != 53);
+    [((address, 53).into(), ports.map(|(_, port)| SocketAddr::from((Ipv4Addr::UNSPECIFIED, *port))).collect())].into()
 }
 
 #[cfg(test)]
@@ -70,16 +107,21 @@ mod tests {
             ..Frontend::default()
         };
         let key = |name: &str| ("a".to_owned(), name.to_owned());
-        let mut all = UdpBackends::default();
-        all.set(&key("web"), &[frontend(Protocol::Tcp, &["10.0.0.1:53"])]);
+        let (mut all, host) = (UdpBackends::default(), HostPorts::default());
+        all.set(&key("web"), &[frontend(Protocol::Tcp, &["10.0.0.1:53"]).into()], &host);
         assert_eq!(all.take_changed(), Backends::new());
-        all.set(&key("dns"), &[frontend(Protocol::Udp, &["10.0.0.1:53"])]);
+        all.set(&key("dns"), &[frontend(Protocol::Udp, &["10.0.0.1:53"]).into()], &host);
         let backends: BTreeSet<_> = [address("10.0.0.1:53")].into();
         let both = [(address("0.0.0.0:30053"), backends.clone()), (address("10.96.0.7:53"), backends)];
         assert_eq!(all.take_changed(), both.into());
-        all.set(&key("dns"), &[frontend(Protocol::Udp, &["10.0.0.1:53"])]);
+        all.set(&key("dns"), &[frontend(Protocol::Udp, &["10.0.0.1:53"]).into()], &host);
         assert_eq!(all.take_changed(), Backends::new());
-        all.set(&key("dns"), &[]);
+        let local = Frontend { keeps_source: true, ..frontend(Protocol::Udp, &["10.0.0.1:53"]) };
+        all.set(&key("dns"), &[local.into()], &host);
+        assert_eq!(all.take_changed().len(), 2, "another traffic policy");
+        all.invalidate_all();
+        assert_eq!(all.take_changed().len(), 2);
+        all.set(&key("dns"), &[], &host);
         let none = [(address("0.0.0.0:30053"), BTreeSet::new()), (address("10.96.0.7:53"), BTreeSet::new())];
         assert_eq!(all.take_changed(), none.into());
     }

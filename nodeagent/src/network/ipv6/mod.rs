@@ -227,10 +227,12 @@ async fn run(
                     status.report(Fault::Ipv6RulesNotLoaded, &result);
                     match result {
                         Ok(()) => {
-                            loaded = content;
+                            if std::mem::replace(&mut loaded, content).is_empty() {
+                                datagrams.invalidate_all();
+                            }
                             // One key for all Services, since there are few.
                             datagrams.set_backends(&Key::default(), services::datagrams(&wanted.ports));
-                            delete_stale_flows(datagrams.take_changed());
+                            delete_stale_flows(datagrams.take_changed(), None);
                         }
                         Err(_) => {
                             loaded.clear();
