@@ -100,7 +100,12 @@ fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)>
     let service_cidr = (ResourcePath::of(&service_cidr::ROW, "", "", ""), service_cidr);
     let namespaces = NAMESPACES.map(|name| {
         let path = ResourcePath::of(&namespace::ROW, "", "", "");
-        (path, json!({"metadata": {"name": name}}))
+        let mut namespace = json!({"metadata": {"name": name}});
+        if name == "kube-system" {
+            // Nodes then apply egress policies to DNS. An upgraded cluster already has this namespace, without it.
+            namespace["metadata"]["annotations"] = json!({"network.kubus.io/dns-egress": "enforced"});
+        }
+        (path, namespace)
     });
     let classes = SYSTEM_CLASSES.map(|(name, value)| {
         let description = match name {

@@ -1,11 +1,12 @@
 //! The cached cluster objects that the node's network is computed from. No I/O.
 
+use super::content::Content;
 use super::dns::records::Records;
 use super::frontend::{NodeLocation, Port, local_health, ports};
 use super::health::Health;
-use super::policy::PolicyChains;
+use super::policy::{self, PolicyChains};
 use super::slices::Slices;
-use super::{NetworkConfig, Services};
+use super::{NetworkConfig, Services, rules};
 use crate::api::Change;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -124,8 +125,8 @@ impl Cache {
         }
     }
 
-    /// The NetworkPolicy chains of the node's pods.
-    pub fn policy_chains(&self) -> PolicyChains {
+    /// The NetworkPolicy rules of the node's pods.
+    pub fn policy_rules(&self, dns_address: Ipv4Addr) -> Content {
         let newest = |(address, joined): (&Ipv4Addr, &'_ Joined)| {
             // Use the pod's current labels, or those it started with if the API does not show this address yet.
             let known = self.pods.get(&joined.uid).filter(|known| known.address == Some(*address));
@@ -133,6 +134,13 @@ impl Cache {
         };
         let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        PolicyChains::new(&own, &self.policies.values().collect::<Vec<_>>())
+        let policies: Vec<_> = self.policies.values().collect();
+        let mut content = rules::policies(&PolicyChains::new(&own, &policies));
+        if let Some(namespace) = self.namespaces.get(&(String::new(), policy::dns::NAMESPACE.to_owned())) {
+            let dns = policy::dns::rules(&own, &policies, namespace, dns_address);
+            content.chains.extend(dns.chains);
+            content.sets.extend(dns.sets);
+        }
+        content
     }
 }

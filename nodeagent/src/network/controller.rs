@@ -11,7 +11,7 @@ use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules, udp};
+use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, policy, routes, rules, udp};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
@@ -138,6 +138,9 @@ pub(super) async fn run(
             Some(change) = namespaces.next() => {
                 for key in follow(&mut controller.cache.namespaces, change) {
                     names.set_namespace(&key.1, controller.cache.namespaces.contains_key(&key));
+                    if key.1 == policy::dns::NAMESPACE {
+                        (due, controller.has_stale_policies) = (Some(Instant::now()), true);
+                    }
                 }
                 synced.namespaces = true;
             }
@@ -218,7 +221,7 @@ impl Controller {
     async fn load(&mut self, Layout { network, inside, hosts }: Layout) -> Option<Instant> {
         self.service_sync.update(&self.cache, &self.config, &hosts, &mut self.table);
         if std::mem::take(&mut self.has_stale_policies) {
-            self.table.set(Part::Policies, &rules::policies(&self.cache.policy_chains()));
+            self.table.set(Part::Policies, &self.cache.policy_rules(self.dns_address));
         }
         if !self.joining.is_empty() || (self.own_address.is_some() && !self.is_loaded) {
             let bridge = network.as_ref().map_or(DOCKER_BRIDGE, |own| &own.bridge);

@@ -160,6 +160,7 @@ table ip {table} {{
 {backends}  map guarded {{ type ipv4_addr . inet_proto . inet_service : verdict; }}
   map guarded_ports {{ type inet_proto . inet_service : verdict; }}
   map leaving {{ type ipv4_addr : verdict; }}
+  map resolving {{ type ipv4_addr : verdict; }}
   map arriving {{ type ipv4_addr : verdict; }}
   chain enter {{
     type filter hook prerouting priority -106; policy accept;
@@ -191,6 +192,10 @@ table ip {table} {{
     {INPUT_HOOK}
 {names}{LOOPBACK_RULES}
     udp dport {PORT} ip saddr @peers meta mark set meta mark or {PEER_MARK:#x}
+  }}
+  chain resolve {{
+    type filter hook input priority -4; policy accept;
+    meta l4proto {{ tcp, udp }} th dport {dns_port} ct state != established ip saddr vmap @resolving
   }}
   chain forward {{
     type filter hook forward priority -5; policy accept;

@@ -2,6 +2,8 @@
 //! selected one is allowed what any of its policies allows. Pure.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
+pub(super) mod dns;
+
 use super::content;
 use super::protocol::Protocol;
 use ipnet::IpNet;
