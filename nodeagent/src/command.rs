@@ -179,7 +179,7 @@ async fn start(
         Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), seccomp, ..Policy::default() };
     let runtime: Arc<dyn Runtime> = match arguments.runtime {
         RuntimeKind::Docker => {
-            let docker = connect_docker(arguments, options, &node, data_dir).await;
+            let docker = connect_docker(arguments, options, network, &node, data_dir).await;
             (policy.lacks_app_armor, policy.lacks_se_linux) =
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
@@ -297,7 +297,13 @@ fn sources(arguments: &Arguments, data_dir: &Path) -> anyhow::Result<Sources> {
 }
 
 /// Connects to the Docker daemon and prepares it, retrying until it is up.
-async fn connect_docker(arguments: &Arguments, options: &NodeOptions, node: &str, data_dir: &Path) -> DockerRuntime {
+async fn connect_docker(
+    arguments: &Arguments,
+    options: &NodeOptions,
+    network: Options,
+    node: &str,
+    data_dir: &Path,
+) -> DockerRuntime {
     let config = NodeConfig {
         cgroup_root: options.cgroup_root.clone(),
         reserved_memory_bytes: (arguments.system_reserved + arguments.kube_reserved).memory_bytes,
@@ -312,7 +318,14 @@ async fn connect_docker(arguments: &Arguments, options: &NodeOptions, node: &str
                 let runtime = DockerRuntime::new(docker, &arguments.cluster, node, data_dir)
                     .with_socket(arguments.docker_socket.as_deref())
                     .with_oom_floor(docker::oom::floor(arguments.docker_socket.as_deref()).await);
-                match runtime.configure(&config).await {
+                let prepared = async {
+                    // The container with the node's address joins this network if it exists.
+                    if options.own_address && network.cluster_network && can_mount() {
+                        runtime.pod_network(&crate::network::CLUSTER_NETWORK).await?;
+                    }
+                    runtime.configure(&config).await
+                };
+                match prepared.await {
                     Ok(runtime) => return runtime,
                     Err(error) => error,
                 }

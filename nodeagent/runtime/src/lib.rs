@@ -238,7 +238,7 @@ pub struct SandboxSpec {
 /// The desired pod network of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkSpec {
-    /// Pod CIDRs, at most one per IP family.
+    /// Pod CIDRs, at most one per IP family; none for a network that the cluster's nodes on this machine share.
     pub ranges: Vec<ipnet::IpNet>,
     /// MTU in bytes.
     pub mtu: u32,

@@ -58,6 +58,7 @@ use unenforced::Unenforced;
 
 pub use host::remove;
 pub(crate) use options::Options;
+pub(crate) use subnet::CLUSTER_NETWORK;
 
 /// The cluster's DNS domain.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -148,7 +149,7 @@ impl Network {
         let (known, asks) = (names.clone(), api.clone());
         tokio::spawn(async move { known.forwarder.follow(&*asks).await });
         let (notices, received) = mpsc::channel(QUEUE_LIMIT);
-        let (known, layout) = watch::channel((!config.has_own_range).then(Layout::default));
+        let (known, layout) = watch::channel((!config.has_own_range && !options.cluster_network).then(Layout::default));
         let (openings, wanted) = watch::channel(None::<Openings>);
         tokio::spawn(host::maintain(table, wanted, status.clone()));
         let shared = Shared { config, options, api, status: status.clone() };

@@ -21,6 +21,9 @@ pub(crate) struct Options {
     /// Service address of the cluster's DNS
     #[arg(long, value_name = "IP", default_value_t = Options::default().cluster_dns, overrides_with = "cluster_dns")]
     pub cluster_dns: Ipv4Addr,
+    /// Put pods on a Docker network that the cluster's nodes on this machine share, instead of Docker's default bridge
+    #[arg(long, conflicts_with = "pod_cidr_network")]
+    pub cluster_network: bool,
     /// The address of a node that has a network namespace of its own.
     #[arg(skip)]
     pub own_address: Option<Ipv4Addr>,
@@ -28,6 +31,6 @@ pub(crate) struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { network_backend: Backend::HostGw, cluster_dns: DNS_ADDRESS, own_address: None }
+        Self { network_backend: Backend::HostGw, cluster_dns: DNS_ADDRESS, cluster_network: false, own_address: None }
     }
 }

@@ -4,10 +4,10 @@ use super::firewall::Openings;
 use super::links::{self, Links};
 use super::options::Backend;
 use super::routes::{self, ClusterRoutes, NextHop, Routes};
-use super::status::Fault;
+use super::status::{Fault, Status};
 use super::{NetworkConfig, Shared, host, kernel, tunnel};
 use crate::api::Change;
-use crate::runtime::{NetworkSpec, PodNetwork, Runtime};
+use crate::runtime::{NetworkSpec, PodNetwork, Runtime, RuntimeError};
 use futures::StreamExt;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -23,6 +23,17 @@ use tokio::time::Instant;
 const CHECK: Duration = Duration::from_secs(20);
 /// How often the pod bridge is checked; `docker system prune` removes a network without containers.
 const BRIDGE_CHECK: Duration = Duration::from_secs(1);
+/// Requests the network that the nodes of a cluster without pod CIDRs share.
+pub(crate) const CLUSTER_NETWORK: NetworkSpec = NetworkSpec { ranges: Vec::new(), mtu: 0 };
+
+/// The pod network cannot be set up.
+#[derive(Debug, thiserror::Error)]
+enum PodNetworkError {
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("the bridge {} of the network {} is missing; restart Docker", .0.bridge, .0.name)]
+    NoBridge(PodNetwork),
+}
 
 /// How the node's pods are connected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +64,12 @@ pub(super) async fn run(
         let api_ports = config.gateways.iter().map(|gateway| gateway.port()).collect();
         openings.send_replace(Some(Openings { bridge: bridge.to_owned(), pod_cidrs: pod_cidrs.to_vec(), api_ports }));
     };
+    if options.cluster_network {
+        return tokio::select! {
+            () = keep_cluster_network(&*runtime, &status, &layout, |bridge| open(bridge, &[])) => {}
+            () = layout.closed() => {}
+        };
+    }
     if !config.has_own_range {
         open(host::DOCKER_BRIDGE, &[]);
         return layout.closed().await;
@@ -78,8 +95,7 @@ pub(super) async fn run(
                 is_due = true;
                 links = self::links(&config, options.network_backend, links).await;
             }
-            () = removal(made.as_ref().and_then(|(_, network)| network.as_ref())) => {
-                status.warn("PodNetworkRemoved", "another program removed the pod network; creating it again".to_owned());
+            () = removal(made.as_ref().and_then(|(_, network)| network.as_ref()), &status) => {
                 (made, is_due) = (None, true);
             }
             () = layout.closed() => return,
@@ -120,12 +136,34 @@ pub(super) async fn run(
     }
 }
 
-/// Waits until the bridge of `network` is gone.
-async fn removal(network: Option<&PodNetwork>) {
+/// Publishes the network that the cluster's nodes share, and creates it again whenever it is removed.
+async fn keep_cluster_network(
+    runtime: &dyn Runtime,
+    status: &Status,
+    layout: &watch::Sender<Option<Layout>>,
+    open: impl Fn(&str),
+) {
+    loop {
+        let had_bridge = layout.borrow().is_some();
+        let network = network(runtime, &CLUSTER_NETWORK, had_bridge).await;
+        status.report(Fault::PodNetworkFailed, &network);
+        let Ok(network) = network else {
+            tokio::time::sleep(host::CHECK).await;
+            continue;
+        };
+        open(network.as_ref().map_or(host::DOCKER_BRIDGE, |network| &network.bridge));
+        layout.send_replace(Some(Layout { network: network.clone(), ..Layout::default() }));
+        removal(network.as_ref(), status).await;
+    }
+}
+
+/// Waits until the bridge of `network` is gone, and reports it.
+async fn removal(network: Option<&PodNetwork>, status: &Status) {
     let Some(network) = network else { return std::future::pending().await };
     while host::has_device(&network.bridge) {
         tokio::time::sleep(BRIDGE_CHECK).await;
     }
+    status.warn("PodNetworkRemoved", "another program removed the pod network; creating it again".to_owned());
 }
 
 /// The networks that the host is on now, or those `known` if they cannot be listed.
@@ -142,14 +180,15 @@ async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links 
 }
 
 /// The pod network; `None` if the runtime has none or is on another host, which it is not if the node `had_bridge`.
-async fn network(runtime: &dyn Runtime, spec: &NetworkSpec, had_bridge: bool) -> Result<Option<PodNetwork>, String> {
-    let Some(network) = runtime.pod_network(spec).await.map_err(|error| error.to_string())? else { return Ok(None) };
+async fn network(
+    runtime: &dyn Runtime,
+    spec: &NetworkSpec,
+    had_bridge: bool,
+) -> Result<Option<PodNetwork>, PodNetworkError> {
+    let Some(network) = runtime.pod_network(spec).await? else { return Ok(None) };
     if !host::has_device(&network.bridge) {
         if had_bridge {
-            return Err(format!(
-                "the bridge {} of the network {} is missing; restart Docker",
-                network.bridge, network.name
-            ));
+            return Err(PodNetworkError::NoBridge(network));
         }
         tracing::warn!("the Docker daemon is on another host; pods on other hosts are unreachable");
         return Ok(None);

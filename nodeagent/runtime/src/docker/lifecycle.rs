@@ -49,6 +49,7 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
     let name = body::name(&spec.owner, SANDBOX, spec.attempt);
     let mut wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
     runtime.complete_sandbox(spec, &mut wanted);
+    wanted.networking_config = runtime.addresses.assign(runtime, spec).await?;
     node_sandbox::write_resolver(runtime, spec).await?;
     let id = match create(docker, &name, &wanted).await {
         Ok(Creation::New(id)) => id,

@@ -60,6 +60,7 @@ pub struct DockerRuntime {
     data_dir: PathBuf,
     /// The lowest OOM score adjustment that its containers may have.
     oom_floor: i64,
+    addresses: network::Rotation,
     /// The daemon's socket, if it is a Unix socket.
     socket: Option<PathBuf>,
     settings: Settings,
@@ -113,6 +114,7 @@ impl DockerRuntime {
             node: node.to_owned(),
             data_dir: data_dir.to_owned(),
             oom_floor: i64::MIN,
+            addresses: network::Rotation::default(),
             socket: kubus_client::host::docker_socket(),
             settings: Settings::default(),
         }

@@ -1,9 +1,14 @@
 //! The Docker network of a node's pods: a bridge with the node's pod CIDRs.
 
+mod rotation;
+pub(super) mod shared;
+
+pub(super) use rotation::Rotation;
+
 use super::{DockerRuntime, failure, is_missing};
 use crate::{NetworkSpec, PodNetwork, RuntimeError, SandboxSpec, label};
 use bollard::Docker;
-use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
+use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
 use bollard::query_parameters::ListNetworksOptions;
 use ipnet::IpNet;
 use std::collections::HashMap;
@@ -12,9 +17,15 @@ use std::collections::HashMap;
 const BRIDGE: (&str, usize) = ("br-", 12);
 /// From this major version on, Docker drops traffic routed to containers from other hosts unless the network allows it.
 const GUARDED_SINCE: u32 = 28;
+/// The option for a network's MTU.
+const MTU: &str = "com.docker.network.driver.mtu";
 
-/// Finds or creates the network with these CIDRs, and removes the node's earlier networks.
+/// Finds or creates the network with these CIDRs, and removes the node's earlier networks. Without CIDRs, it is the
+/// network that the cluster's nodes share.
 pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Result<PodNetwork, RuntimeError> {
+    if spec.ranges.is_empty() {
+        return shared::ensure(runtime).await;
+    }
     let docker = &runtime.docker;
     let ranges: String = spec.ranges.iter().map(|range| format!("-{range}").replace(['/', ':'], "-")).collect();
     let name = format!("kubus-{}-{}{ranges}", runtime.cluster, runtime.node);
@@ -45,7 +56,7 @@ async fn create(
     // The agent does the masquerading, and only for traffic that leaves the cluster.
     let mut options = HashMap::from([
         ("com.docker.network.bridge.enable_ip_masquerade".to_owned(), "false".to_owned()),
-        ("com.docker.network.driver.mtu".to_owned(), spec.mtu.to_string()),
+        (MTU.to_owned(), spec.mtu.to_string()),
     ]);
     let version = docker.version().await.map_err(|e| failure("daemon", e))?.version.unwrap_or_default();
     if version.split('.').next().and_then(|major| major.parse().ok()).unwrap_or(0) >= GUARDED_SINCE {
@@ -64,6 +75,11 @@ async fn create(
         ..NetworkCreateRequest::default()
     };
     Ok(docker.create_network(request).await.map_err(|e| failure(name, e))?.id)
+}
+
+fn subnets(network: &NetworkInspect) -> Vec<IpNet> {
+    let configs = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+    configs.filter_map(|config| config.subnet.as_ref()?.parse().ok()).collect()
 }
 
 /// Ids and names of the networks with these labels.

@@ -25,7 +25,8 @@ pub(super) async fn ensure(runtime: &DockerRuntime) -> Result<(String, Ipv4Addr)
             stop_host_network_pods(runtime).await?;
             runtime.prepare().await?;
             let options = CreateContainerOptions { name: Some(name.clone()), ..CreateContainerOptions::default() };
-            docker.create_container(Some(options), body(runtime)).await.map_err(|error| failure(&name, error))?;
+            let body = body(runtime, network::shared::find(runtime).await?.map(|network| network.name));
+            docker.create_container(Some(options), body).await.map_err(|error| failure(&name, error))?;
             docker.start_container(&name, None).await.map_err(|error| failure(&name, error))?;
             listing::inspect(docker, &name).await?
         }
@@ -34,17 +35,21 @@ pub(super) async fn ensure(runtime: &DockerRuntime) -> Result<(String, Ipv4Addr)
     let address = found
         .ip
         .parse()
-        .map_err(|_| RuntimeError::Refused("--own-address needs Docker's default bridge".to_owned()))?;
+        .map_err(|_| RuntimeError::Refused("--own-address needs a Docker bridge network".to_owned()))?;
     Ok((found.id, address))
 }
 
-fn body(runtime: &DockerRuntime) -> ContainerCreateBody {
+fn body(runtime: &DockerRuntime, network_mode: Option<String>) -> ContainerCreateBody {
     let labels = [(label::CLUSTER, &runtime.cluster), (label::NODE, &runtime.node)];
     ContainerCreateBody {
         hostname: Some(runtime.node.chars().take(HOSTNAME_LIMIT).collect()),
         image: Some(format!("{}:{}", pause::IMAGE.0, pause::IMAGE.1)),
         labels: Some(labels.map(|(key, value)| (key.to_owned(), value.clone())).into()),
-        host_config: Some(HostConfig { oom_score_adj: Some(runtime.oom_floor.max(-999)), ..HostConfig::default() }),
+        host_config: Some(HostConfig {
+            network_mode,
+            oom_score_adj: Some(runtime.oom_floor.max(-999)),
+            ..HostConfig::default()
+        }),
         ..ContainerCreateBody::default()
     }
 }
