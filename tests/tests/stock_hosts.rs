@@ -86,6 +86,10 @@ const BLOCKED_CONTAINER: &str = "ip netns add client; ip link add outside type v
     ip address add 203.0.113.1/30 dev outside; ip link set outside up
     ip -n client address add 203.0.113.2/30 dev eth0; ip -n client link set eth0 up
     docker run -d -p 18099:80 nginx:1.14.2; iptables -I DOCKER-USER -i outside -j DROP";
+/// Drops new connections that are forwarded from that client.
+const DOCKER_TABLE: &str = "nft 'add table ip docker-bridges
+    add chain ip docker-bridges filter-FORWARD { type filter hook forward priority 0; }
+    add rule ip docker-bridges filter-FORWARD iifname outside ct state new drop'";
 
 #[test]
 fn docker_user_rules_apply_to_all_but_services() {
@@ -102,7 +106,15 @@ fn docker_user_rules_apply_to_all_but_services() {
     shell("iptables -D DOCKER-USER -i outside -j DROP").expect("the rule is there");
     cluster.wait("the published port responds", TIMEOUT, || get("18099"));
 
+    // Docker 29's nftables backend is not packaged yet, so this stands in for its table.
+    shell(DOCKER_TABLE).expect("a table");
+    let has_exception = || shell("nft list table ip docker-bridges").expect("a table").contains("kubus-");
+    cluster.wait("an exception in Docker's table", TIMEOUT, || has_exception().then_some(()));
+    cluster.wait("the node port responds", TIMEOUT, || get(&port));
+    assert_eq!(get("18099"), None);
+
     cluster.run("kubus down");
+    assert!(!has_exception());
     assert_eq!(shell("cat /proc/sys/net/ipv4/conf/all/route_localnet").expect("a sysctl").trim(), "0");
 }
 

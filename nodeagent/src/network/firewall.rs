@@ -7,7 +7,7 @@
 
 use super::kernel::{self, KernelError};
 use super::marks::{OWN, TO_POD};
-use super::tunnel;
+use super::{docker_table, tunnel};
 use ipnet::IpNet;
 
 /// Packet mark that the node's table sets on tunnel packets from the cluster's hosts.
@@ -94,7 +94,7 @@ pub async fn apply(owner: &str, openings: Option<&Openings>) -> Result<(), Kerne
             kernel::run(binary, &arguments, "").await?;
         }
     }
-    Ok(())
+    docker_table::apply(owner, openings).await
 }
 
 #[cfg(test)]
