@@ -47,6 +47,9 @@ pub enum HostError {
     /// The rules that must precede `route_localnet` cannot be loaded.
     #[error("cannot protect the host's loopback addresses: {0}")]
     Loopback(KernelError),
+    /// A table cannot be loaded.
+    #[error(transparent)]
+    Table(#[from] KernelError),
 }
 
 /// The name of a node's nftables table.

@@ -100,6 +100,17 @@ struct Shared {
 #[error("network is not ready: the node has no podCIDR yet")]
 pub struct NotReady;
 
+/// Why a pod may not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("network is not ready: {0}")]
+    Unavailable(String),
+    #[error("NetworkPolicies are not listed yet")]
+    PoliciesUnknown,
+    #[error("NetworkPolicy {policy} cannot be enforced for pod {pod}: the node agent is not root; see kubus doctor")]
+    Unenforced { policy: String, pod: String },
+}
+
 /// A pod notification for the controller.
 #[derive(Debug)]
 enum Notice {
@@ -170,9 +181,9 @@ impl Network {
     }
 
     /// Refuses a pod whose networking or NetworkPolicies would not work.
-    pub(crate) async fn admit(&self, pod: &Pod) -> Result<(), String> {
+    pub(crate) async fn admit(&self, pod: &Pod) -> Result<(), Refusal> {
         if let Some(cause) = self.status.as_ref().and_then(Status::unavailable) {
-            return Err(format!("network is not ready: {cause}"));
+            return Err(Refusal::Unavailable(cause));
         }
         match &self.unenforced {
             Some(unenforced) => unenforced.admit(pod).await,

@@ -168,11 +168,11 @@ async fn removal(network: Option<&PodNetwork>, status: &Status) {
 
 /// The networks that the host is on now, or those `known` if they cannot be listed.
 async fn links(config: &NetworkConfig, backend: Backend, known: Links) -> Links {
-    let listed = match kernel::output("ip", &links::LIST).await {
-        Ok(json) => Links::read(&json, config.node_ip.parse().ok()).map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
+    let listed = async {
+        let json = kernel::output("ip", &links::LIST).await.map_err(std::io::Error::other)?;
+        Links::read(&json, config.node_ip.parse().ok()).map_err(std::io::Error::other)
     };
-    let links = listed.unwrap_or_else(|error| {
+    let links = listed.await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot list the host's subnets; keeping the last list");
         known
     });

@@ -1,5 +1,6 @@
 //! NetworkPolicies on a node that has no privileges to enforce them: selected pods do not start, and running ones get a warning.
 
+use super::Refusal;
 use super::cache::{Key, follow};
 use super::policy::selects;
 use super::status::pod_warning;
@@ -32,12 +33,12 @@ impl Unenforced {
     }
 
     /// Refuses a pod that a policy selects.
-    pub async fn admit(&self, pod: &Pod) -> Result<(), String> {
+    pub async fn admit(&self, pod: &Pod) -> Result<(), Refusal> {
         let mut policies = self.0.clone();
         let listed = tokio::time::timeout(LIST_TIMEOUT, policies.wait_for(Option::is_some)).await;
-        let Ok(Ok(policies)) = listed else { return Err("NetworkPolicies are not listed yet".to_owned()) };
+        let Ok(Ok(policies)) = listed else { return Err(Refusal::PoliciesUnknown) };
         let selecting = policies.iter().flat_map(|policies| selecting(policies, pod)).next();
-        selecting.map_or(Ok(()), |policy| Err(message(policy, pod)))
+        selecting.map_or(Ok(()), |policy| Err(refusal(policy, pod)))
     }
 }
 
@@ -46,9 +47,8 @@ fn selecting<'a>(policies: &'a Policies, pod: &Pod) -> impl Iterator<Item = &'a 
     policies.values().filter(move |policy| !is_exempt && selects(policy, &member))
 }
 
-fn message(policy: &NetworkPolicy, pod: &Pod) -> String {
-    let (policy, pod) = (policy.name_any(), pod.name_any());
-    format!("NetworkPolicy {policy} cannot be enforced for pod {pod}: the node agent is not root; see kubus doctor")
+fn refusal(policy: &NetworkPolicy, pod: &Pod) -> Refusal {
+    Refusal::Unenforced { policy: policy.name_any(), pod: pod.name_any() }
 }
 
 async fn run(api: Arc<dyn NodeApi>, recorder: Recorder, policies: watch::Sender<Option<Policies>>) {
@@ -67,6 +67,6 @@ async fn run(api: Arc<dyn NodeApi>, recorder: Recorder, policies: watch::Sender<
 }
 
 fn warnings(policies: &Policies, pods: &BTreeMap<Key, Pod>) -> HashSet<News> {
-    let warning = |policy, pod| pod_warning(pod, "NetworkPolicyNotEnforced", message(policy, pod));
+    let warning = |policy, pod| pod_warning(pod, "NetworkPolicyNotEnforced", refusal(policy, pod).to_string());
     pods.values().flat_map(|pod| selecting(policies, pod).map(move |policy| warning(policy, pod))).collect()
 }

@@ -115,7 +115,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
     // Static pods must start without the API, and so without a list of policies.
     let is_gated = !spec.host_network && !context.mirrors.is_static(uid(pod));
     if is_gated && let Err(refusal) = context.network.admit(pod).await {
-        return Event::SandboxStarted(Err(refusal));
+        return Event::SandboxStarted(Err(refusal.to_string()));
     }
     if let Err(error) = context.network.configure_sandbox(pod, &mut spec).await {
         return Event::SandboxStarted(Err(error.to_string()));
@@ -148,7 +148,7 @@ pub async fn start_sandbox(context: &Context, pod: &Pod, attempt: u32) -> Event 
             if let Err(error) = context.runtime.remove(&sandbox.id).await {
                 tracing::warn!(%error, "cannot remove a sandbox without networking");
             }
-            return Event::SandboxStarted(Err(refusal));
+            return Event::SandboxStarted(Err(refusal.to_string()));
         }
     }
     Event::SandboxStarted(started)

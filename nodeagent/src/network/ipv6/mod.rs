@@ -7,7 +7,7 @@ pub mod services;
 
 use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
-use super::host::{CHECK, allow_ipv6, has_table, table};
+use super::host::{CHECK, HostError, allow_ipv6, has_table, table};
 use super::policy::PolicyChains;
 use super::services::is_proxied;
 use super::status::Fault;
@@ -161,6 +161,11 @@ async fn wait_for_pod_cidr(
     }
 }
 
+async fn load(script: &str) -> Result<(), HostError> {
+    allow_ipv6()?;
+    Ok(kernel::nft(script).await?)
+}
+
 /// Runs until every handle is dropped.
 async fn run(
     Shared { config, api, status, .. }: Shared,
@@ -220,10 +225,7 @@ async fn run(
                 due = None;
                 if content != loaded {
                     let script = format!("add table ip6 {table}\ndelete table ip6 {table}\ntable ip6 {table} {{\n{content}}}\n");
-                    let result = match allow_ipv6() {
-                        Ok(()) => kernel::nft(&script).await.map_err(|error| error.to_string()),
-                        Err(error) => Err(error.to_string()),
-                    };
+                    let result = load(&script).await;
                     status.report(Fault::Ipv6RulesNotLoaded, &result);
                     match result {
                         Ok(()) => {
