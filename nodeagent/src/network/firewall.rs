@@ -5,10 +5,12 @@
 //!
 //! A rule matches only a [mark](super::marks) of the cluster's connections, or the node's own bridge or pod CIDR.
 
+use super::host::DOCKER_BRIDGE;
 use super::kernel::{self, KernelError};
 use super::marks::{OWN, TO_POD};
 use super::{docker_table, tunnel};
 use ipnet::IpNet;
+use kubus_proto::proxy::KUBELET_PORT;
 
 /// Packet mark that the node's table sets on tunnel packets from the cluster's hosts.
 pub const PEER_MARK: u32 = 0x2000;
@@ -50,6 +52,9 @@ impl Openings {
         // Docker's default bridge has other containers too.
         if !self.pod_cidrs.is_empty() {
             rules.push(("-A", format!("FORWARD -i {bridge}")));
+        }
+        if !is_ipv6 && bridge != DOCKER_BRIDGE {
+            rules.push(("-I", format!("INPUT -i {bridge} -p tcp -m tcp --dport {KUBELET_PORT}")));
         }
         if !is_ipv6 && !self.pod_cidrs.is_empty() {
             let tunnel =
