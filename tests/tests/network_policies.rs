@@ -122,6 +122,25 @@ fn policies_say_who_reaches_whom() {
         &format!("{{podSelector: {{matchLabels: {{pod: a}}}}, policyTypes: [Egress], egress: [{target}]}}"),
     );
     story.holds("one address is out of reach", |from, to, _| from != ("here", "a") || to != ("there", "a"));
+
+    let resolves = |what: &str, expected: bool| {
+        let script = "busybox timeout 1 busybox nslookup -type=a kubernetes.default.svc.cluster.local";
+        story.cluster.wait(what, SOON, || (story.shell(0, script).contains("10.96.0.1\n") == expected).then_some(()));
+    };
+    let egress =
+        |rules: &str| story.apply("out", &format!("{{podSelector: {{}}, policyTypes: [Egress], egress: [{rules}]}}"));
+    let system = "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}";
+    let pods = "podSelector: {matchLabels: {k8s-app: kube-dns}}";
+    let subnet = story.addresses[0].split('.').take(2).collect::<Vec<_>>().join(".");
+    for peer in [format!("{system}, {pods}"), format!("ipBlock: {{cidr: {subnet}.0.0/16}}")] {
+        egress(&format!("{{to: [{{{peer}}}], ports: [{{port: 53, protocol: UDP}}]}}"));
+        resolves(&format!("{peer} admits DNS"), true);
+        egress("{ports: [{port: 443}]}");
+        resolves("DNS is blocked", false);
+    }
+    story.cluster.run("kubus annotate namespace kube-system network.kubus.io/dns-egress-");
+    resolves("DNS is exempt, as in an upgraded cluster", true);
+
     story.cluster.run("kubus delete networkpolicies -n here --all");
     story.holds("no policy again", |_, _, _| true);
 }
