@@ -4,6 +4,7 @@ mod aggregation;
 mod cases;
 mod controllers;
 mod differential;
+mod network;
 mod node;
 mod pods;
 mod requests;

@@ -21,7 +21,6 @@ const FEATURE_GATES: &str = "ContainerRestartRules=true,HostnameOverride=true";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Dns {
     None,
-    #[allow(dead_code, reason = "for the comparison of Services")]
     CoreDns,
 }
 
