@@ -240,3 +240,57 @@ async fn a_pod_gets_nothing_new_that_its_namespace_would_not_let_in() {
     let refused = patch("", json!({"containers": [{"name": "c", "image": "nginx:2"}]})).await.fails(403);
     assert!(refused.contains("violates PodSecurity \"restricted:latest\""), "{refused}");
 }
+
+#[tokio::test]
+async fn limit_ranges_bound_resized_pods_and_growing_claims() {
+    const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let cluster = Cluster::new().await;
+    let sized = |cpu: &str| json!({"requests": {"cpu": "20m"}, "limits": {"cpu": cpu}});
+    let mut object = pod("p");
+    object["spec"]["containers"][0]["resources"] = sized("50m");
+    cluster.post(PODS, object.clone()).await.ok(201);
+    let class = json!({"metadata": {"name": "c"}, "provisioner": "a/b", "allowVolumeExpansion": true});
+    cluster.post("/apis/storage.k8s.io/v1/storageclasses", class).await.ok(201);
+    let storage = |size: &str| json!({"spec": {"resources": {"requests": {"storage": size}}}});
+    let mut claim = json!({"metadata": {"name": "c"},
+        "spec": {"storageClassName": "c", "volumeName": "v", "accessModes": ["ReadWriteOnce"]}});
+    json_patch::merge(&mut claim, &storage("1Gi"));
+    cluster.post(CLAIM, claim).await.ok(201);
+    cluster.merge(&format!("{CLAIM}/c/status"), json!({"status": {"phase": "Bound"}})).await.ok(200);
+    let limits = json!([{"type": "Container", "max": {"cpu": "40m"}, "default": {"memory": "64Mi"}},
+        {"type": "PersistentVolumeClaim", "max": {"storage": "2Gi"}}]);
+    let range = json!({"metadata": {"name": "l"}, "spec": {"limits": limits}});
+    cluster.post("/api/v1/namespaces/default/limitranges", range).await.ok(201);
+
+    cluster.merge(&format!("{PODS}/p"), json!({"metadata": {"labels": {"a": "b"}}})).await.ok(200);
+    let mut resize = |cpu: &str| {
+        object["spec"]["containers"][0]["resources"] = sized(cpu);
+        json!({"spec": {"containers": object["spec"]["containers"]}})
+    };
+    let (pod, claim) = (format!("{PODS}/p/resize"), format!("{CLAIM}/c"));
+    for (path, patch, why) in [
+        (&pod, resize("900m"), "maximum cpu usage per Container is 40m, but limit is 900m"),
+        (&claim, storage("3Gi"), "maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi"),
+    ] {
+        let refused = cluster.merge(path, patch).await;
+        assert!(refused.code == 403 && refused.body["message"].to_string().contains(why), "{}", refused.body);
+    }
+    let resized = cluster.merge(&pod, resize("40m")).await;
+    assert_eq!(
+        resized.ok(200)["spec"]["containers"][0]["resources"]["limits"],
+        json!({"cpu": "40m", "memory": "64Mi"})
+    );
+    cluster.merge(&claim, storage("2Gi")).await.ok(200);
+}
+
+#[tokio::test]
+async fn a_pod_that_gets_a_deadline_is_charged_to_its_new_scope() {
+    let cluster = Cluster::new().await;
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "1"}, "scopes": ["Terminating"]}});
+    cluster.post(QUOTAS, quota).await.ok(201);
+    for (name, code) in [("a", 200), ("b", 403)] {
+        cluster.post(PODS, pod(name)).await.ok(201);
+        let updated = cluster.merge(&format!("{PODS}/{name}"), json!({"spec": {"activeDeadlineSeconds": 500}})).await;
+        assert_eq!(updated.code, code, "{}", updated.body);
+    }
+}

@@ -8,7 +8,7 @@ use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 use kubus_proto::ingress::is_served;
 use kubus_proto::ingress_annotations::unsupported;
 use kubus_proto::kinds::{ingress, ingress_class};
-use serde::Deserialize;
+use kubus_proto::typed::from_value;
 use serde_json::Value;
 
 /// Most warnings in one response; each is an HTTP header.
@@ -18,9 +18,9 @@ pub static INGRESS_ANNOTATIONS: Plugin =
     Plugin::new("IngressAnnotations", &[Hook::on(CREATE_OR_UPDATE, &[(&ingress::ROW, "")], Step::Validate(warn))]);
 
 fn warn(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
-    let Ok(ingress) = Ingress::deserialize(object) else { return Ok(()) };
+    let Ok(ingress) = from_value::<Ingress>(object) else { return Ok(()) };
     let classes = list(&ingress_class::ROW, "", request.state);
-    let classes: Vec<_> = classes.iter().filter_map(|class| IngressClass::deserialize(class).ok()).collect();
+    let classes: Vec<_> = classes.iter().filter_map(|class| from_value::<IngressClass>(class).ok()).collect();
     if is_served(&ingress, &classes) {
         let mut found: Vec<_> = unsupported(&ingress).collect();
         found.sort_by_key(|annotation| std::cmp::Reverse(annotation.effect));

@@ -5,33 +5,35 @@ use crate::admission::Request;
 use crate::admission::dynamic::Operation;
 use crate::admission::plugin::{ANY_RESOURCE, CREATE, Hook, Output, Plugin, Resource, Step, UPDATE};
 use crate::crd::registry;
-use crate::objects::{encode_for_store, key_of, list, namespace_of};
+use crate::objects::{encode_for_store, key_of, name_of, namespace_of};
 use crate::webhook::cache::Stop;
 use kubus_proto::kinds::{persistent_volume_claim, pod, resource_quota, service};
 use kubus_proto::path::ResourcePath;
-use kubus_proto::{ApiError, KIND_TABLE, KindRow};
+use kubus_proto::{ApiError, KIND_TABLE};
 use kubus_storage::state::{Action, Key, Op, Require, State};
 use kubus_validation::admission::{Amounts, quota};
+use kubus_validation::internal::quota::{Item, Quota};
 use serde_json::Value;
+use std::cell::LazyCell;
 
-/// Core resources whose usage depends on their content and not only on their count.
-const MEASURED: [&str; 3] = ["pods", "services", "persistentvolumeclaims"];
-/// Updates that can raise usage: a Service that becomes a load balancer, a claim that grows, a pod that is resized. As
-/// in Kubernetes, other updates are not charged.
+/// Updates that can raise usage: a Service that becomes a load balancer, a claim that grows, a pod that is resized.
 const GROWING: &[Resource] = &[(&service::ROW, ""), (&persistent_volume_claim::ROW, ""), (&pod::ROW, "resize")];
+const GROWTH: Hook = Hook::on(UPDATE, GROWING, Step::Commit(charge));
 
 pub static RESOURCE_QUOTA: Plugin = Plugin::new(
     "ResourceQuota",
     &[
         Hook::on(CREATE, ANY_RESOURCE, Step::Commit(charge_create)),
-        Hook::on(UPDATE, GROWING, Step::Commit(charge_update)),
+        GROWTH,
+        Hook::on(UPDATE, &[(&pod::ROW, "")], Step::Commit(charge_new_scope)),
     ],
 );
 
 /// The write lock that serializes the writes that are charged in a namespace: the key of its first quota.
 pub fn lock(operation: Operation, path: &ResourcePath, state: &State) -> Option<Key> {
-    let mut hooks = RESOURCE_QUOTA.hooks.iter().filter(|hook| hook.operations.contains(&operation));
-    if !path.row.namespaced || !hooks.any(|hook| hook.covers(path.row.group, path.row.plural, &path.subresource)) {
+    // A pod rarely changes its scope, and the quota's revision protects that write without a lock.
+    let can_grow = operation == Operation::Update && GROWTH.covers(path.row.group, path.row.plural, &path.subresource);
+    if !path.row.namespaced || operation != Operation::Create && !can_grow {
         return None;
     }
     let resource = resource_quota::ROW.resource_key();
@@ -41,33 +43,39 @@ pub fn lock(operation: Operation, path: &ResourcePath, state: &State) -> Option<
 
 /// The quota with its status recounted, if that differs from the stored status.
 pub fn recount(stored: &Value, state: &State) -> Option<Value> {
-    let fresh = quota::with_status(stored, &usage(stored, state));
+    let fresh = quota::with_status(stored, &usage(&Quota::of(stored), namespace_of(stored), state));
     (fresh["status"] != stored["status"]).then_some(fresh)
 }
 
 fn charge_create(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
-    let (row, state) = (request.row(), request.state);
     // A duplicate must fail with AlreadyExists even if the quota is used up.
-    if !row.namespaced || state.get(&key_of(row, object)).is_some() {
+    if !request.row().namespaced || request.state.get(&key_of(request.row(), object)).is_some() {
         return Ok(());
     }
-    for (stored, revision) in quotas(namespace_of(object), state) {
-        if quota::is_about(&stored, row) && quota::covers(&stored, row, object) {
-            let used = quota::admit(&stored, &usage(&stored, state), row, object)?;
-            output.ops.push(update_status(&stored, &used, revision)?);
-        }
-    }
-    Ok(())
+    charge(request, object, output)
 }
 
-fn charge_update(request: &Request<'_>, new: &Value, output: &mut Output) -> Result<(), Stop> {
-    let (row, state) = (request.row(), request.state);
-    for (stored, revision) in
-        quotas(&request.path.namespace, state).filter(|(stored, _)| quota::covers(stored, row, new))
-    {
-        let added = quota::added(&stored, row, request.old, new);
-        if !added.is_empty() {
-            let used = quota::take(&stored, &usage(&stored, state), row, new, &added)?;
+/// A pod that gets a deadline enters the `Terminating` scope. As in Kubernetes, its other updates are not charged.
+fn charge_new_scope(request: &Request<'_>, new: &Value, output: &mut Output) -> Result<(), Stop> {
+    let has_deadline = |pod: &Value| !pod["spec"]["activeDeadlineSeconds"].is_null();
+    if has_deadline(new) == has_deadline(request.old) { Ok(()) } else { charge(request, new, output) }
+}
+
+fn charge(request: &Request<'_>, object: &Value, output: &mut Output) -> Result<(), Stop> {
+    let (row, namespace, name) = (request.row(), namespace_of(object), name_of(object));
+    let items = LazyCell::new(|| {
+        ((!request.old.is_null()).then(|| Item::of(row, request.old)), Item::of(row, object).requested())
+    });
+    for (stored, revision) in quotas(namespace, request.state) {
+        let quota = Quota::of(&stored);
+        if !quota.is_about(row) || !quota.covers(&items.1) {
+            continue;
+        }
+        let (old, new) = &*items;
+        quota.require_resources(new, name)?;
+        let added = quota.added(old.as_ref(), new);
+        if old.is_none() || !added.is_empty() {
+            let used = quota.take(&usage(&quota, namespace, request.state), &added, row, name)?;
             output.ops.push(update_status(&stored, &used, revision)?);
         }
     }
@@ -91,18 +99,12 @@ fn update_status(stored: &Value, used: &Amounts, revision: u64) -> Result<Op, Ap
 }
 
 /// Adds up every object that a quota counts, including custom resources.
-fn usage(stored: &Value, state: &State) -> Amounts {
-    let (namespace, custom) = (namespace_of(stored), registry::all(state));
+fn usage(quota: &Quota, namespace: &str, state: &State) -> Amounts {
+    let custom = registry::all(state);
     let custom = custom.iter().filter_map(|kind| kind.versions.first()).map(|version| version.row);
-    let rows = KIND_TABLE.iter().copied().chain(custom).filter(|row| row.namespaced && quota::is_about(stored, row));
-    let mut objects: Vec<(&'static KindRow, Value)> = Vec::new();
-    for row in rows {
-        if row.group.is_empty() && MEASURED.contains(&row.plural) {
-            objects.extend(list(row, namespace, state).into_iter().map(|object| (row, object)));
-        } else {
-            let count = state.scan(&row.resource_key(), Some(namespace), None).count();
-            objects.extend(std::iter::repeat_n((row, Value::Null), count));
-        }
-    }
-    quota::usage(stored, objects.into_iter())
+    let rows = KIND_TABLE.iter().copied().chain(custom).filter(|row| row.namespaced && quota.is_about(row));
+    let rows: Vec<_> = rows.map(|row| (row, row.resource_key())).collect();
+    quota.usage(rows.iter().flat_map(|(row, resource)| {
+        state.scan(resource, Some(namespace), None).map(|(_, stored)| Item::stored(row, || stored.load().bytes.clone()))
+    }))
 }

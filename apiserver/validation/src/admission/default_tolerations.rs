@@ -1,6 +1,6 @@
 //! The DefaultTolerationSeconds admission plugin.
 
-use super::{list, spec};
+use super::{list_mut, spec};
 use serde_json::{Value, json};
 
 /// How long a pod tolerates a not-ready or unreachable node.
@@ -10,7 +10,7 @@ const NODE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes
 
 /// Adds the default tolerations, so that a pod survives a brief node outage.
 pub fn fill(pod: &mut Value) {
-    let Some(tolerations) = spec(pod).and_then(|spec| list(spec, "tolerations")) else { return };
+    let Some(tolerations) = spec(pod).and_then(|spec| list_mut(spec, "tolerations")) else { return };
     for taint in NODE_TAINTS {
         let covers = |key: &str, wanted: &str, value: &Value| {
             let own = value[key].as_str().unwrap_or_default();

@@ -1,22 +1,35 @@
 //! The LimitRanger admission plugin: defaults requests and limits, and enforces a namespace's LimitRanges.
 //! <https://kubernetes.io/docs/concepts/policy/limit-range/>
 
-use super::{Amounts, amounts, items, pod_amounts};
+use super::{Amounts, decoded_value};
+use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, PodSpec};
+use kubus_proto::internal::json::items;
+use kubus_proto::internal::pod::{containers, quantities};
+use kubus_proto::pod_resources::PodResources;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::{ApiError, KindRow};
 use serde_json::{Map, Value, json};
 
 /// The pod annotation that records which values were defaulted.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
+/// The type of the limits for claims.
+const CLAIM: &str = "PersistentVolumeClaim";
 
-/// Defaults a new pod's requests and limits from its namespace's LimitRanges.
+/// A container, pod or claim, with the `type` of the limits that apply to it.
+struct Subject {
+    kind: &'static str,
+    requests: Amounts,
+    limits: Amounts,
+}
+
+/// Defaults a pod's requests and limits from its namespace's LimitRanges.
 pub fn fill(row: &KindRow, object: &mut Value, ranges: &[Value]) {
     if (row.group, row.plural) != ("", "pods") {
         return;
     }
     for range in ranges {
         let mut notes = Vec::new();
-        for limit in items(&range["spec"], "limits").filter(|limit| limit["type"] == "Container") {
+        for limit in items(&range["spec"]["limits"]).filter(|limit| limit["type"] == "Container") {
             for (list, label) in [("containers", "container"), ("initContainers", "init container")] {
                 let Some(containers) = object["spec"][list].as_array_mut() else { continue };
                 for container in containers {
@@ -65,27 +78,22 @@ fn own_amounts<'a>(container: &'a mut Value, field: &str) -> Option<&'a mut Map<
 
 /// Rejects an object that violates a LimitRange, listing every violation.
 pub fn check(row: &KindRow, object: &Value, ranges: &[Value]) -> Result<(), ApiError> {
+    let specs = ranges.iter().filter_map(|range| decoded_value::<LimitRange>(range).spec);
+    let limits: Vec<LimitRangeItem> = specs.flat_map(|spec| spec.limits).collect();
+    let subjects = match (row.group, row.plural) {
+        _ if limits.is_empty() => Vec::new(),
+        ("", "pods") => decoded_value::<Pod>(object).spec.as_ref().map(pod_subjects).unwrap_or_default(),
+        ("", "persistentvolumeclaims") => {
+            let resources = decoded_value::<PersistentVolumeClaim>(object).spec.and_then(|spec| spec.resources);
+            let requests = quantities(resources.unwrap_or_default().requests.as_ref());
+            vec![Subject { kind: CLAIM, requests, limits: Amounts::new() }]
+        }
+        _ => Vec::new(),
+    };
     let mut errors = Vec::new();
-    for limit in ranges.iter().flat_map(|range| items(&range["spec"], "limits")) {
-        match (row.group, row.plural, limit["type"].as_str().unwrap_or_default()) {
-            ("", "pods", "Container") => {
-                for list in ["initContainers", "containers"] {
-                    for container in items(&object["spec"], list) {
-                        let resources = &container["resources"];
-                        let own = (amounts(&resources["requests"]), amounts(&resources["limits"]));
-                        violations("Container", limit, &own.0, &own.1, &mut errors);
-                    }
-                }
-            }
-            ("", "pods", "Pod") => {
-                let of = |which| pod_amounts::of_pod(&object["spec"], which);
-                violations("Pod", limit, &of("requests"), &of("limits"), &mut errors);
-            }
-            ("", "persistentvolumeclaims", "PersistentVolumeClaim") => {
-                let requests = amounts(&object["spec"]["resources"]["requests"]);
-                violations("PersistentVolumeClaim", limit, &requests, &requests, &mut errors);
-            }
-            _ => {}
+    for limit in &limits {
+        for subject in subjects.iter().filter(|subject| subject.kind == limit.type_) {
+            violations(subject, limit, &mut errors);
         }
     }
     if errors.is_empty() {
@@ -96,8 +104,18 @@ pub fn check(row: &KindRow, object: &Value, ranges: &[Value]) -> Result<(), ApiE
     Err(ApiError::forbidden(row.group, row.plural, name, &why))
 }
 
-fn violations(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, errors: &mut Vec<String>) {
-    for (name, least) in amounts(&limit["min"]) {
+fn pod_subjects(spec: &PodSpec) -> Vec<Subject> {
+    let each = containers(spec).map(|container| container.resources.as_ref()).map(|own| Subject {
+        kind: "Container",
+        requests: quantities(own.and_then(|own| own.requests.as_ref())),
+        limits: quantities(own.and_then(|own| own.limits.as_ref())),
+    });
+    let total = PodResources::from_spec(spec);
+    each.chain([Subject { kind: "Pod", requests: total.requests(), limits: total.limits() }]).collect()
+}
+
+fn violations(Subject { kind, requests, limits }: &Subject, limit: &LimitRangeItem, errors: &mut Vec<String>) {
+    for (name, least) in quantities(limit.min.as_ref()) {
         match (requests.get(&name), limits.get(&name)) {
             (None, _) => {
                 errors.push(format!("minimum {name} usage per {kind} is {least}.  No request is specified"));
@@ -111,9 +129,12 @@ fn violations(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, e
             _ => {}
         }
     }
-    for (name, most) in amounts(&limit["max"]) {
+    for (name, most) in quantities(limit.max.as_ref()) {
         match (requests.get(&name), limits.get(&name)) {
-            (_, None) => errors.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified")),
+            // A claim has only a request.
+            (_, None) if *kind != CLAIM => {
+                errors.push(format!("maximum {name} usage per {kind} is {most}.  No limit is specified"))
+            }
             (_, Some(limited)) if *limited > most => {
                 errors.push(format!("maximum {name} usage per {kind} is {most}, but limit is {limited}"));
             }
@@ -123,19 +144,18 @@ fn violations(kind: &str, limit: &Value, requests: &Amounts, limits: &Amounts, e
             _ => {}
         }
     }
-    for (name, ratio) in amounts(&limit["maxLimitRequestRatio"]) {
-        let (Some(request), Some(limited)) = (requests.get(&name), limits.get(&name)) else {
-            errors.push(format!(
-                "{name} max limit to request ratio per {kind} is {ratio}, but no request is specified or request is 0"
-            ));
-            continue;
+    for (name, ratio) in quantities(limit.max_limit_request_ratio.as_ref()) {
+        let positive = |list: &Amounts| list.get(&name).copied().filter(|amount| *amount > Quantity::ZERO);
+        let but = match (positive(requests), positive(limits)) {
+            _ if *kind == CLAIM => continue,
+            (None, _) => "no request is specified or request is 0".to_owned(),
+            (_, None) => "no limit is specified or limit is 0".to_owned(),
+            (Some(request), Some(limited)) if exceeds(limited, request, ratio) => {
+                format!("provided ratio is {:.6}", limited.milli_value() as f64 / request.milli_value().max(1) as f64)
+            }
+            _ => continue,
         };
-        if exceeds(*limited, *request, ratio) {
-            let is = limited.milli_value() as f64 / request.milli_value().max(1) as f64;
-            errors.push(format!(
-                "{name} max limit to request ratio per {kind} is {ratio}, but provided ratio is {is:.6}"
-            ));
-        }
+        errors.push(format!("{name} max limit to request ratio per {kind} is {ratio}, but {but}"));
     }
 }
 
@@ -200,6 +220,11 @@ mod tests {
             (
                 json!({"requests": {"cpu": "100m"}, "limits": {"cpu": "1"}}),
                 "cpu max limit to request ratio per Container is 2, but provided ratio is 10.000000",
+            ),
+            (
+                json!({"requests": {"cpu": "500m"}}),
+                "[maximum cpu usage per Container is 1.  No limit is specified, cpu max limit to request ratio per \
+                 Container is 2, but no limit is specified or limit is 0]",
             ),
         ] {
             let answer = check(&pod::ROW, &a_pod(given.clone()), &range(limits.clone()));

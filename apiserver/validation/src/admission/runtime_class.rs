@@ -1,8 +1,9 @@
 //! The RuntimeClass admission plugin: applies a class's pod overhead and scheduling constraints.
 //! <https://kubernetes.io/docs/concepts/containers/runtime-class/>
 
-use super::{amounts, items};
 use kubus_proto::ApiError;
+use kubus_proto::internal::json::{items, text};
+use kubus_proto::pod_resources::amounts;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 
@@ -65,7 +66,7 @@ fn set_scheduling(pod: &mut Value, class: &Value) -> Result<(), ApiError> {
     if !selector.is_empty() {
         pod["spec"]["nodeSelector"] = Value::Object(selector);
     }
-    let all: Vec<&Value> = items(&pod["spec"], "tolerations").chain(items(scheduling, "tolerations")).collect();
+    let all: Vec<&Value> = items(&pod["spec"]["tolerations"]).chain(items(&scheduling["tolerations"])).collect();
     let tolerations = merged(&all);
     if !tolerations.is_empty() {
         pod["spec"]["tolerations"] = json!(tolerations);
@@ -84,27 +85,23 @@ fn merged(all: &[&Value]) -> Vec<Value> {
 
 /// Whether a toleration tolerates all that another one does.
 fn covers(wide: &Value, narrow: &Value) -> bool {
-    let is_same = |field: &str| text(wide, field) == text(narrow, field);
-    let is_every_key = text(wide, "key").is_empty() && text(wide, "operator") == "Exists";
+    let is_same = |field: &str| text(&wide[field]) == text(&narrow[field]);
+    let is_every_key = text(&wide["key"]).is_empty() && text(&wide["operator"]) == "Exists";
     let seconds = [wide, narrow].map(|toleration| toleration["tolerationSeconds"].as_i64());
     let lasts = match seconds {
         [None, _] => true,
         [Some(_), None] => false,
         [Some(wide), Some(narrow)] => narrow <= wide,
     };
-    let is_every_value = match text(wide, "operator") {
+    let is_every_value = match text(&wide["operator"]) {
         "Exists" => true,
-        "" | "Equal" => matches!(text(narrow, "operator"), "" | "Equal") && is_same("value"),
+        "" | "Equal" => matches!(text(&narrow["operator"]), "" | "Equal") && is_same("value"),
         _ => wide == narrow,
     };
     (is_same("key") || is_every_key)
-        && (is_same("effect") || text(wide, "effect").is_empty())
+        && (is_same("effect") || text(&wide["effect"]).is_empty())
         && lasts
         && is_every_value
-}
-
-fn text<'a>(toleration: &'a Value, field: &str) -> &'a str {
-    toleration[field].as_str().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The ServiceAccount admission plugin: what a pod gets from its account.
 
-use super::{list, spec};
+use super::{list_mut, spec};
 use kubus_proto::names;
 use kubus_proto::static_pod::is_mirror;
 use serde_json::{Value, json};
@@ -41,14 +41,14 @@ pub fn fill(pod: &mut Value, seed: u64, account: &Value) {
     if settings.into_iter().flatten().find_map(Value::as_bool) == Some(false) {
         return;
     }
-    let volumes = list(spec, "volumes").map(|v| &*v).cloned().unwrap_or_default();
+    let volumes = list_mut(spec, "volumes").map(|v| &*v).cloned().unwrap_or_default();
     let existing = volumes.iter().find_map(|v| v["name"].as_str().filter(|n| n.starts_with(TOKEN_VOLUME_PREFIX)));
     let volume = existing.map_or_else(|| names::generate(TOKEN_VOLUME_PREFIX, seed), str::to_owned);
     let mut mounted = false;
     for kind in ["initContainers", "containers"] {
         let Some(containers) = spec.get_mut(kind).and_then(Value::as_array_mut) else { continue };
         for container in containers.iter_mut().filter_map(Value::as_object_mut) {
-            let Some(mounts) = list(container, "volumeMounts") else { continue };
+            let Some(mounts) = list_mut(container, "volumeMounts") else { continue };
             if !mounts.iter().any(|m| m["mountPath"] == TOKEN_MOUNT_PATH) {
                 mounts.push(json!({"name": volume, "readOnly": true, "mountPath": TOKEN_MOUNT_PATH}));
                 mounted = true;
@@ -56,7 +56,7 @@ pub fn fill(pod: &mut Value, seed: u64, account: &Value) {
         }
     }
     if mounted && existing.is_none() {
-        if let Some(volumes) = list(spec, "volumes") {
+        if let Some(volumes) = list_mut(spec, "volumes") {
             volumes.push(token_volume(&volume));
         }
     } else if volumes.is_empty() {

@@ -1,9 +1,9 @@
 //! The Pod Security checks, in the order in which violations are reported. They apply to pods and pod templates, and
 //! their messages match Kubernetes.
 
-use super::super::items;
 use super::Level;
-use serde_json::Value;
+use super::subject::{Container, Context, Pod};
+use k8s_openapi::api::core::v1::Capabilities;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
@@ -56,7 +56,7 @@ const RESTRICTED_VOLUMES: [&str; 9] = [
 ];
 
 /// Returns the violation message if a pod fails the check.
-type Check = fn(&Value) -> Option<String>;
+type Check = fn(&Pod) -> Option<String>;
 
 /// When a baseline check applies.
 enum Applies {
@@ -87,10 +87,7 @@ static BASELINE: &[(Check, Applies)] = &[
 static RESTRICTED: &[Check] = &[escalation, capabilities, unmasked_proc, volumes, non_root, user_zero, seccomp];
 
 /// Returns a pod's violations of `level`, as of Kubernetes `v1.<minor>`.
-pub(super) fn violations(level: Level, minor: u32, pod: &Value) -> Vec<String> {
-    if level == Level::Privileged {
-        return Vec::new();
-    }
+pub(super) fn violations(level: Level, minor: u32, pod: &Pod) -> Vec<String> {
     let applies = |when: &Applies| match when {
         Applies::Always => true,
         Applies::InBaseline => level == Level::Baseline,
@@ -99,17 +96,6 @@ pub(super) fn violations(level: Level, minor: u32, pod: &Value) -> Vec<String> {
     let baseline = BASELINE.iter().filter(|(_, when)| applies(when)).map(|(check, _)| check);
     let restricted = RESTRICTED.iter().filter(|_| level == Level::Restricted);
     baseline.chain(restricted).filter_map(|check| check(pod)).collect()
-}
-
-/// All containers of a pod, including init and ephemeral ones.
-pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
-    ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(move |list| items(&pod["spec"], list))
-}
-
-/// The security contexts of a pod and of its containers.
-fn contexts(pod: &Value) -> impl Iterator<Item = &Value> {
-    std::iter::once(&pod["spec"]["securityContext"])
-        .chain(containers(pod).map(|container| &container["securityContext"]))
 }
 
 fn plural_suffix(count: usize) -> &'static str {
@@ -132,50 +118,48 @@ fn uses(noun: &str, names: &[&str], what: &str) -> String {
     format!("{} {verb} {what}", noun_list(noun, names))
 }
 
-/// Names of the violating containers or volumes.
-fn names<'a>(all: impl Iterator<Item = &'a Value>, violating: impl Fn(&Value) -> bool) -> Vec<&'a str> {
-    all.filter(|one| violating(one)).map(|one| one["name"].as_str().unwrap_or_default()).collect()
+/// The names of the violating containers.
+fn names<'a>(pod: &Pod<'a>, violating: impl Fn(&Container) -> bool) -> Vec<&'a str> {
+    pod.containers.iter().filter(|container| violating(container)).map(|container| container.name).collect()
 }
 
 /// The violating containers, formatted for a message.
-fn named(pod: &Value, violating: impl Fn(&Value) -> bool) -> Option<String> {
-    let names = names(containers(pod), violating);
+fn named(pod: &Pod, violating: impl Fn(&Container) -> bool) -> Option<String> {
+    let names = names(pod, violating);
     (!names.is_empty()).then(|| noun_list("container", &names))
 }
 
 /// The pod and containers with a violating security context, formatted for a message.
-fn setters(pod: &Value, violating: impl Fn(&Value) -> bool) -> Option<String> {
-    let whole = violating(&pod["spec"]["securityContext"]).then(|| "pod".to_owned());
-    let containers = named(pod, |container| violating(&container["securityContext"]));
+fn setters(pod: &Pod, violating: impl Fn(&Context) -> bool) -> Option<String> {
+    let whole = violating(&pod.context).then(|| "pod".to_owned());
+    let containers = named(pod, |container| violating(&container.context));
     let all: Vec<String> = whole.into_iter().chain(containers).collect();
     (!all.is_empty()).then(|| all.join(" and "))
 }
 
 /// The containers that lack a required setting, unless the pod sets it.
-fn containers_without(pod: &Value, says: impl Fn(&Value) -> bool) -> Option<String> {
-    if says(&pod["spec"]["securityContext"]) {
+fn containers_without(pod: &Pod, says: impl Fn(&Context) -> bool) -> Option<String> {
+    if says(&pod.context) {
         return None;
     }
-    named(pod, |container| !says(&container["securityContext"]))
+    named(pod, |container| !says(&container.context))
 }
 
 /// The type of an AppArmor or seccomp profile, if it is not a confining one.
-fn unconfined<'a>(context: &'a Value, profile: &str) -> Option<&'a str> {
-    context[profile]["type"].as_str().filter(|kind| !matches!(*kind, "RuntimeDefault" | "Localhost"))
+fn unconfined(profile: Option<&str>) -> Option<&str> {
+    profile.filter(|kind| !matches!(*kind, "RuntimeDefault" | "Localhost"))
 }
 
-fn app_armor(pod: &Value) -> Option<String> {
-    const PROFILE: &str = "appArmorProfile";
-    let kinds: BTreeSet<&str> = contexts(pod).filter_map(|context| unconfined(context, PROFILE)).collect();
-    let annotations = pod["metadata"]["annotations"].as_object().into_iter().flatten();
+fn app_armor(pod: &Pod) -> Option<String> {
+    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.app_armor)).collect();
+    let annotations = pod.annotations.into_iter().flatten();
     let annotations = annotations.filter_map(|(key, profile)| {
-        let profile = profile.as_str().unwrap_or_default();
-        let confines = matches!(profile, "" | "runtime/default") || profile.starts_with("localhost/");
+        let confines = matches!(profile.as_str(), "" | "runtime/default") || profile.starts_with("localhost/");
         (key.starts_with(APP_ARMOR_ANNOTATION) && !confines).then(|| format!("{key}={profile:?}"))
     });
     let annotations: BTreeSet<String> = annotations.collect();
     let noted = (!annotations.is_empty()).then(|| format!("annotation{}", plural_suffix(annotations.len())));
-    let setters = setters(pod, |context| unconfined(context, PROFILE).is_some());
+    let setters = setters(pod, |context| unconfined(context.app_armor).is_some());
     let setters: Vec<String> = setters.into_iter().chain(noted).collect();
     let values: Vec<&str> = kinds.into_iter().chain(annotations.iter().map(String::as_str)).collect();
     (!setters.is_empty()).then(|| {
@@ -188,166 +172,164 @@ fn app_armor(pod: &Value) -> Option<String> {
     })
 }
 
-fn added(container: &Value) -> impl Iterator<Item = &str> {
-    items(&container["securityContext"]["capabilities"], "add").filter_map(Value::as_str)
+fn capabilities_of<'a>(container: &Container<'a>) -> std::option::IntoIter<&'a Capabilities> {
+    container.own.and_then(|own| own.capabilities.as_ref()).into_iter()
+}
+
+fn added<'a>(container: &Container<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
+    capabilities_of(container).flat_map(|own| &own.add).flatten().map(String::as_str)
 }
 
 /// The message for containers that add capabilities outside `allowed`.
-fn adds_beyond(pod: &Value, allowed: &[&str]) -> Option<String> {
+fn adds_beyond(pod: &Pod, allowed: &[&str]) -> Option<String> {
     let beyond = |name: &&str| !allowed.contains(name);
     let names = named(pod, |container| added(container).any(|name| beyond(&name)))?;
-    let all: BTreeSet<&str> = containers(pod).flat_map(added).filter(beyond).collect();
+    let all: BTreeSet<&str> = pod.containers.iter().flat_map(added).filter(beyond).collect();
     Some(format!("{names} must not include {} in securityContext.capabilities.add", quoted(all)))
 }
 
-fn added_capabilities(pod: &Value) -> Option<String> {
+fn added_capabilities(pod: &Pod) -> Option<String> {
     let violating = adds_beyond(pod, &BASELINE_CAPABILITIES)?;
     Some(format!("non-default capabilities ({violating})"))
 }
 
-fn host_namespaces(pod: &Value) -> Option<String> {
-    let set: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
-        .into_iter()
-        .filter(|key| pod["spec"][*key] == true)
-        .map(|key| format!("{key}=true"))
-        .collect();
+fn host_namespaces(pod: &Pod) -> Option<String> {
+    let all = [("hostNetwork", pod.spec.host_network), ("hostPID", pod.spec.host_pid), ("hostIPC", pod.spec.host_ipc)];
+    let set: Vec<String> =
+        all.iter().filter(|(_, value)| *value == Some(true)).map(|(key, _)| format!("{key}=true")).collect();
     (!set.is_empty()).then(|| format!("host namespaces ({})", set.join(", ")))
 }
 
-fn host_paths(pod: &Value) -> Option<String> {
-    let names = names(items(&pod["spec"], "volumes"), |volume| !volume["hostPath"].is_null());
+fn host_paths(pod: &Pod) -> Option<String> {
+    let names =
+        Vec::from_iter(pod.volumes.iter().filter(|(_, sources)| sources.contains(&"hostPath")).map(|(name, _)| *name));
     (!names.is_empty()).then(|| format!("hostPath volumes ({})", noun_list("volume", &names)))
 }
 
-fn ports_of_host(container: &Value) -> impl Iterator<Item = i64> {
-    items(container, "ports").filter_map(|port| port["hostPort"].as_i64()).filter(|port| *port != 0)
+fn ports_of_host(container: &Container) -> Vec<i32> {
+    container.ports.iter().filter_map(|port| port.host_port).filter(|port| *port != 0).collect()
 }
 
-fn host_ports(pod: &Value) -> Option<String> {
-    let names = names(containers(pod), |container| ports_of_host(container).next().is_some());
-    let ports: BTreeSet<String> = containers(pod).flat_map(ports_of_host).map(|port| port.to_string()).collect();
+fn host_ports(pod: &Pod) -> Option<String> {
+    let names = names(pod, |container| !ports_of_host(container).is_empty());
+    let ports: BTreeSet<String> = pod.containers.iter().flat_map(ports_of_host).map(|port| port.to_string()).collect();
     let ports: Vec<String> = ports.into_iter().collect();
     let what = format!("hostPort{} {}", plural_suffix(ports.len()), ports.join(", "));
     (!names.is_empty()).then(|| format!("hostPort ({})", uses("container", &names, &what)))
 }
 
-/// The hosts in a container's probes and lifecycle hooks. The node would connect to them from its own network.
-fn target_hosts(container: &Value) -> impl Iterator<Item = &str> {
-    let probes = ["livenessProbe", "readinessProbe", "startupProbe"].into_iter().map(move |probe| &container[probe]);
-    let hooks = ["postStart", "preStop"].into_iter().map(move |hook| &container["lifecycle"][hook]);
-    let targets = probes.chain(hooks).flat_map(|handler| [&handler["httpGet"], &handler["tcpSocket"]]);
-    targets.filter_map(|target| target["host"].as_str()).filter(|host| !host.is_empty())
-}
-
-fn handler_hosts(pod: &Value) -> Option<String> {
-    let names = names(containers(pod), |container| target_hosts(container).next().is_some());
-    let hosts: BTreeSet<&str> = containers(pod).flat_map(target_hosts).collect();
+fn handler_hosts(pod: &Pod) -> Option<String> {
+    let names = names(pod, |container| !container.hosts.is_empty());
+    let hosts: BTreeSet<&str> = pod.containers.iter().flat_map(|container| &container.hosts).copied().collect();
     let hosts: Vec<&str> = hosts.into_iter().collect();
     let what = noun_list("probe or lifecycle host", &hosts);
     (!names.is_empty()).then(|| format!("probe or lifecycle host ({})", uses("container", &names, &what)))
 }
 
-fn privileged(pod: &Value) -> Option<String> {
-    let names = named(pod, |container| container["securityContext"]["privileged"] == true)?;
+fn privileged(pod: &Pod) -> Option<String> {
+    let names = named(pod, |container| container.own.is_some_and(|own| own.privileged == Some(true)))?;
     Some(format!("privileged ({names} must not set securityContext.privileged=true)"))
 }
 
-fn unmasked_proc(pod: &Value) -> Option<String> {
+fn unmasked_proc(pod: &Pod) -> Option<String> {
     let names = named(pod, |container| {
-        container["securityContext"]["procMount"].as_str().is_some_and(|mount| mount != "Default")
+        container.own.and_then(|own| own.proc_mount.as_ref()).is_some_and(|mount| mount != "Default")
     })?;
     Some(format!("procMount ({names} must not set securityContext.procMount to \"Unmasked\")"))
 }
 
 /// The SELinux type of a security context, if it is not allowed.
-fn foreign_type(context: &Value) -> Option<&str> {
-    context["seLinuxOptions"]["type"].as_str().filter(|kind| !SE_LINUX_TYPES.contains(kind))
+fn foreign_type<'a>(context: &Context<'a>) -> Option<&'a str> {
+    context.se_linux?.type_.as_deref().filter(|kind| !SE_LINUX_TYPES.contains(kind))
 }
 
-fn se_linux(pod: &Value) -> Option<String> {
-    let sets =
-        |context: &Value, key: &str| context["seLinuxOptions"][key].as_str().is_some_and(|text| !text.is_empty());
-    let is_wrong = |context: &Value| foreign_type(context).is_some() || sets(context, "user") || sets(context, "role");
+fn se_linux(pod: &Pod) -> Option<String> {
+    let sets = |context: &Context, key: &str| {
+        let value = context.se_linux.and_then(|own| if key == "user" { own.user.as_ref() } else { own.role.as_ref() });
+        value.is_some_and(|value| !value.is_empty())
+    };
+    let is_wrong =
+        |context: &Context| foreign_type(context).is_some() || sets(context, "user") || sets(context, "role");
     let setters = setters(pod, is_wrong)?;
-    let types: BTreeSet<&str> = contexts(pod).filter_map(foreign_type).collect();
+    let types: BTreeSet<&str> = pod.contexts().filter_map(foreign_type).collect();
     let types: Vec<&str> = types.into_iter().collect();
     let mut violating = Vec::new();
     if !types.is_empty() {
         violating.push(noun_list("type", &types));
     }
     for key in ["user", "role"] {
-        if contexts(pod).any(|context| sets(context, key)) {
+        if pod.contexts().any(|context| sets(context, key)) {
             violating.push(format!("{key} may not be set"));
         }
     }
     Some(format!("seLinuxOptions ({setters} set forbidden securityContext.seLinuxOptions: {})", violating.join("; ")))
 }
 
-fn seccomp_off(pod: &Value) -> Option<String> {
-    const PROFILE: &str = "seccompProfile";
-    let setters = setters(pod, |context| unconfined(context, PROFILE).is_some())?;
-    let kinds: BTreeSet<&str> = contexts(pod).filter_map(|context| unconfined(context, PROFILE)).collect();
+fn seccomp_off(pod: &Pod) -> Option<String> {
+    let setters = setters(pod, |context| unconfined(context.seccomp).is_some())?;
+    let kinds: BTreeSet<&str> = pod.contexts().filter_map(|context| unconfined(context.seccomp)).collect();
     Some(format!("seccompProfile ({setters} must not set securityContext.seccompProfile.type to {})", quoted(kinds)))
 }
 
-fn sysctls(pod: &Value) -> Option<String> {
-    let set = items(&pod["spec"]["securityContext"], "sysctls").filter_map(|sysctl| sysctl["name"].as_str());
+fn sysctls(pod: &Pod) -> Option<String> {
+    let set = pod
+        .spec
+        .security_context
+        .iter()
+        .flat_map(|context| &context.sysctls)
+        .flatten()
+        .map(|sysctl| sysctl.name.as_str());
     let violating: Vec<&str> = set.filter(|name| !SAFE_SYSCTLS.contains(name)).collect();
     (!violating.is_empty()).then(|| format!("forbidden sysctls ({})", violating.join(", ")))
 }
 
-fn host_process(pod: &Value) -> Option<String> {
-    let setters = setters(pod, |context| context["windowsOptions"]["hostProcess"] == true)?;
+fn host_process(pod: &Pod) -> Option<String> {
+    let setters = setters(pod, |context| context.is_host_process)?;
     Some(format!("hostProcess ({setters} must not set securityContext.windowsOptions.hostProcess=true)"))
 }
 
-fn escalation(pod: &Value) -> Option<String> {
-    let names = named(pod, |container| container["securityContext"]["allowPrivilegeEscalation"] != false)?;
+fn escalation(pod: &Pod) -> Option<String> {
+    let names = named(pod, |container| container.own.and_then(|own| own.allow_privilege_escalation) != Some(false))?;
     Some(format!("allowPrivilegeEscalation != false ({names} must set securityContext.allowPrivilegeEscalation=false)"))
 }
 
-fn capabilities(pod: &Value) -> Option<String> {
-    let keeps = |container: &Value| {
-        !items(&container["securityContext"]["capabilities"], "drop").any(|dropped| dropped == "ALL")
+fn capabilities(pod: &Pod) -> Option<String> {
+    let keeps = |container: &Container| {
+        !capabilities_of(container).flat_map(|own| &own.drop).flatten().any(|name| name == "ALL")
     };
     let keeps = named(pod, keeps).map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
     let violating: Vec<String> = keeps.into_iter().chain(adds_beyond(pod, &["NET_BIND_SERVICE"])).collect();
     (!violating.is_empty()).then(|| format!("unrestricted capabilities ({})", violating.join("; ")))
 }
 
-/// The source types of a volume that restricted does not allow.
-fn foreign_sources(volume: &Value) -> impl Iterator<Item = &str> {
-    let sources = volume.as_object().into_iter().flatten().filter(|(_, source)| !source.is_null());
-    sources.map(|(key, _)| key.as_str()).filter(|key| *key != "name" && !RESTRICTED_VOLUMES.contains(key))
-}
-
-fn volumes(pod: &Value) -> Option<String> {
-    let all = || items(&pod["spec"], "volumes");
-    let names = names(all(), |volume| foreign_sources(volume).next().is_some());
-    let kinds: BTreeSet<&str> = all().flat_map(foreign_sources).collect();
+fn volumes(pod: &Pod) -> Option<String> {
+    let is_foreign = |source: &&str| !RESTRICTED_VOLUMES.contains(source);
+    let violating = pod.volumes.iter().filter(|(_, sources)| sources.iter().any(is_foreign));
+    let names: Vec<&str> = violating.clone().map(|(name, _)| *name).collect();
+    let kinds: BTreeSet<&str> = violating.flat_map(|(_, sources)| sources).copied().filter(is_foreign).collect();
     let kinds: Vec<&str> = kinds.into_iter().collect();
     let what = noun_list("restricted volume type", &kinds);
     (!names.is_empty()).then(|| format!("restricted volume types ({})", uses("volume", &names, &what)))
 }
 
-fn non_root(pod: &Value) -> Option<String> {
-    if let Some(setters) = setters(pod, |context| context["runAsNonRoot"] == false) {
+fn non_root(pod: &Pod) -> Option<String> {
+    if let Some(setters) = setters(pod, |context| context.run_as_non_root == Some(false)) {
         return Some(format!("runAsNonRoot != true ({setters} must not set securityContext.runAsNonRoot=false)"));
     }
-    let names = containers_without(pod, |context| context["runAsNonRoot"] == true)?;
+    let names = containers_without(pod, |context| context.run_as_non_root == Some(true))?;
     Some(format!("runAsNonRoot != true (pod or {names} must set securityContext.runAsNonRoot=true)"))
 }
 
-fn user_zero(pod: &Value) -> Option<String> {
-    let setters = setters(pod, |context| context["runAsUser"] == 0)?;
+fn user_zero(pod: &Pod) -> Option<String> {
+    let setters = setters(pod, |context| context.run_as_user == Some(0))?;
     Some(format!("runAsUser=0 ({setters} must not set runAsUser=0)"))
 }
 
-fn seccomp(pod: &Value) -> Option<String> {
+fn seccomp(pod: &Pod) -> Option<String> {
     if let Some(off) = seccomp_off(pod) {
         return Some(off);
     }
-    let names = containers_without(pod, |context| context["seccompProfile"]["type"].is_string())?;
+    let names = containers_without(pod, |context| context.seccomp.is_some())?;
     Some(format!(
         "seccompProfile (pod or {names} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \
          \"Localhost\")"

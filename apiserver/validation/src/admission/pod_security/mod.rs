@@ -2,9 +2,13 @@
 //! <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
 
 mod checks;
+mod subject;
 
+use k8s_openapi::api::core::v1::PodTemplateSpec;
+use kubus_proto::internal::json::text;
+use kubus_proto::internal::pod::json::all_containers;
 use kubus_proto::status::Cause;
-use kubus_proto::{ApiError, KindRow};
+use kubus_proto::{ApiError, KindRow, typed};
 use kubus_schema::causes;
 use serde_json::Value;
 
@@ -90,7 +94,7 @@ pub fn is_touched(row: &KindRow, new: &Value, old: &Value) -> bool {
 }
 
 fn images(pod: &Value) -> impl Iterator<Item = (&Value, &Value)> {
-    checks::containers(pod).map(|container| (&container["name"], &container["image"]))
+    all_containers(&pod["spec"]).map(|container| (&container["name"], &container["image"]))
 }
 
 /// Rejects a pod that violates its namespace's enforced level. Returns the warnings for pods and pod templates.
@@ -101,21 +105,28 @@ pub fn check(row: &KindRow, object: &Value, namespace: &Value) -> Result<Vec<Str
         ("batch", "cronjobs") => (&object["spec"]["jobTemplate"]["spec"]["template"], true),
         _ => return Ok(Vec::new()),
     };
-    if !pod["spec"].is_object() {
+    let [enforced, warned] = ["enforce", "warn"].map(|mode| wanted(namespace, mode));
+    if enforced.0.max(warned.0) == Level::Privileged || !pod["spec"].is_object() {
         return Ok(Vec::new());
     }
-    let violated = |mode: &str| {
-        let (level, minor) = wanted(namespace, mode);
-        let violations_found = checks::violations(level, minor, pod);
+    // A pod has the fields of a template.
+    let decoded = typed::from_value::<PodTemplateSpec>(pod).ok();
+    let subject = decoded.as_ref().and_then(|decoded| subject::Pod::of(decoded, pod));
+    let violated = |(level, minor): (Level, u32)| {
+        let violations_found = match &subject {
+            _ if level == Level::Privileged => return None,
+            Some(subject) => checks::violations(level, minor, subject),
+            None => vec!["the pod cannot be decoded".to_owned()],
+        };
         let version = if minor == LATEST { "latest".to_owned() } else { format!("v1.{minor}") };
         (!violations_found.is_empty())
             .then(|| format!("\"{}:{version}\": {}", level.as_str(), violations_found.join(", ")))
     };
-    if let (false, Some(text)) = (is_template, violated("enforce")) {
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        return Err(ApiError::forbidden("", "pods", name, &format!("violates PodSecurity {text}")));
+    if let (false, Some(found)) = (is_template, violated(enforced)) {
+        let name = text(&object["metadata"]["name"]);
+        return Err(ApiError::forbidden("", "pods", name, &format!("violates PodSecurity {found}")));
     }
-    Ok(violated("warn").map(|text| format!("would violate PodSecurity {text}")).into_iter().collect())
+    Ok(violated(warned).map(|text| format!("would violate PodSecurity {text}")).into_iter().collect())
 }
 
 #[cfg(test)]
@@ -154,6 +165,11 @@ mod tests {
                 "baseline",
                 &json!({"volumes": [{"name": "v", "hostPath": {"path": "/"}}], "containers": [{"name": "c"}]}),
                 "violates PodSecurity \"baseline:latest\": hostPath volumes (volume \"v\")",
+            ),
+            (
+                "baseline",
+                &json!({"hostNetwork": "yes", "containers": [{"name": "c"}]}),
+                "violates PodSecurity \"baseline:latest\": the pod cannot be decoded",
             ),
             ("restricted", &tight, ""),
             (

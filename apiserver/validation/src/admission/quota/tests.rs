@@ -156,3 +156,47 @@ fn quotas_know_which_kinds_they_are_about() {
         assert_eq!(about(hard, row), expected, "{hard} {row:?}");
     }
 }
+
+#[test]
+fn shrinking_objects_are_charged_for_what_they_still_hold() {
+    let resources = |request: &str, limit: &str| json!({"requests": {"cpu": request}, "limits": {"cpu": limit}});
+    let mut shrinking = a_pod("p", resources("20m", "50m"));
+    shrinking["metadata"]["generation"] = json!(2);
+    shrinking["status"] = json!({"containerStatuses": [{"name": "c", "resources": resources("80m", "150m")}]});
+    assert_eq!(text(&charge(&pod::ROW, &shrinking)), "count/pods=1,cpu=80m,limits.cpu=150m,pods=1,requests.cpu=80m");
+    let claim = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}},
+        "status": {"allocatedResources": {"storage": "5Gi"}}});
+    assert_eq!(charge(&persistent_volume_claim::ROW, &claim)["requests.storage"].to_string(), "5Gi");
+}
+
+#[test]
+fn an_undecodable_field_does_not_exempt_a_pod() {
+    let mut damaged = a_pod("p", json!({"requests": {"cpu": "1"}}));
+    damaged["spec"]["hostNetwork"] = json!("maybe");
+    assert_eq!(text(&charge(&pod::ROW, &damaged)), "count/pods=1,cpu=1,pods=1,requests.cpu=1");
+}
+
+#[test]
+fn only_cpu_and_memory_must_be_specified() {
+    let quota = quota(json!({"hard": {"requests.ephemeral-storage": "1Gi", "limits.ephemeral-storage": "1Gi"}}));
+    assert_eq!(admit(&quota, &Amounts::new(), &pod::ROW, &a_pod("p", json!({}))), Ok(Amounts::new()));
+}
+
+#[test]
+fn sidecars_and_overhead_are_charged() {
+    let with = |cpu: &str| json!({"resources": {"requests": {"cpu": cpu}}});
+    let sidecar = |cpu: &str| json!({"restartPolicy": "Always", "resources": {"requests": {"cpu": cpu}}});
+    for (spec, expected) in [
+        (json!({"containers": [with("1"), with("500m")]}), "1500m"),
+        (json!({"containers": [with("1")], "initContainers": [with("3"), with("2")]}), "3"),
+        (json!({"containers": [with("1")], "initContainers": [sidecar("2"), with("3")]}), "5"),
+        (json!({"containers": [with("4")], "initContainers": [sidecar("2"), with("3")]}), "6"),
+        (json!({"containers": [with("1")], "overhead": {"cpu": "250m"}}), "1250m"),
+    ] {
+        assert_eq!(charge(&pod::ROW, &json!({"spec": spec}))["cpu"].to_string(), expected, "{spec}");
+    }
+    let mut limited = a_pod("p", json!({"limits": {"cpu": "1"}}));
+    limited["spec"]["overhead"] = json!({"cpu": "250m", "memory": "1Gi"});
+    let usage = charge(&pod::ROW, &limited);
+    assert_eq!((usage["limits.cpu"].to_string(), usage.get("limits.memory")), ("1250m".to_owned(), None));
+}
