@@ -1,5 +1,6 @@
 // Keeps collections and single objects current: list, watch, and list again when the watch cannot resume.
 
+import { rowStatus, servedStatus } from "../model/status.js";
 import { pathOf } from "./discovery.js";
 import { ApiError, readLines, request, send, sleep } from "./http.js";
 
@@ -170,6 +171,51 @@ async function watch(path, options, onEvent) {
   });
 }
 
+/** Reads whole objects of one kind. Pods and Jobs are requested as a table, which has their status too. */
+export class ObjectReader {
+  /** @type {{ name: string }[]} */
+  #columns = [];
+
+  /** @param {Kind} kind */
+  constructor(kind) {
+    this.kind = kind;
+  }
+
+  /**
+   * @param {import("./http.js").Options} options
+   * @returns {import("./http.js").Options}
+   */
+  options(options) {
+    if (!["pods", "jobs.batch"].includes(this.kind.id)) return options;
+    return { ...options, accept: TABLE, query: { ...options.query, includeObject: "Object" } };
+  }
+
+  /**
+   * The objects in a response or watch event.
+   * @param {Json} body
+   * @returns {KubeObject[]}
+   */
+  objects(body) {
+    const { apiVersion, kind } = this.kind;
+    if (body.apiVersion !== "meta.k8s.io/v1" || body.kind !== "Table") return [body];
+    // Only the first event of a watch has the columns.
+    this.#columns = body.columnDefinitions ?? this.#columns;
+    return body.rows.map((/** @type {Row} */ row) => {
+      const object = { ...row.object, apiVersion, kind };
+      servedStatus.set(object, rowStatus(row, this.#columns));
+      return object;
+    });
+  }
+
+  /**
+   * @param {{ namespace?: string, name: string }} target
+   * @param {import("./http.js").Options} options
+   */
+  async get({ namespace, name }, options) {
+    return this.objects(await request(pathOf(this.kind, namespace, name), this.options(options)))[0];
+  }
+}
+
 /**
  * Reports each state of one object, or why there is none. It keeps going after a deletion, which may be undone.
  * @param {Kind} kind
@@ -182,14 +228,15 @@ export async function followObject(kind, { namespace, name }, signal, onChange) 
     fieldSelector: `metadata.name=${name.replace(/[\\,=]/g, "\\$&")}`,
   };
   const gone = new ApiError(404, `${kind.kind} "${name}" does not exist`);
+  const reader = new ObjectReader(kind);
   while (!signal.aborted) {
-    const state = await (async () => request(pathOf(kind, namespace, name), { signal }))().catch(ApiError.from);
+    const state = await reader.get({ namespace, name }, { signal }).catch(ApiError.from);
     if (signal.aborted) return;
     onChange(state);
     let pause = state instanceof ApiError && !state.isTransient ? POLL_MS : RETRY_MS;
     if (!(state instanceof ApiError) || state.code === 404) {
-      await watch(pathOf(kind, namespace), { query, signal }, (type, object) => {
-        if (type !== "BOOKMARK") onChange(type === "DELETED" ? gone : object);
+      await watch(pathOf(kind, namespace), reader.options({ query, signal }), (type, object) => {
+        if (type !== "BOOKMARK") onChange(type === "DELETED" ? gone : reader.objects(object)[0]);
       }).catch((error) => {
         pause = ApiError.from(error).isTransient ? RETRY_MS : POLL_MS;
       });

@@ -32,13 +32,35 @@ export function bytes(value) {
 /** @param {number} value */
 export const cores = (value) => String(Number(value.toFixed(value < 0.1 ? 3 : 2)));
 
-/** @param {string | undefined} time */
-export function age(time) {
-  const seconds = Math.max(0, Math.floor((Date.now() - Date.parse(time ?? "")) / 1000));
+const [SECOND, MINUTE, HOUR, DAY, YEAR] = /** @type {[number, string][]} */ ([
+  [1, "s"],
+  [60, "m"],
+  [3600, "h"],
+  [86_400, "d"],
+  [365 * 86_400, "y"],
+]);
+/** @type {[below: number, ...units: [number, string][]][]} */
+const AGE_UNITS = [
+  [2 * MINUTE[0], SECOND],
+  [10 * MINUTE[0], MINUTE, SECOND],
+  [3 * HOUR[0], MINUTE],
+  [8 * HOUR[0], HOUR, MINUTE],
+  [2 * DAY[0], HOUR],
+  [8 * DAY[0], DAY, HOUR],
+  [2 * YEAR[0], DAY],
+  [8 * YEAR[0], YEAR, DAY],
+];
+
+/**
+ * An age as `kubus get` prints it. The server's cell would not advance, so a test holds the two formats equal.
+ * @param {string | undefined} time
+ */
+export function age(time, now = Date.now()) {
+  const seconds = Math.max(0, Math.floor((now - Date.parse(time ?? "")) / 1000));
   if (Number.isNaN(seconds)) return "";
-  if (seconds < 120) return `${seconds}s`;
-  if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)}m`;
-  return seconds < 48 * 3600 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;
+  const [, [size, unit], small] = AGE_UNITS.find(([below]) => seconds < below) ?? [0, YEAR];
+  const rest = small && Math.floor((seconds % size) / small[0]);
+  return `${Math.floor(seconds / size)}${unit}${small && rest ? `${rest}${small[1]}` : ""}`;
 }
 
 /**

@@ -31,10 +31,31 @@ export const conditionsOf = ({ status }) =>
   Array.isArray(status?.conditions) ? status.conditions.filter(Boolean) : [];
 
 /**
+ * The state in a row of the API server's table, as `kubus get` shows it.
+ * @param {Row} row
+ * @param {{ name: string }[]} columns
+ * @returns {{ text: string, tone: Tone }}
+ */
+export function rowStatus({ cells }, columns) {
+  const [text, fraction] = ["Status", "Ready"].map((name) => cells[columns.findIndex((one) => one.name === name)]);
+  const [ready, wanted] = String(fraction).split("/").map(Number);
+  const tone = toneOf(text);
+  return tone === "good" && ready < wanted ? { text: `${text}, ${fraction} ready`, tone: "busy" } : { text, tone };
+}
+
+/**
+ * The states of pods and Jobs, whose rules only the API server has. `ObjectReader` fills this in.
+ * @type {WeakMap<KubeObject, { text: string, tone: Tone }>}
+ */
+export const servedStatus = new WeakMap();
+
+/**
  * @param {KubeObject} object
  * @returns {{ text: string, tone: Tone } | null}
  */
 export function statusOf(object) {
+  const served = servedStatus.get(object);
+  if (served) return served;
   const { spec, status } = object;
   const word = (/** @type {string} */ text) => ({ text, tone: toneOf(text) });
   /** @type {(ready: number | undefined, wanted: number) => { text: string, tone: Tone }} */
@@ -44,15 +65,6 @@ export function statusOf(object) {
   });
   if (object.metadata.deletionTimestamp) return word("Terminating");
   switch (`${object.apiVersion} ${object.kind}`) {
-    case "v1 Pod": {
-      if (["Succeeded", "Failed"].includes(status?.phase)) return word(status.reason ?? status.phase);
-      /** @type {Json[]} */
-      const containers = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])];
-      const reasons = containers.map(({ state }) => state?.waiting?.reason ?? state?.terminated?.reason);
-      const reason = reasons.find((one) => one && one !== "Completed");
-      const isUnready = status?.phase === "Running" && condition(object, "Ready")?.status !== "True";
-      return !reason && isUnready ? { text: "Not ready", tone: "busy" } : word(reason ?? status?.phase ?? "Pending");
-    }
     case "v1 Node":
       if (condition(object, "Ready")?.status !== "True") return word("NotReady");
       return spec?.unschedulable ? { text: "Cordoned", tone: "busy" } : word("Ready");
@@ -67,10 +79,6 @@ export function statusOf(object) {
       return replicas(status?.readyReplicas, spec.replicas);
     case "apps/v1 DaemonSet":
       return replicas(status?.numberReady, status?.desiredNumberScheduled ?? 0);
-    case "batch/v1 Job":
-      return word(
-        ["Failed", "Complete", "Suspended"].find((type) => condition(object, type)?.status === "True") ?? "Running",
-      );
   }
   if (typeof status?.phase === "string") return word(status.phase);
   const ready = condition(object, "Ready") ?? condition(object, "Programmed");

@@ -37,6 +37,8 @@ const timeColumn = (name, time) => ({
   text: ({ object }) => age(time(object)),
   render: ({ object }) => since(time(object)),
   order: ({ object }) => -Date.parse(time(object) ?? "") || 0,
+  // An age grows to five characters after the column is measured.
+  extra: 16,
 });
 
 /**

@@ -6,7 +6,7 @@ import { Live } from "../client/live.js";
 import { onUsage } from "../client/usage.js";
 import { compare, count } from "../model/format.js";
 import { idOf } from "../model/relations.js";
-import { statusOf, toneOf } from "../model/status.js";
+import { rowStatus, statusOf } from "../model/status.js";
 import { href, namespace, objectLink } from "../shell/router.js";
 import { stackedBar } from "../ui/chart.js";
 import { fill, h, update } from "../ui/dom.js";
@@ -37,10 +37,7 @@ export function overview(signal) {
   liveTile(tiles, "deployments.apps", { table: true }, signal, (row, live) =>
     readiness(row.cells[live.column("Ready")]),
   );
-  liveTile(tiles, "pods", { table: true }, signal, (row, live) => {
-    const tone = toneOf(row.cells[live.column("Status")]);
-    return tone === "good" && readiness(row.cells[live.column("Ready")]) !== "good" ? "busy" : tone;
-  });
+  liveTile(tiles, "pods", { table: true }, signal, (row, live) => rowStatus(row, live.columns).tone);
   const more = (/** @type {string} */ id) => h("a", { href: href([id]) }, "Show all");
   const left = h("div", { class: "stack" }, problems, card("Nodes", more("nodes"), nodes));
   const right = h(

@@ -50,7 +50,7 @@ export function podCharts({ spec }, samples) {
   /** @type {Json[]} */
   const running = [
     ...spec.containers,
-    ...(spec.initContainers ?? []).filter((/** @type {Json} */ one) => one.restartPolicy),
+    ...(spec.initContainers ?? []).filter((/** @type {Json} */ one) => one.restartPolicy === "Always"),
   ];
   return charts(samples, (resource) => {
     const [own, ...limits] = [spec, ...running].map(({ resources }) => quantity(resources?.limits?.[resource]));

@@ -34,6 +34,7 @@ fn users_operate_a_cluster_from_the_browser() {
 
     the_overview_explains_problems(&browser);
     tables_are_live_and_work_from_the_keyboard(&cluster, &browser);
+    status_and_age_agree_with_kubus_get(&cluster, &browser);
     the_graph_follows_traffic(&cluster, &browser);
     logs_and_the_terminal_reach_containers(&browser);
     edits_are_reviewed_and_can_be_undone(&cluster, &browser);
@@ -81,6 +82,27 @@ fn tables_are_live_and_work_from_the_keyboard(cluster: &Cluster, browser: &Brows
     browser.sees(".palette [aria-selected=true]", "Ingress · shop");
     browser.keys(ENTER);
     browser.sees("h1", "front");
+}
+
+fn status_and_age_agree_with_kubus_get(cluster: &Cluster, browser: &Browser) {
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "slow"}, "spec": {"schedulerName": "none",
+        "initContainers": [{"name": "i", "image": "x"}], "containers": [{"name": "c", "image": "x"}]}});
+    cluster.run(&format!("create -f {}", cluster.manifest("slow.json", &pod.to_string())));
+    browser.go("pods/default/slow");
+    browser.sees(".title .badge", "Pending");
+    let status = json!({"status": {"initContainerStatuses": [{"name": "i", "state": {"running": {}}}]}});
+    let patch = cluster.manifest("status.json", &status.to_string());
+    cluster.run(&format!("patch pod slow --subresource=status --type=merge --patch-file {patch}"));
+    browser.sees(".title .badge", "Init:0/1");
+    cluster.run("delete pod slow");
+
+    let seconds: Vec<i64> =
+        std::iter::successors(Some(1), |s| Some(s * 5 / 4 + 1)).take_while(|s| *s < 1 << 29).collect();
+    let ages = browser.script(&format!(
+        "return import(new URL('model/format.js', document.querySelector('script[type=module]').src))
+            .then((format) => {seconds:?}.map((seconds) => format.age('1970-01-01T00:00:00Z', seconds * 1000)))"
+    ));
+    assert_eq!(ages, json!(Vec::from_iter(seconds.into_iter().map(kubus_proto::duration::human))));
 }
 
 fn the_graph_follows_traffic(cluster: &Cluster, browser: &Browser) {

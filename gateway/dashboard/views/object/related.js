@@ -2,6 +2,7 @@
 
 import { kindById, kindOf, pathOf } from "../../client/discovery.js";
 import { ApiError, poll, request } from "../../client/http.js";
+import { ObjectReader } from "../../client/live.js";
 import { compare } from "../../model/format.js";
 import { columnsOf, neighbourhood } from "../../model/graph.js";
 import { edgesOf, idOf, referenceTo } from "../../model/relations.js";
@@ -65,11 +66,11 @@ async function candidates({ kind: own, object, signal }, notes) {
     const kind = kindById(id);
     if (!kind) return [];
     try {
-      const page = await request(pathOf(kind, namespace), {
-        query: { ...selectors, limit: LIST_LIMIT },
-        signal,
-      });
+      const reader = new ObjectReader(kind);
+      const options = reader.options({ query: { ...selectors, limit: LIST_LIMIT }, signal });
+      const page = await request(pathOf(kind, namespace), options);
       if (page.metadata?.continue) notes.add(`Only the first ${LIST_LIMIT} ${kind.title} were searched.`);
+      if (page.rows) return reader.objects(page);
       return page.items.map((/** @type {KubeObject} */ item) => ({
         ...item,
         apiVersion: kind.apiVersion,
@@ -164,14 +165,7 @@ async function fetchStatus(target, signal) {
   const kind = kindOf(target);
   try {
     const accept = target.kind === "Secret" ? METADATA : undefined;
-    return kind
-      ? statusOf(
-          await request(pathOf(kind, target.namespace, target.name), {
-            accept,
-            signal,
-          }),
-        )
-      : null;
+    return kind ? statusOf(await new ObjectReader(kind).get(target, { accept, signal })) : null;
   } catch (error) {
     const { code } = ApiError.from(error);
     return code === 404
