@@ -2,6 +2,7 @@
 
 use crate::context::{Context, Query};
 use crate::error::Result;
+use kubus_proto::internal::json::{items, text, texts};
 use kubus_proto::kinds::custom::{self, Definition, ScalePaths, TooManyKinds};
 use kubus_proto::{KindRow, kinds};
 use serde::{Deserialize, Serialize};
@@ -40,13 +41,13 @@ pub struct Resource {
 impl Resource {
     /// The resources that a CRD defines, with the names that are needed to address their objects.
     pub(crate) fn defined_by(crd: &Value) -> Vec<Self> {
-        let (spec, text) = (&crd["spec"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+        let spec = &crd["spec"];
         let resource = |version: &Value| Self {
-            group: text(&spec["group"]),
-            version: text(&version["name"]),
-            plural: text(&spec["names"]["plural"]),
+            group: text(&spec["group"]).to_owned(),
+            version: text(&version["name"]).to_owned(),
+            plural: text(&spec["names"]["plural"]).to_owned(),
             singular: text(&spec["names"]["kind"]).to_lowercase(),
-            kind: text(&spec["names"]["kind"]),
+            kind: text(&spec["names"]["kind"]).to_owned(),
             namespaced: spec["scope"] == "Namespaced",
             ..Self::default()
         };
@@ -117,35 +118,25 @@ pub async fn fetch(context: &Context) -> Result<Vec<Resource>> {
     Ok(resources)
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    items(value).map(text).collect()
-}
-
 fn read_group(group: &Value, resources: &mut Vec<Resource>) {
     let first = resources.len();
     for version in items(&group["versions"]) {
         for resource in items(&version["resources"]) {
-            let plural = text(&resource["resource"]);
+            let plural = text(&resource["resource"]).to_owned();
             let preferred = !resources[first..].iter().any(|known| known.plural == plural);
             resources.push(Resource {
-                group: text(&group["metadata"]["name"]),
-                version: text(&version["version"]),
+                group: text(&group["metadata"]["name"]).to_owned(),
+                version: text(&version["version"]).to_owned(),
                 preferred,
-                singular: text(&resource["singularResource"]),
-                kind: text(&resource["responseKind"]["kind"]),
+                singular: text(&resource["singularResource"]).to_owned(),
+                kind: text(&resource["responseKind"]["kind"]).to_owned(),
                 namespaced: resource["scope"] == "Namespaced",
                 verbs: texts(&resource["verbs"]),
                 short_names: texts(&resource["shortNames"]),
                 categories: texts(&resource["categories"]),
-                subresources: items(&resource["subresources"]).map(|part| text(&part["subresource"])).collect(),
+                subresources: items(&resource["subresources"])
+                    .map(|part| text(&part["subresource"]).to_owned())
+                    .collect(),
                 plural,
             });
         }

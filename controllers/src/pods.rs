@@ -5,6 +5,7 @@ use crate::object;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kubus_proto::internal::pod as rules;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ pub use crate::compat::pods::*;
 
 /// status.phase, empty before there is one.
 pub fn phase(pod: &Pod) -> &str {
-    pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default()
+    rules::phase(pod)
 }
 
 /// Whether the pod has come to its end.
 pub fn is_finished(pod: &Pod) -> bool {
-    matches!(phase(pod), "Succeeded" | "Failed")
+    rules::is_finished(pod)
 }
 
 /// Whether the pod counts as a replica: neither finished nor on its way out.
@@ -33,12 +34,12 @@ pub fn node_name(pod: &Pod) -> Option<&str> {
 
 /// One condition of its status.
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    pod.status.as_ref()?.conditions.iter().flatten().find(|c| c.type_ == kind)
+    rules::condition(pod, kind)
 }
 
 /// Whether it is ready.
 pub fn is_ready(pod: &Pod) -> bool {
-    condition(pod, "Ready").is_some_and(|c| c.status == "True")
+    rules::is_ready(pod)
 }
 
 /// Since when it is ready; `None` when it is not, or does not say.

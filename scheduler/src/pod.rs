@@ -5,6 +5,7 @@ use crate::pod_attributes::PodAttributes;
 use crate::resources::Demand;
 use crate::spread_rule::SpreadRule;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::node_affinity::NodeAffinity;
 use kubus_proto::pod_resources::PodResources;
 use kubus_proto::toleration::Toleration;
@@ -183,7 +184,7 @@ impl ObservedPod {
         let metadata = &pod.metadata;
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref()).unwrap_or_default();
         let traits = PodAttributes::read(pod);
-        let standing = if matches!(phase, "Succeeded" | "Failed") {
+        let standing = if is_terminal(phase) {
             PodState::Elsewhere
         } else if let Some(node) = spec.node_name.as_deref().filter(|n| !n.is_empty()) {
             PodState::Assigned(Arc::from(node))

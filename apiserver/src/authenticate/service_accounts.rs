@@ -9,6 +9,7 @@ use super::AUTHENTICATED;
 use super::tokens::TokenError;
 use jiff::Timestamp;
 use kubus_proto::KindRow;
+use kubus_proto::internal::json::text;
 use kubus_proto::kinds::{node, pod, secret, service_account};
 use kubus_proto::msgpack::Reader;
 use kubus_proto::user::UserInfo;
@@ -135,15 +136,11 @@ pub fn check(
     }
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
-}
-
 /// The referenced object, unless it is gone, was replaced, or is past its deletion leeway.
 fn live_object(state: &State, row: &KindRow, namespace: &str, wanted: &Value, now: Timestamp) -> Option<Arc<Object>> {
     let namespace = if row.namespaced { namespace } else { "" };
-    let object = state.stored(&Key::new(row.resource_key(), namespace, text(wanted, "name")))?.load();
-    if object.uid != text(wanted, "uid") {
+    let object = state.stored(&Key::new(row.resource_key(), namespace, text(&wanted["name"])))?.load();
+    if object.uid != text(&wanted["uid"]) {
         return None;
     }
     let leaving = Reader::new(&object.bytes).at(&["metadata", "deletionTimestamp"]);
@@ -161,15 +158,15 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
         return Err(TokenError::NotYet);
     }
     let private = &claims["kubernetes.io"];
-    let (namespace, account) = (text(private, "namespace"), &private["serviceaccount"]);
-    let name = subject(namespace, text(account, "name"));
-    if text(claims, "sub") != name {
+    let (namespace, account) = (text(&private["namespace"]), &private["serviceaccount"]);
+    let name = subject(namespace, text(&account["name"]));
+    if text(&claims["sub"]) != name {
         return Err(TokenError::Issuer);
     }
     live_object(state, &service_account::ROW, namespace, account, now).ok_or(TokenError::Gone("service account"))?;
     let mut extra = BTreeMap::new();
     let mut known = |key: &str, value: String| extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
-    known("credential-id", format!("JTI={}", text(claims, "jti")));
+    known("credential-id", format!("JTI={}", text(&claims["jti"])));
     for (_, kind, row) in BOUND {
         let reference = &private[kind];
         if reference.is_null() {
@@ -180,15 +177,15 @@ fn check_bound(claims: &Value, state: &State, now: Timestamp) -> Result<(UserInf
             live_object(state, row, namespace, reference, now).ok_or(TokenError::Gone(kind))?;
         }
         if kind != "secret" {
-            known(&format!("{kind}-name"), text(reference, "name").to_owned());
-            known(&format!("{kind}-uid"), text(reference, "uid").to_owned());
+            known(&format!("{kind}-name"), text(&reference["name"]).to_owned());
+            known(&format!("{kind}-uid"), text(&reference["uid"]).to_owned());
         }
     }
     let audiences = match &claims["aud"] {
         Value::String(one) => vec![one.clone()],
         many => many.as_array().into_iter().flatten().filter_map(|a| a.as_str().map(str::to_owned)).collect(),
     };
-    Ok((user(name, text(account, "uid"), namespace, extra), audiences))
+    Ok((user(name, text(&account["uid"]), namespace, extra), audiences))
 }
 
 fn user(name: String, uid: &str, namespace: &str, extra: BTreeMap<String, Vec<String>>) -> UserInfo {
@@ -197,18 +194,18 @@ fn user(name: String, uid: &str, namespace: &str, extra: BTreeMap<String, Vec<St
 }
 
 fn check_legacy(claims: &Value, token: &str, state: &State, now: Timestamp) -> Result<UserInfo, TokenError> {
-    let claim = |key: &str| text(claims, &format!("{LEGACY_PREFIX}{key}")).to_owned();
+    let claim = |key: &str| text(&claims[format!("{LEGACY_PREFIX}{key}")]).to_owned();
     let (namespace, uid) = (claim("namespace"), claim("service-account.uid"));
     let account = json!({"name": claim("service-account.name"), "uid": uid});
-    let name = subject(&namespace, text(&account, "name"));
-    if text(claims, "sub") != name {
+    let name = subject(&namespace, text(&account["name"]));
+    if text(&claims["sub"]) != name {
         return Err(TokenError::Issuer);
     }
     let key = Key::new(secret::ROW.resource_key(), namespace.as_str(), claim("secret.name"));
     let secret = state.get(&key).and_then(|object| object.decode().ok()).ok_or(TokenError::Gone("secret"))?;
     // A legacy token is valid only while its Secret contains it.
     let held = super::tokens::secret_text(&secret, "token");
-    if text(&secret, "type") != SECRET_TYPE || held.as_deref() != Some(token) {
+    if text(&secret["type"]) != SECRET_TYPE || held.as_deref() != Some(token) {
         return Err(TokenError::Gone("secret"));
     }
     live_object(state, &service_account::ROW, &namespace, &account, now).ok_or(TokenError::Gone("service account"))?;

@@ -3,6 +3,7 @@
 use super::diff::remove;
 use crate::crd::registry;
 use crate::objects::{key_of, namespace_of};
+use kubus_proto::internal::json::items;
 use kubus_proto::{KindRow, kinds};
 use kubus_storage::state::{Key, State, claims};
 use serde_json::Value;
@@ -119,10 +120,6 @@ pub fn refresh(row: &KindRow, wanted: &mut Value, current: &Value, state: &State
 
 fn is(row: &KindRow, other: &KindRow) -> bool {
     row.group == other.group && row.plural == other.plural
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 fn exists(owner: &Value, namespace: &str, state: &State) -> bool {

@@ -1,6 +1,7 @@
 //! OpenAPI v2 in protobuf (`openapi.v2.Document` of gnostic), which kubectl and helm ask for. Only the fields that
 //! [`super::v2`] writes are here; what has no field of its own goes along as an extension.
 
+use kubus_proto::internal::json::{entries, text, texts};
 use prost::{Message, Oneof};
 use serde_json::{Map, Value};
 
@@ -291,27 +292,18 @@ struct Any {
 
 /// Encodes a document of [`super::v2`].
 pub fn encode(document: &Value) -> Vec<u8> {
-    let info = Info { title: text(&document["info"], "title"), version: text(&document["info"], "version") };
+    let info = Info {
+        title: text(&document["info"]["title"]).to_owned(),
+        version: text(&document["info"]["version"]).to_owned(),
+    };
     let path = |(name, value): (&String, &Value)| NamedPathItem { name: name.clone(), value: Some(path_item(value)) };
     Document {
-        swagger: text(document, "swagger"),
+        swagger: text(&document["swagger"]).to_owned(),
         info: Some(info),
         paths: Some(Paths { path: entries(&document["paths"]).map(path).collect() }),
         definitions: Some(schemas(&document["definitions"])),
     }
     .encode_to_vec()
-}
-
-fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    value.as_object().into_iter().flatten()
-}
-
-fn text(value: &Value, key: &str) -> String {
-    value[key].as_str().unwrap_or_default().to_owned()
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 fn any(value: &Value) -> Any {
@@ -338,13 +330,13 @@ fn path_item(value: &Value) -> PathItem {
 fn operation(value: &Value) -> Operation {
     let response = |(code, value): (&String, &Value)| {
         let schema = value.get("schema").map(|schema| SchemaItem { schema: Some(self::schema(schema)) });
-        let response = Response { description: text(value, "description"), schema };
+        let response = Response { description: text(&value["description"]).to_owned(), schema };
         NamedResponse { name: code.clone(), value: Some(ResponseValue { response: Some(response) }) }
     };
     Operation {
         tags: texts(&value["tags"]),
-        description: text(value, "description"),
-        operation_id: text(value, "operationId"),
+        description: text(&value["description"]).to_owned(),
+        operation_id: text(&value["operationId"]).to_owned(),
         produces: texts(&value["produces"]),
         consumes: texts(&value["consumes"]),
         parameters: parameters(&value["parameters"]),
@@ -360,9 +352,9 @@ fn parameters(value: &Value) -> Vec<ParametersItem> {
 }
 
 fn parameter(value: &Value) -> Parameter {
-    let (name, place) = (text(value, "name"), text(value, "in"));
+    let (name, place) = (text(&value["name"]).to_owned(), text(&value["in"]).to_owned());
     let (required, unique_items) = (value["required"] == true, value["uniqueItems"] == true);
-    let (description, kind) = (text(value, "description"), text(value, "type"));
+    let (description, kind) = (text(&value["description"]).to_owned(), text(&value["type"]).to_owned());
     match place.as_str() {
         "body" => {
             let schema = Some(schema(&value["schema"]));
@@ -391,16 +383,16 @@ fn schema(value: &Value) -> Schema {
     let number = |key: &str| fields.get(key).and_then(Value::as_f64).unwrap_or_default();
     let whole = |key: &str| fields.get(key).and_then(Value::as_i64).unwrap_or_default();
     let flag = |key: &str| fields.get(key) == Some(&Value::Bool(true));
-    let kind = text(value, "type");
+    let kind = text(&value["type"]).to_owned();
     let additional = fields.get("additionalProperties").map(|additional| match additional {
         Value::Bool(any) => Additional::Any(*any),
         schema => Additional::Schema(Box::new(self::schema(schema))),
     });
     Schema {
-        reference: text(value, "$ref"),
-        format: text(value, "format"),
-        title: text(value, "title"),
-        description: text(value, "description"),
+        reference: text(&value["$ref"]).to_owned(),
+        format: text(&value["format"]).to_owned(),
+        title: text(&value["title"]).to_owned(),
+        description: text(&value["description"]).to_owned(),
         default: fields.get("default").map(any),
         multiple_of: number("multipleOf"),
         maximum: number("maximum"),
@@ -409,7 +401,7 @@ fn schema(value: &Value) -> Schema {
         exclusive_minimum: flag("exclusiveMinimum"),
         max_length: whole("maxLength"),
         min_length: whole("minLength"),
-        pattern: text(value, "pattern"),
+        pattern: text(&value["pattern"]).to_owned(),
         max_items: whole("maxItems"),
         min_items: whole("minItems"),
         unique_items: flag("uniqueItems"),

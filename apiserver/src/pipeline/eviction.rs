@@ -12,6 +12,7 @@ use crate::admission::dynamic::Operation;
 use crate::objects::{decode_stored, encode_for_store};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kubus_proto::internal::pod::json::{is_finished, is_ready};
 use kubus_proto::kinds::pod_disruption_budget;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::selector::Selector;
@@ -112,7 +113,7 @@ fn budgets(state: &State, pod: &Value) -> Vec<Budget> {
 fn charge(budgets: &[Budget], pod: &Value, now: Timestamp) -> Result<Option<Budget>, ApiError> {
     // Evicting a pod that is not running is not a disruption.
     let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-    if !pod["metadata"]["deletionTimestamp"].is_null() || matches!(phase, "Pending" | "Succeeded" | "Failed") {
+    if !pod["metadata"]["deletionTimestamp"].is_null() || phase == "Pending" || is_finished(pod) {
         return Ok(None);
     }
     let (key, current, budget) = match budgets {
@@ -168,11 +169,6 @@ fn spend(budget: &Value, pod: &Value, now: Timestamp) -> Result<Option<Value>, A
         }
     }
     Ok(Some(budget))
-}
-
-fn is_ready(pod: &Value) -> bool {
-    let conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.into_iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
 }
 
 /// Sets the pod's `DisruptionTarget` condition.

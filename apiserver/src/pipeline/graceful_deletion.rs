@@ -5,6 +5,7 @@ use super::metadata::{self, timestamp};
 use super::options::{DeleteOptions, Propagation};
 use jiff::{SignedDuration, Timestamp};
 use kubus_proto::KindRow;
+use kubus_proto::internal::pod::json::is_finished;
 use serde_json::{Value, json};
 
 /// The finalizer that orphans an object's dependents.
@@ -26,8 +27,7 @@ pub enum Removal {
 /// A pod's grace period in seconds; 0 if it is unscheduled or has finished.
 fn grace_of_pod(pod: &Value, requested: Option<i64>) -> i64 {
     let bound = pod["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
-    let ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    if !bound || ended {
+    if !bound || is_finished(pod) {
         return 0;
     }
     requested.or_else(|| pod["spec"]["terminationGracePeriodSeconds"].as_i64()).unwrap_or(0)

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::{fail, session};
 use clap::Args;
 use kubus_proto::ApiRequest;
+use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -73,7 +74,7 @@ pub async fn run(args: AttachArgs, context: &Context) -> Result<()> {
 pub(super) async fn attach(args: &AttachArgs, context: &Context) -> Result<Ended> {
     let target = pod_of::one(&args.pod, args.pod_timeout, args.quiet, context).await?;
     let phase = target["status"]["phase"].as_str().unwrap_or_default();
-    if matches!(phase, "Succeeded" | "Failed") {
+    if is_terminal(phase) {
         fail!("cannot attach a container in a completed pod; current phase is {phase}");
     }
     let container = pod_of::container(&target, args.container.as_deref(), args.quiet, context)?;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use clap::Args;
 use kubus_client::stream::Received;
 use kubus_proto::ApiRequest;
+use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -76,7 +77,7 @@ impl<'a> Container<'a> {
         let namespace = place.namespace.clone().unwrap_or_else(|| context.namespace().to_owned());
         let pod = context.get(&pod::ROW, &namespace, &place.pod).await?;
         let phase = pod["status"]["phase"].as_str().unwrap_or_default();
-        if matches!(phase, "Succeeded" | "Failed") {
+        if is_terminal(phase) {
             fail!("cannot exec into a container in a completed pod; current phase is {phase}");
         }
         let name = pod_of::container(&pod, args.container.as_deref(), false, context)?;

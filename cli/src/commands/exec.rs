@@ -8,6 +8,7 @@ use crate::printer::full_name;
 use crate::{fail, session};
 use clap::Args;
 use kubus_proto::ApiRequest;
+use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -64,7 +65,7 @@ pub async fn run(args: ExecArgs, context: &Context) -> Result<()> {
     };
     let target = pod_of::one(word, args.pod_timeout, args.quiet, context).await?;
     let phase = target["status"]["phase"].as_str().unwrap_or_default();
-    if matches!(phase, "Succeeded" | "Failed") {
+    if is_terminal(phase) {
         fail!("cannot exec into a container in a completed pod; current phase is {phase}");
     }
     let container = pod_of::container(&target, args.container.as_deref(), args.quiet, context)?;

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use jiff::SignedDuration;
 use kubus_proto::KindRow;
 use kubus_proto::duration::human;
+use kubus_proto::internal::json::text;
 use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
@@ -155,12 +156,8 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     pod["containers"].as_array().into_iter().flatten()
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 fn name(object: &Value) -> String {
-    text(&object["metadata"]["name"])
+    text(&object["metadata"]["name"]).to_owned()
 }
 
 /// Runs the command.

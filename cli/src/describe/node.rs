@@ -1,7 +1,7 @@
 //! Description of a Node: its system information, capacity and pods.
 
-use super::pod::is_terminated;
 use super::writer::{Description, list, map, or_none, text};
+use kubus_proto::internal::pod::json::is_finished;
 use kubus_proto::kinds::node;
 use kubus_proto::pod_resources::{Amounts, PodResources, add, amounts};
 use kubus_proto::quantity::Quantity;
@@ -65,7 +65,7 @@ pub(super) fn describe(node: &Value, lease: Option<&Value>, pods: &[Value], out:
         out.field(0, "PodCIDRs", &cidrs.join(","));
     }
     out.field_if(0, "ProviderID", &spec["providerID"]);
-    let pods: Vec<&Value> = pods.iter().filter(|pod| !is_terminated(pod)).collect();
+    let pods: Vec<&Value> = pods.iter().filter(|pod| !is_finished(pod)).collect();
     describe_pods(status, &pods, out);
 }
 

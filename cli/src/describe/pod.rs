@@ -3,6 +3,7 @@
 use super::container::{self, Indent};
 use super::volume;
 use super::writer::{Description, controller, list, map, number, or_none, text};
+use kubus_proto::internal::pod::json::is_finished;
 use serde_json::Value;
 
 /// Adds the pod.
@@ -21,8 +22,7 @@ pub(super) fn describe(pod: &Value, out: &mut Description) {
     }
     out.labels("Labels", &metadata["labels"]);
     out.annotations("Annotations", &metadata["annotations"]);
-    let finished = matches!(status["phase"].as_str(), Some("Succeeded" | "Failed"));
-    if metadata["deletionTimestamp"].is_string() && !finished {
+    if metadata["deletionTimestamp"].is_string() && !is_finished(pod) {
         out.field(0, "Status", &format!("Terminating (lasts {})", out.age(&metadata["deletionTimestamp"])));
         let seconds = number(&metadata["deletionGracePeriodSeconds"]);
         out.field(0, "Termination Grace Period", &format!("{seconds}s"));
@@ -102,11 +102,6 @@ fn toleration_text(toleration: &Value) -> String {
         line.push_str(&format!(" for {seconds}s"));
     }
     line
-}
-
-/// Whether a pod has terminated and no longer holds node resources.
-pub(super) fn is_terminated(pod: &Value) -> bool {
-    matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
 /// The value a field of a pod has for `valueFrom.fieldRef`.

@@ -3,6 +3,7 @@
 use crate::context::Context;
 use crate::printer::tabwriter::TabWriter;
 use jiff::{Timestamp, tz::TimeZone};
+pub(crate) use kubus_proto::internal::json::{list, number};
 use kubus_proto::selector::Selector;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -143,16 +144,6 @@ pub(crate) fn text(value: &Value) -> String {
 /// A text, or `<none>` for an empty one.
 pub(super) fn or_none(text: String) -> String {
     if text.is_empty() { "<none>".to_owned() } else { text }
-}
-
-/// A number, 0 where there is none.
-pub(crate) fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or(0)
-}
-
-/// The items of a list, none where it is not one.
-pub(crate) fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 /// Joins the strings of a list.

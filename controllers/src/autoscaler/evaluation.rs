@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, MetricSpec, MetricStatus, MetricTarget};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource;
+use kubus_proto::internal::pod::running_containers;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::selector::Selector;
 use serde_json::{Value, json};
@@ -230,10 +231,7 @@ fn requests_of(pods: &[Arc<Pod>], name: &str, container: Option<&str>) -> Result
         })
     };
     let of_pod = |pod: &Arc<Pod>| {
-        let spec = pod.spec.as_ref();
-        let sidecars = spec.iter().flat_map(|s| s.init_containers.iter().flatten());
-        let sidecars = sidecars.filter(|c| c.restart_policy.as_deref() == Some("Always"));
-        let all = spec.iter().flat_map(|s| &s.containers).chain(sidecars);
+        let all = pod.spec.iter().flat_map(running_containers);
         let meant = all.filter(|c| container.is_none_or(|name| c.name == name));
         let sum: i64 = meant.map(|c| request(pod, c)).sum::<Result<i64, String>>()?;
         Ok((object::name(&pod.metadata).to_owned(), sum))

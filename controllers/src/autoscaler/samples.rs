@@ -1,6 +1,7 @@
 //! Parses responses of the metrics APIs into samples in milli-units.
 
 use jiff::Timestamp;
+use kubus_proto::internal::json::items;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -24,10 +25,6 @@ fn milli(value: &Value) -> Option<i64> {
     Quantity::parse(value.as_str()?).ok().map(Quantity::milli_value)
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list["items"].as_array().into_iter().flatten()
-}
-
 fn moment(value: &Value) -> Timestamp {
     value.as_str().and_then(|text| text.parse().ok()).unwrap_or(Timestamp::UNIX_EPOCH)
 }
@@ -44,7 +41,7 @@ pub fn of_resource(list: &Value, resource: &str, container: Option<&str>) -> Sam
         let window = window.and_then(|window| Duration::try_from(window).ok()).unwrap_or(Duration::ZERO);
         Some((pod["metadata"]["name"].as_str()?.to_owned(), Sample { milli, at: moment(&pod["timestamp"]), window }))
     };
-    items(list).filter_map(read).collect()
+    items(&list["items"]).filter_map(read).collect()
 }
 
 /// One metric of pods from a list of `custom.metrics.k8s.io` values.
@@ -54,12 +51,12 @@ pub fn of_pods(list: &Value) -> Samples {
         let sample = Sample { milli: milli(&item["value"])?, at: moment(&item["timestamp"]), window };
         Some((item["describedObject"]["name"].as_str()?.to_owned(), sample))
     };
-    items(list).filter_map(read).collect()
+    items(&list["items"]).filter_map(read).collect()
 }
 
 /// The sum of a metric that belongs to no pod; none where nothing was measured.
 pub fn total(list: &Value) -> Option<i64> {
-    let mut values = items(list).filter_map(|item| milli(&item["value"])).peekable();
+    let mut values = items(&list["items"]).filter_map(|item| milli(&item["value"])).peekable();
     values.peek()?;
     Some(values.sum())
 }

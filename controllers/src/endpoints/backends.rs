@@ -3,7 +3,7 @@
 use crate::informer::{Caches, Index};
 use crate::{object, pods};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Service, ServicePort};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::internal::pod::target_port;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -85,19 +85,5 @@ pub fn reference(pod: &Pod) -> ObjectReference {
 
 /// The target port on a pod; `None` if no container has a port of that name.
 pub fn port(pod: &Pod, port: &ServicePort) -> Option<i32> {
-    let name = match &port.target_port {
-        None => return Some(port.port),
-        Some(IntOrString::Int(0)) => return Some(port.port),
-        Some(IntOrString::Int(number)) => return Some(*number),
-        Some(IntOrString::String(name)) => name,
-    };
-    let protocol = port.protocol.as_deref().unwrap_or("TCP");
-    let spec = pod.spec.as_ref()?;
-    // Init containers that go on running are servers too.
-    let sidecars = spec.init_containers.iter().flatten().filter(|c| c.restart_policy.as_deref() == Some("Always"));
-    let mut ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
-    let named = |p: &&k8s_openapi::api::core::v1::ContainerPort| {
-        p.name.as_ref() == Some(name) && p.protocol.as_deref().unwrap_or("TCP") == protocol
-    };
-    ports.find(named).map(|p| p.container_port)
+    target_port(pod, port)
 }

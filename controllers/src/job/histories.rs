@@ -3,6 +3,7 @@
 use super::tracking;
 use crate::api::CallError;
 use crate::simulation::Simulation;
+use kubus_proto::internal::pod::json::is_finished;
 use kubus_proto::kinds::{job, pod};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -21,10 +22,6 @@ struct Truth {
 
 fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value["metadata"][key].as_str().unwrap_or_default()
-}
-
-fn is_over(pod: &Value) -> bool {
-    matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
 }
 
 fn is_tracked(pod: &Value) -> bool {
@@ -48,13 +45,13 @@ fn live(simulation: &mut Simulation, random: &mut StdRng, truth: &mut Truth) {
         }
     };
     if is_deleting {
-        if !is_over(pod) && is_tracked(pod) {
+        if !is_finished(pod) && is_tracked(pod) {
             end(simulation, "Failed");
         }
         simulation.tend(&simulation.get(&pod::ROW, "ns", &name).expect("it is there"), "n1");
     } else if pod["status"]["conditions"].is_null() {
         simulation.tend(pod, "n1");
-    } else if !is_over(pod) {
+    } else if !is_finished(pod) {
         match random.random_range(0..10) {
             0..6 => end(simulation, "Succeeded"),
             6..8 => end(simulation, "Failed"),
@@ -71,7 +68,7 @@ fn live(simulation: &mut Simulation, random: &mut StdRng, truth: &mut Truth) {
 
 fn running(simulation: &Simulation) -> usize {
     let pods = simulation.list(&pod::ROW);
-    pods.iter().filter(|p| p["metadata"]["deletionTimestamp"].is_null() && !is_over(p)).count()
+    pods.iter().filter(|p| p["metadata"]["deletionTimestamp"].is_null() && !is_finished(p)).count()
 }
 
 fn history(seed: u64) {

@@ -8,6 +8,7 @@ use super::{Cache, Endpoint, Fault, Outcome, Resources};
 use jiff::Timestamp;
 use kubus_proto::gateway_api::{CONTROLLER, GROUP};
 use kubus_proto::ingress::OWN_CLASS;
+use kubus_proto::internal::json::items;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -49,10 +50,6 @@ impl Conditions<'_> {
     fn unless(&self, kind: &str, fault: Option<&Fault>) -> Value {
         fault.map_or_else(|| self.of(kind, true, kind, ""), |fault| self.of(kind, false, fault.reason, &fault.message))
     }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 pub fn writes(resources: &Resources, outcome: &Outcome<'_>, context: &Context<'_>) -> Vec<Write> {

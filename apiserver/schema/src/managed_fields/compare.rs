@@ -4,6 +4,7 @@ use super::scope::Scope;
 use super::set::{FieldSet, Mark};
 use super::step;
 use super::types::{Key, Type, View};
+use kubus_proto::internal::json::list;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -193,12 +194,8 @@ fn maps(of: Type<'_>, old: &Value, new: &Value, is_wanted: impl Fn(&str) -> bool
     }
 }
 
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 fn sets(old: &Value, new: &Value, marks: &mut Marks) {
-    let (old, new) = (items(old), items(new));
+    let (old, new) = (list(old), list(new));
     let only = |mine: &[Value], others: &[Value], mark: &mut Mark| {
         for step in mine.iter().filter(|item| !others.contains(item)).filter_map(|item| step::of_value(item).ok()) {
             mark.put(|| step, Mark::leaf());
@@ -209,7 +206,7 @@ fn sets(old: &Value, new: &Value, marks: &mut Marks) {
 }
 
 fn lists(keys: &[Key], of: Type<'_>, old: &Value, new: &Value, marks: &mut Marks) {
-    let (old, new) = (by_key(keys, items(old)), by_key(keys, items(new)));
+    let (old, new) = (by_key(keys, list(old)), by_key(keys, list(new)));
     for (step, after) in &new {
         let at = || step.clone();
         match (old.get(step).map(Vec::as_slice), after.as_slice()) {

@@ -3,6 +3,7 @@
 use super::{Objects, Operation, Write};
 use crate::crd::{convert, registry};
 use crate::webhook::cache::{ResponseCache, Stop};
+use kubus_proto::internal::json::texts;
 use kubus_proto::kinds::namespace;
 use kubus_proto::kinds::versions::{SERVED_VERSIONS, ServedVersion};
 use kubus_proto::selector::Selector;
@@ -53,10 +54,6 @@ enum Form {
     Served(&'static ServedVersion),
     /// Another version of a custom resource, which may need a conversion webhook.
     Custom(Arc<CustomKind>),
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    value.as_array().into_iter().flatten().filter_map(|v| v.as_str().map(str::to_owned)).collect()
 }
 
 fn selector(value: &Value) -> Selector {

@@ -3,6 +3,7 @@
 use super::rules::Rules;
 use super::schema::{Structural, prune};
 use kubus_proto::KindRow;
+use kubus_proto::internal::json::{text, texts};
 use kubus_proto::kinds::custom::{CustomColumn, Definition, ScalePaths, TooManyKinds, intern};
 use kubus_schema::managed_fields::Types;
 use serde_json::{Value, json};
@@ -75,14 +76,6 @@ pub struct Custom {
     index: usize,
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-fn texts(value: &Value) -> Vec<String> {
-    value.as_array().into_iter().flatten().map(text).collect()
-}
-
 impl CustomKind {
     /// Compiles a CRD whose names were accepted.
     pub fn read(definition: &Value, revision: u64) -> Result<Self, TooManyKinds> {
@@ -92,9 +85,13 @@ impl CustomKind {
         let client = &spec["conversion"]["webhook"];
         Ok(Self {
             revision,
-            name: text(&definition["metadata"]["name"]),
-            group: text(&spec["group"]),
-            storage: versions.clone().find(|v| v["storage"] == true).map(|v| text(&v["name"])).unwrap_or_default(),
+            name: text(&definition["metadata"]["name"]).to_owned(),
+            group: text(&spec["group"]).to_owned(),
+            storage: versions
+                .clone()
+                .find(|v| v["storage"] == true)
+                .map(|v| text(&v["name"]).to_owned())
+                .unwrap_or_default(),
             is_mixed: definition["status"]["storedVersions"].as_array().is_some_and(|stored| stored.len() > 1),
             conversion: match spec["conversion"]["strategy"].as_str() {
                 Some("Webhook") => Conversion::Webhook {
@@ -138,18 +135,18 @@ impl CustomVersion {
         let schema = Structural::parse(&document);
         let scale = &version["subresources"]["scale"];
         let scale = scale.is_object().then(|| ScalePaths {
-            spec: text(&scale["specReplicasPath"]),
-            status: text(&scale["statusReplicasPath"]),
-            selector: text(&scale["labelSelectorPath"]),
+            spec: text(&scale["specReplicasPath"]).to_owned(),
+            status: text(&scale["statusReplicasPath"]).to_owned(),
+            selector: text(&scale["labelSelectorPath"]).to_owned(),
         });
         let has_status = version["subresources"]["status"].is_object();
         let row = intern(&Definition {
-            group: text(&spec["group"]),
-            version: text(&version["name"]),
-            kind: text(&names["kind"]),
-            list_kind: text(&names["listKind"]),
-            plural: text(&names["plural"]),
-            singular: text(&names["singular"]),
+            group: text(&spec["group"]).to_owned(),
+            version: text(&version["name"]).to_owned(),
+            kind: text(&names["kind"]).to_owned(),
+            list_kind: text(&names["listKind"]).to_owned(),
+            plural: text(&names["plural"]).to_owned(),
+            singular: text(&names["singular"]).to_owned(),
             short_names: texts(&names["shortNames"]),
             categories: texts(&names["categories"]),
             namespaced: spec["scope"] == "Namespaced",
@@ -160,7 +157,7 @@ impl CustomVersion {
                 .as_array()
                 .into_iter()
                 .flatten()
-                .map(|field| text(&field["jsonPath"]))
+                .map(|field| text(&field["jsonPath"]).to_owned())
                 .collect(),
             terminating,
             converted: spec["conversion"]["strategy"] == "Webhook",
@@ -193,11 +190,11 @@ fn columns(version: &Value) -> Vec<CustomColumn> {
     let age = json!([{"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}]);
     let list = if own.as_array().is_some_and(|own| !own.is_empty()) { own } else { &age };
     let column = |column: &Value| CustomColumn {
-        name: text(&column["name"]),
-        kind: text(&column["type"]),
-        format: text(&column["format"]),
+        name: text(&column["name"]).to_owned(),
+        kind: text(&column["type"]).to_owned(),
+        format: text(&column["format"]).to_owned(),
         priority: column["priority"].as_i64().and_then(|priority| i32::try_from(priority).ok()).unwrap_or(0),
-        path: text(&column["jsonPath"]),
+        path: text(&column["jsonPath"]).to_owned(),
     };
     list.as_array().into_iter().flatten().map(column).collect()
 }

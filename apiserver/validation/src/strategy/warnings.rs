@@ -3,6 +3,7 @@
 
 use super::names::dns_label;
 use super::path::FieldPath;
+use kubus_proto::internal::json::text;
 use kubus_proto::quantity::Quantity;
 use serde_json::Value;
 
@@ -36,17 +37,13 @@ fn list(value: &Value) -> impl Iterator<Item = (usize, &Value)> {
     value.as_array().into_iter().flatten().enumerate()
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
-}
-
 fn old_label(key: &str) -> Option<&'static str> {
     OLD_LABELS.iter().find(|(label, _)| *label == key).map(|(_, advice)| *advice)
 }
 
 /// Warns if a name that is used in pod names or hostnames is not a DNS label.
 pub fn of_pods_name(object: &Value, what: &str) -> Vec<String> {
-    let errors = dns_label(text(&object["metadata"], "name"));
+    let errors = dns_label(text(&object["metadata"]["name"]));
     if errors.is_empty() {
         return Vec::new();
     }
@@ -75,7 +72,7 @@ pub fn of_pod_spec(spec: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     for (i, constraint) in list(&spec["topologySpreadConstraints"]) {
         let path = path.field("topologySpreadConstraints");
         let path = path.index(i);
-        let key = text(constraint, "topologyKey");
+        let key = text(&constraint["topologyKey"]);
         all.extend(old_label(key).map(|advice| format!("{}: {key} is {advice}", path.field("topologyKey"))));
         if constraint["labelSelector"].is_null() {
             let field = path.field("labelSelector");
@@ -86,8 +83,8 @@ pub fn of_pod_spec(spec: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
         let path = path.field("volumes");
         of_volume(volume, &path.index(i), all);
     }
-    for (i, secret) in list(&spec["imagePullSecrets"]).filter(|(_, secret)| text(secret, "name").is_empty()) {
-        let name = text(secret, "name");
+    for (i, secret) in list(&spec["imagePullSecrets"]).filter(|(_, secret)| text(&secret["name"]).is_empty()) {
+        let name = text(&secret["name"]);
         all.push(format!("{}: invalid empty name {name:?}", path.field("imagePullSecrets").index(i).field("name")));
     }
     for field in ["initContainers", "containers"] {
@@ -117,7 +114,7 @@ pub fn of_node_selector(selector: &Value, path: &FieldPath<'_>, all: &mut Vec<St
 
 fn of_node_term(term: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     for (i, expression) in list(&term["matchExpressions"]) {
-        let key = text(expression, "key");
+        let key = text(&expression["key"]);
         let field = path.field("matchExpressions");
         all.extend(old_label(key).map(|advice| format!("{}: {key} is {advice}", field.index(i).field("key"))));
     }
@@ -144,17 +141,17 @@ fn of_pod_term(term: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     if term["labelSelector"].is_null() {
         all.push(format!("{}: a null labelSelector results in matching no pod", path.field("labelSelector")));
     }
-    let key = text(term, "topologyKey");
+    let key = text(&term["topologyKey"]);
     all.extend(old_label(key).map(|advice| format!("{}: {key} is {advice}", path.field("topologyKey"))));
 }
 
 fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) {
     let env = &container["env"];
     for (i, variable) in list(env) {
-        let name = text(variable, "name");
-        let hides = list(env).take(i).any(|(_, earlier)| text(earlier, "name") == name);
+        let name = text(&variable["name"]);
+        let hides = list(env).take(i).any(|(_, earlier)| text(&earlier["name"]) == name);
         // A value that expands the previous definition does not hide it.
-        if hides && !text(variable, "value").contains(&format!("$({name})")) {
+        if hides && !text(&variable["value"]).contains(&format!("$({name})")) {
             let advice = "which may be dropped when using apply";
             all.push(format!("{}: hides previous definition of {name:?}, {advice}", path.field("env").index(i)));
         }
@@ -172,7 +169,7 @@ fn of_container(container: &Value, path: &FieldPath<'_>, all: &mut Vec<String>) 
     }
     for kind in ["limits", "requests"] {
         for name in ["memory", "ephemeral-storage"] {
-            let amount = text(&container["resources"][kind], name);
+            let amount = text(&container["resources"][kind][name]);
             if Quantity::parse(amount).is_ok_and(|amount| !amount.is_whole()) {
                 let (path, advice) = (path.field("resources"), "is invalid, must be an integer");
                 all.push(format!("{}: fractional byte value {amount:?} {advice}", path.field(kind).key(name)));
@@ -187,14 +184,14 @@ pub fn of_service(service: &Value) -> Vec<String> {
     let mut all = Vec::new();
     if spec["clusterIP"] == "None" {
         let given = [
-            ("loadBalancerIP", !text(spec, "loadBalancerIP").is_empty()),
+            ("loadBalancerIP", !text(&spec["loadBalancerIP"]).is_empty()),
             ("externalIPs", list(&spec["externalIPs"]).count() > 0),
-            ("SessionAffinity", text(spec, "sessionAffinity") != "None"),
+            ("SessionAffinity", text(&spec["sessionAffinity"]) != "None"),
         ];
         let ignored = given.into_iter().filter(|(_, given)| *given);
         all.extend(ignored.map(|(field, _)| format!("spec.{field} is ignored when spec.clusterIP is \"None\"")));
     }
-    if text(spec, "type") != "ExternalName" && !text(spec, "externalName").is_empty() {
+    if text(&spec["type"]) != "ExternalName" && !text(&spec["externalName"]).is_empty() {
         all.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
     }
     all
@@ -217,7 +214,7 @@ pub fn of_persistent_volume(volume: &Value) -> Vec<String> {
 /// Warnings for a PersistentVolumeClaim.
 pub fn of_claim(claim: &Value) -> Vec<String> {
     let mut all = of_storage_class_annotation(claim);
-    let amount = text(&claim["spec"]["resources"]["requests"], "storage");
+    let amount = text(&claim["spec"]["resources"]["requests"]["storage"]);
     if Quantity::parse(amount).is_ok_and(|amount| !amount.is_whole()) {
         let field = "spec.resources.requests[storage]";
         all.push(format!("{field}: fractional byte value {amount:?} is invalid, must be an integer"));

@@ -1,5 +1,6 @@
 //! Decides which pods a drain evicts, which it skips, and which block it. Performs no I/O.
 
+use kubus_proto::internal::pod::json::is_finished;
 use kubus_proto::static_pod::is_mirror;
 use serde_json::Value;
 
@@ -23,7 +24,7 @@ pub(super) fn sort_pods(pods: Vec<Value>, force: bool, ignore_daemon_sets: bool,
         let name = format!("{}/{}", text("namespace"), text("name"));
         let owner = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
         let owner = owner.filter(|reference| reference["controller"] == true).find_map(|r| r["kind"].as_str());
-        let ended = matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
+        let ended = is_finished(&pod);
         let data = pod["spec"]["volumes"].as_array().is_some_and(|v| v.iter().any(|v| v.get("emptyDir").is_some()));
         if is_mirror(&pod) {
             continue;

@@ -13,6 +13,7 @@ use crate::watching::{parse_duration, wait_until};
 use crate::{fail, session};
 use clap::Args;
 use kubus_proto::Reason;
+use kubus_proto::internal::pod::json::{is_finished, is_ready};
 use kubus_proto::kinds::pod;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -117,23 +118,18 @@ impl AttachedArgs {
     }
 
     async fn work(&self, name: &str, namespace: &str, context: &Context) -> Result<()> {
-        let is_over = |pod: &Value| matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-        let is_ready = |pod: &Value| {
-            let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
-            pod["status"]["phase"] == "Running"
-                && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
-        };
+        let is_ready = |pod: &Value| pod["status"]["phase"] == "Running" && is_ready(pod);
         let wait = |limit: Option<Duration>, wanted: fn(&Value, bool) -> bool| async move {
             let late = "timed out waiting for the condition";
             let seen = wait_until(context, &pod::ROW, namespace, name, limit, late, |pod| match pod {
-                Some(pod) => Ok(is_over(pod) || wanted(pod, is_ready(pod))),
+                Some(pod) => Ok(is_finished(pod) || wanted(pod, is_ready(pod))),
                 None => fail!("pods {name:?} not found"),
             });
             seen.await.map(Option::unwrap_or_default)
         };
         let limit = Some(self.pod_running_timeout).filter(|limit| !limit.is_zero());
         let pod = session::interruptible(wait(limit, |_, is_ready| is_ready)).await?;
-        if is_over(&pod) {
+        if is_finished(&pod) {
             let container = pod["spec"]["containers"][0]["name"].as_str().unwrap_or(name);
             session::interruptible(logs::of_container(name, container, context)).await?;
         } else {

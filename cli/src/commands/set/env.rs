@@ -11,6 +11,7 @@ use crate::{commands::key_values::KeyValues, fail};
 use clap::{ArgAction, Args};
 use kubus_proto::KindRow;
 use kubus_proto::go_format::sorted;
+use kubus_proto::internal::json::text;
 use serde_json::{Value, json};
 
 /// Set, remove or list the environment variables of a workload's containers
@@ -84,10 +85,6 @@ pub(super) async fn run(args: EnvArgs, context: &Context) -> Result<()> {
     }
     let change = |row: &KindRow, object: &mut Value| change(&args, row, object, &changes, context);
     args.target.change(&resources, "env updated", context, change).await
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 async fn list(args: &EnvArgs, resources: &[String], changes: &Changes, context: &Context) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use crate::admission::dynamic::conditions::Conditions;
 use crate::admission::dynamic::matching::Matcher;
+use kubus_proto::internal::json::text;
 use kubus_proto::{KindRow, Reason};
 use kubus_storage::state::{Key, State};
 use kubus_validation::cel::{Expression, Kind};
@@ -74,10 +75,6 @@ pub(super) struct Policy {
     pub(super) reinvoke: bool,
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 impl Policy {
     fn read(name: &str, policy: &Value) -> Self {
         let spec = &policy["spec"];
@@ -90,14 +87,14 @@ impl Policy {
         };
         let mut variables = Vec::new();
         for variable in spec["variables"].as_array().into_iter().flatten() {
-            let name = text(&variable["name"]);
+            let name = text(&variable["name"]).to_owned();
             variables.push((name.clone(), compile(&variable["expression"], &known, &[])));
             known.push((format!("variables.{name}"), Kind::Dyn));
         }
         let validation = |validation: &Value| Validation {
-            source: text(&validation["expression"]),
+            source: text(&validation["expression"]).to_owned(),
             expression: compile(&validation["expression"], &known, &[Kind::Bool]),
-            message: text(&validation["message"]),
+            message: text(&validation["message"]).to_owned(),
             message_expression: validation["messageExpression"]
                 .is_string()
                 .then(|| compile(&validation["messageExpression"], &known, &[Kind::Text])),
@@ -110,7 +107,7 @@ impl Policy {
         };
         let annotation = |annotation: &Value| {
             let expression = compile(&annotation["valueExpression"], &known, &[Kind::Text, Kind::Null]);
-            (text(&annotation["key"]), expression)
+            (text(&annotation["key"]).to_owned(), expression)
         };
         let mutation = |mutation: &Value| match mutation["patchType"].as_str() {
             Some("JSONPatch") => Mutation::Patch(compile(&mutation["jsonPatch"]["expression"], &known, &[])),
@@ -123,7 +120,9 @@ impl Policy {
             matcher: Matcher::read(&spec["matchConstraints"]),
             conditions: Conditions::read(&spec["matchConditions"], &conditions),
             fails_open: spec["failurePolicy"] == "Ignore",
-            param_kind: param_kind.is_object().then(|| (text(&param_kind["apiVersion"]), text(&param_kind["kind"]))),
+            param_kind: param_kind
+                .is_object()
+                .then(|| (text(&param_kind["apiVersion"]).to_owned(), text(&param_kind["kind"]).to_owned())),
             validations: spec["validations"].as_array().into_iter().flatten().map(validation).collect(),
             annotations: spec["auditAnnotations"].as_array().into_iter().flatten().map(annotation).collect(),
             mutations: spec["mutations"].as_array().into_iter().flatten().map(mutation).collect(),

@@ -15,16 +15,13 @@ pub use status::{FINALIZER, hold_for_objects, is_established, update_status};
 
 use crate::strategy::at::At;
 use kubus_proto::defaulting;
+use kubus_proto::internal::json::text;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::{Value, json};
 
 /// The annotation that approves a CRD in a protected Kubernetes group.
 const APPROVAL: &str = "api-approved.kubernetes.io";
-
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
-}
 
 /// Sets a CRD's defaults.
 pub fn default(definition: &mut Value) {
@@ -50,14 +47,14 @@ pub fn default(definition: &mut Value) {
 /// Validates a new or updated CRD.
 pub fn check(definition: &Value, causes: &mut Vec<Cause>) {
     let spec = &definition["spec"];
-    let (group, plural) = (text(spec, "group"), text(&spec["names"], "plural"));
-    if text(&definition["metadata"], "name") != format!("{plural}.{group}") {
-        let name = text(&definition["metadata"], "name");
+    let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
+    if text(&definition["metadata"]["name"]) != format!("{plural}.{group}") {
+        let name = text(&definition["metadata"]["name"]);
         causes.push(invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group"));
     }
     names::check_group(group, causes);
     check_approval(definition, group, causes);
-    match text(spec, "scope") {
+    match text(&spec["scope"]) {
         "" => causes.push(required("spec.scope", "")),
         "Cluster" | "Namespaced" => {}
         other => causes.push(not_supported("spec.scope", other, &["Cluster", "Namespaced"])),
@@ -84,7 +81,7 @@ fn check_approval(definition: &Value, group: &str, causes: &mut Vec<Cause>) {
         return;
     }
     let field = format!("metadata.annotations[{APPROVAL}]");
-    let approval = text(&definition["metadata"]["annotations"], APPROVAL);
+    let approval = text(&definition["metadata"]["annotations"][APPROVAL]);
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
     if approval.is_empty() {
         causes.push(required(field, &format!("protected groups must have approval annotation {APPROVAL:?}, {see}")));

@@ -1,7 +1,7 @@
 //! Validation of a CRD's group and names.
 
-use super::text;
 use crate::strategy::names::{dns_1035_label, dns_subdomain};
+use kubus_proto::internal::json::text;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required};
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub(super) fn check_group(group: &str, causes: &mut Vec<Cause>) {
 /// Checks the names of a kind.
 pub(super) fn check(names: &Value, causes: &mut Vec<Cause>) {
     for (field, wanted) in [("plural", true), ("singular", false)] {
-        match text(names, field) {
+        match text(&names[field]) {
             "" if wanted => causes.push(required(format!("spec.names.{field}"), "")),
             "" => {}
             name => {
@@ -32,7 +32,7 @@ pub(super) fn check(names: &Value, causes: &mut Vec<Cause>) {
         }
     }
     for field in ["kind", "listKind"] {
-        match text(names, field) {
+        match text(&names[field]) {
             "" => causes.push(required(format!("spec.names.{field}"), "")),
             name => {
                 let problems = dns_1035_label(&name.to_lowercase());
@@ -50,7 +50,7 @@ pub(super) fn check(names: &Value, causes: &mut Vec<Cause>) {
             causes.extend(problems.iter().map(|problem| invalid(format!("spec.names.{field}[{i}]"), name, problem)));
         }
     }
-    let (kind, list) = (text(names, "kind"), text(names, "listKind"));
+    let (kind, list) = (text(&names["kind"]), text(&names["listKind"]));
     if !kind.is_empty() && kind == list {
         causes.push(invalid("spec.names.listKind", list, "kind and listKind may not be the same"));
     }

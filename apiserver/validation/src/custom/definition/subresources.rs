@@ -1,7 +1,7 @@
 //! Validation of the JSON paths in a CRD version: scale subresource, printer columns and selectable fields.
 
-use super::text;
 use crate::custom::schema::{Structural, Type};
+use kubus_proto::internal::json::text;
 use kubus_proto::jsonpath::Path;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, required};
@@ -33,7 +33,7 @@ pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
         ("labelSelectorPath", false, &[".spec.", ".status."]),
     ] {
         let at = format!("{path}.subresources.scale.{field}");
-        let found = text(scale, field);
+        let found = text(&scale[field]);
         let detail = match places {
             [one] => format!("should be a json path under {}", one.trim_end_matches('.')),
             _ => "should be a json path under either .spec or .status".to_owned(),
@@ -54,10 +54,10 @@ pub(super) fn check(path: &str, version: &Value, causes: &mut Vec<Cause>) {
 pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Vec<Cause>) {
     for (i, column) in version["additionalPrinterColumns"].as_array().into_iter().flatten().enumerate() {
         let path = format!("{path}.additionalPrinterColumns[{i}]");
-        if text(column, "name").is_empty() {
+        if text(&column["name"]).is_empty() {
             causes.push(required(format!("{path}.name"), ""));
         }
-        match text(column, "type") {
+        match text(&column["type"]) {
             "" => {
                 causes.push(required(format!("{path}.type"), &format!("must be one of {}", COLUMN_TYPES.join(","))));
             }
@@ -67,12 +67,12 @@ pub(super) fn check_columns(path: &str, version: &Value, causes: &mut Vec<Cause>
             }
             _ => {}
         }
-        let format = text(column, "format");
+        let format = text(&column["format"]);
         if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
             let detail = format!("must be one of {}", COLUMN_FORMATS.join(","));
             causes.push(invalid(format!("{path}.format"), format, detail));
         }
-        match text(column, "jsonPath") {
+        match text(&column["jsonPath"]) {
             "" => causes.push(required(format!("{path}.jsonPath"), "")),
             found if !found.starts_with('.') => {
                 let detail = "must be a simple json path starting with .";
@@ -97,7 +97,7 @@ pub(super) fn check_selectable(path: &str, version: &Value, causes: &mut Vec<Cau
     }
     for (i, field) in fields.iter().enumerate() {
         let at = format!("{path}.selectableFields[{i}].jsonPath");
-        let found = text(field, "jsonPath");
+        let found = text(&field["jsonPath"]);
         if found.is_empty() {
             causes.push(required(at, ""));
             continue;

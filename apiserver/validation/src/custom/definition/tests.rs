@@ -183,7 +183,7 @@ fn names_are_accepted_at_once() {
     assert_eq!(definition["status"]["storedVersions"], json!(["v1"]));
     assert_eq!(definition["status"]["acceptedNames"], definition["spec"]["names"]);
     let types: Vec<&str> =
-        definition["status"]["conditions"].as_array().expect("list").iter().map(|c| text(c, "type")).collect();
+        definition["status"]["conditions"].as_array().expect("list").iter().map(|c| text(&c["type"])).collect();
     assert_eq!(types, ["NamesAccepted", "Established"]);
     let once = definition.clone();
     update_status(&mut definition, Vec::new(), Timestamp::MAX);
@@ -199,7 +199,7 @@ fn an_invalid_ca_bundle_delays_establishment() {
     let established = |definition: &Value| {
         let mut conditions = definition["status"]["conditions"].as_array().expect("list").iter();
         let found = conditions.find(|condition| condition["type"] == "Established").expect("condition");
-        (text(found, "status").to_owned(), text(found, "reason").to_owned())
+        (text(&found["status"]).to_owned(), text(&found["reason"]).to_owned())
     };
     let mut definition = with("/spec/conversion", conversion("Cg=="));
     assert_eq!(said(&definition), Vec::<String>::new());

@@ -1,11 +1,12 @@
 //! Validation of a CRD's versions, schemas and conversion.
 
-use super::{subresources, text};
+use super::subresources;
 use crate::custom::rules::check_rules;
 use crate::custom::schema::{Structural, check_schema};
 use crate::strategy::at::At;
 use crate::strategy::names::dns_1035_label;
 use crate::strategy::webhook_configuration::validate_client;
+use kubus_proto::internal::json::text;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{invalid, not_supported, required};
 use serde_json::Value;
@@ -23,7 +24,7 @@ pub(super) fn check(spec: &Value, causes: &mut Vec<Cause>) {
     let versions = spec["versions"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut seen = HashSet::new();
     for (i, version) in versions.iter().enumerate() {
-        let name = text(version, "name");
+        let name = text(&version["name"]);
         let path = format!("spec.versions[{i}]");
         let problems = dns_1035_label(name);
         causes.extend(problems.iter().map(|problem| invalid(format!("{path}.name"), name, problem)));
@@ -40,7 +41,7 @@ pub(super) fn check(spec: &Value, causes: &mut Vec<Cause>) {
 
 fn check_version(path: &str, index: usize, version: &Value, causes: &mut Vec<Cause>) {
     if version["deprecated"] != true && !version["deprecationWarning"].is_null() {
-        let warning = text(version, "deprecationWarning");
+        let warning = text(&version["deprecationWarning"]);
         let detail = "can only be set for deprecated versions";
         causes.push(invalid(format!("{path}.deprecationWarning"), warning, detail));
     }
@@ -71,7 +72,7 @@ pub(super) fn warnings(spec: &Value) -> Vec<String> {
 pub(super) fn check_conversion(spec: &At<'_>, causes: &mut Vec<Cause>) {
     let conversion = &spec.value["conversion"];
     let webhook = &conversion["webhook"];
-    match text(conversion, "strategy") {
+    match text(&conversion["strategy"]) {
         "None" if !webhook.is_null() => {
             let detail = "should not be set when strategy is not set to Webhook";
             causes.push(kubus_schema::causes::forbidden("spec.conversion.webhook", detail));

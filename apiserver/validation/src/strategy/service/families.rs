@@ -4,6 +4,7 @@
 use super::{NO_ADDRESS, is_headless, kind, needs_address};
 use crate::strategy::path::FieldPath;
 use kubus_proto::defaulting::put;
+use kubus_proto::internal::json::texts;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::invalid;
 use serde_json::{Value, json};
@@ -17,11 +18,6 @@ pub const IPV6: &str = "IPv6";
 /// The family of an address.
 pub fn family(ip: IpAddr) -> &'static str {
     if ip.is_ipv4() { IPV4 } else { IPV6 }
-}
-
-fn texts(service: &Value, key: &str) -> Vec<String> {
-    let all = service["spec"][key].as_array().into_iter().flatten();
-    all.filter_map(|text| text.as_str().map(str::to_owned)).collect()
 }
 
 /// Whether the Service prefers or requires dual-stack.
@@ -60,7 +56,7 @@ pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
         return errors;
     }
     let path = FieldPath::root("spec");
-    let (ips, mut families) = (texts(service, "clusterIPs"), texts(service, "ipFamilies"));
+    let (ips, mut families) = (texts(&service["spec"]["clusterIPs"]), texts(&service["spec"]["ipFamilies"]));
     let has = |family: &str| family == IPV4 || has_ipv6;
     for (i, ip) in ips.iter().enumerate().skip(families.len()).filter(|(_, ip)| *ip != NO_ADDRESS) {
         let Ok(found) = ip.parse().map(family) else { continue };
@@ -86,7 +82,7 @@ pub fn settle(service: &mut Value, old: &Value, has_ipv6: bool) -> Vec<Cause> {
                 errors.push(invalid(policy_path(), policy.clone(), detail));
             }
         }
-        for (i, family) in texts(service, "ipFamilies").iter().enumerate().filter(|(_, family)| !has(family)) {
+        for (i, family) in texts(&service["spec"]["ipFamilies"]).iter().enumerate().filter(|(_, family)| !has(family)) {
             errors.push(invalid(path.field("ipFamilies").index(i), family.as_str(), "not configured on this cluster"));
         }
         if policy == "RequireDualStack" && !has_ipv6 {
