@@ -12,7 +12,7 @@ use crate::backup::schedule::Schedule;
 use crate::pipeline::{Api, JoinHandler};
 use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
-use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, quota_status, unready_members};
+use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, node_leases, quota_status, unready_members};
 use crate::usage::{self, UsageCache};
 use crate::{bootstrap, history, monitor};
 use anyhow::Context;
@@ -215,7 +215,7 @@ async fn run() -> anyhow::Result<()> {
     }
     let usage_cache = Arc::new(UsageCache::default());
     api = api.with_usage(usage_cache.clone());
-    tasks.spawn(usage::listen(bus.clone(), usage_cache));
+    tasks.spawn(usage::listen(bus.clone(), usage_cache.clone()));
     let mut registry = metrics::registry();
     api = api.with_quota(quota.clone());
     tasks.spawn(quota.clone().log_warnings());
@@ -233,6 +233,7 @@ async fn run() -> anyhow::Result<()> {
     tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(quota_status::run(api.for_own_tasks(), store.leadership()));
+    tasks.spawn(node_leases::run(api.for_own_tasks(), store.leadership(), usage_cache));
     tasks.spawn(api.for_own_tasks().revoke_removed());
     let event_ttl = Duration::from_secs(arguments.event_ttl);
     tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));

@@ -37,6 +37,12 @@ impl UsageCache {
         nodes.insert(usage.node.clone(), (now, Arc::new(usage)));
     }
 
+    /// The report of `node`, if it is still valid at `now`.
+    pub(crate) fn of(&self, node: &str, now: Instant) -> Option<Arc<NodeUsage>> {
+        let (received, usage) = self.lock().get(node).cloned()?;
+        (now.duration_since(received) < MAX_AGE).then_some(usage)
+    }
+
     /// The reports that are still valid at `now`.
     pub fn all(&self, now: Instant) -> Vec<Arc<NodeUsage>> {
         let nodes = self.lock();

@@ -4,6 +4,7 @@ use super::call::Call;
 use super::options::Freshness;
 use super::response::{self, Accept};
 use super::{Api, RETRY_AFTER_SECONDS, store_error, table};
+use crate::tasks::node_leases;
 use kubus_proto::status::Cause;
 use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_storage::state::State;
@@ -15,7 +16,10 @@ impl Api {
     pub(super) async fn get(&self, call: &Call) -> Result<ApiResponse, ApiError> {
         let state = self.state(Freshness::of_get(&call.query)?).await?;
         call.authorize(&state)?;
-        let object = state.stored(&call.key()).ok_or_else(|| call.not_found())?.load();
+        let mut object = state.stored(&call.key()).ok_or_else(|| call.not_found())?.load();
+        if node_leases::may_include(call.row(), &call.path.namespace) {
+            object = node_leases::renewed(object, &self.usage);
+        }
         let items = self.convert_for_request(call, vec![object.bytes.clone()], object.revision).await?;
         let Some(bytes) = items.first() else { return Err(call.not_found()) };
         match call.accept {

@@ -8,6 +8,7 @@ use super::options::{Freshness, ListOptions};
 use super::parts::{Items, WHOLE_BYTES};
 use super::response::{self, Accept, ItemTypes};
 use super::{Api, table};
+use crate::tasks::node_leases;
 use bytes::Bytes;
 use futures::FutureExt;
 use kubus_proto::list_cache::{CachedList, UNCHANGED};
@@ -65,8 +66,10 @@ impl Api {
         let (row, namespace, late) = (call.row(), call.path.namespace.clone(), call.take_late_selector(&mut options));
         let is_plain =
             call.accept == Accept::Objects && call.path.served.is_none() && call.custom.is_none() && position.is_none();
+        // Node Leases are renewed without a new revision, except for a client that asks for an exact one.
+        let renews = node_leases::may_include(row, &namespace) && !matches!(options.freshness, Freshness::Exact(_));
         let cached = CachedList::from_content_type(&call.content_type)
-            .filter(|cached| is_plain && state.began().is_none_or(|began| began <= cached.revision));
+            .filter(|cached| is_plain && !renews && state.began().is_none_or(|began| began <= cached.revision));
         // A long list would block the runtime's worker threads.
         let work = move || select_page(row, &namespace, &state, freshness, &options, position.as_ref()).ok_or(position);
         let page = match run_blocking("a list failed", work).await? {
@@ -76,7 +79,12 @@ impl Api {
         if cached.is_some_and(|cached| page.has_items_of(cached)) {
             return Ok(ApiResponse { content_type: UNCHANGED.to_owned(), ..response::list(row, &page.metadata, &[])? });
         }
-        let Page { items, mut metadata, revision } = page;
+        let Page { mut items, mut metadata, revision } = page;
+        if renews {
+            let usage = self.usage.clone();
+            let renew = move |item: Stored| Stored::from(node_leases::renewed(item.load(), &usage));
+            items = run_blocking("a list failed", || items.into_iter().map(renew).collect()).await?;
+        }
         if late.is_some() {
             metadata.as_object_mut().and_then(|metadata| metadata.remove("remainingItemCount"));
         }

@@ -3,5 +3,6 @@
 pub mod api_service_availability;
 pub mod crd_finalizer;
 pub mod event_ttl;
+pub(crate) mod node_leases;
 pub mod quota_status;
 pub(crate) mod unready_members;
