@@ -113,6 +113,9 @@ static RULES: &[Rule] = &[
     rule(Role::Scheduler, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authentication.k8s.io", SELF_REVIEWS, &["create"], Only::All),
     rule(Role::Node, "authorization.k8s.io", SELF_REVIEWS, &["create"], Only::All),
+    // For the clients of its kubelet API.
+    rule(Role::Node, "authentication.k8s.io", &["tokenreviews"], &["create"], Only::All),
+    rule(Role::Node, "authorization.k8s.io", &["subjectaccessreviews"], &["create"], Only::All),
     // A node routes to every other node and proxies every Service.
     rule(Role::Node, "", &["nodes", "services", "namespaces"], READ, Only::All),
     rule(Role::Node, "discovery.k8s.io", &["endpointslices"], READ, Only::All),

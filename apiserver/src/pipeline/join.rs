@@ -59,6 +59,14 @@ impl JoinHandler {
         Ok(ClientCertificate::front_proxy(&read("ca.crt")?, &read("ca.key")?)?)
     }
 
+    /// Whether the client certificate with this key id is revoked, or the list of those cannot be read.
+    pub(super) fn is_revoked(&self, key_id: &str) -> bool {
+        match std::fs::read_to_string(self.directory.join(kubus_client::certificate::REVOKED_FILE)) {
+            Ok(revoked) => revoked.lines().any(|line| line == key_id),
+            Err(error) => error.kind() != std::io::ErrorKind::NotFound,
+        }
+    }
+
     fn files(&self) -> std::io::Result<BTreeMap<String, String>> {
         let read = |name: &&str| Ok(((*name).to_owned(), std::fs::read_to_string(self.directory.join(name))?));
         SHARED_FILES.iter().map(read).collect()

@@ -10,6 +10,8 @@ use kubus_schema::causes;
 use serde_json::{Value, json};
 
 const GROUP: &str = "authorization.k8s.io";
+/// The extra attribute with the key id of a user's client certificate.
+const CERTIFICATE_KEY: &str = "kubus.io/certificate-key";
 
 /// SelfSubjectAccessReview.
 pub fn own(review: &Review<'_>) -> Result<Value, ApiError> {
@@ -21,7 +23,13 @@ pub fn own(review: &Review<'_>) -> Result<Value, ApiError> {
 /// SubjectAccessReview.
 pub fn subject(review: &Review<'_>) -> Result<Value, ApiError> {
     refuse_invalid(review, validate_spec(&review.body["spec"]))?;
-    decide(review, None, &user(&review.body["spec"]))
+    let user = user(&review.body["spec"]);
+    // Nodes have no revocation list, so they name the key of a client certificate among the user's extra attributes.
+    let mut keys = user.extra.get(CERTIFICATE_KEY).into_iter().flatten();
+    if keys.any(|key| review.api.join_handler.as_ref().is_some_and(|handler| handler.is_revoked(key))) {
+        return Ok(json!({"allowed": false, "denied": true, "reason": "the client certificate is revoked"}));
+    }
+    decide(review, None, &user)
 }
 
 /// LocalSubjectAccessReview.
