@@ -138,8 +138,9 @@ impl Agent {
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
             tasks.spawn(host.csi.clone().run(context.recorder.clone()));
-            // It returns if device plugins are off.
+            // These return if device plugins are off.
             tasks.spawn(host.devices.clone().run().then(|()| std::future::pending()));
+            tasks.spawn(host.devices.clone().serve_pod_resources(pods.clone()).then(|()| std::future::pending()));
             devices = host.devices.counts();
         }
         tasks.spawn(collector::run(context.clone(), config.images));

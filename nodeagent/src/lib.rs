@@ -15,6 +15,7 @@ mod directories;
 pub mod event;
 pub mod eviction;
 mod grpc;
+mod grpc_server;
 pub mod image;
 pub mod maintenance;
 mod managers;

@@ -17,10 +17,10 @@ use std::path::PathBuf;
 const CDI_ANNOTATION: &str = "cdi.k8s.io/";
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Allocation {
-    container: String,
-    resource: String,
-    ids: Vec<String>,
+pub(super) struct Allocation {
+    pub container: String,
+    pub resource: String,
+    pub ids: Vec<String>,
     /// The container exits before the pod's next one starts.
     is_reusable: bool,
     /// The plugin's encoded [`ContainerResponse`].
@@ -77,7 +77,7 @@ impl Devices {
         self.directory.pod(uid).join("devices.json")
     }
 
-    fn allocations(&self, uid: &str) -> Result<Vec<Allocation>, String> {
+    pub(super) fn allocations(&self, uid: &str) -> Result<Vec<Allocation>, String> {
         Ok(record_file::read(&self.file(uid))?.unwrap_or_default())
     }
 

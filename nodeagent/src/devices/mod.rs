@@ -3,16 +3,17 @@
 
 mod allocation;
 mod counts;
-mod listener;
 mod messages;
+mod pod_resources;
 
 pub use counts::Counts;
 
 use crate::grpc::{QUERY_TIMEOUT, Socket};
+use crate::grpc_server::{self, Refusal};
 use crate::mounts::KubeletDir;
 use crate::record_file;
 use futures::TryStreamExt;
-use messages::{DeviceList, Options, RegisterRequest};
+use messages::{DeviceList, Options, RegisterRequest, Topology};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
@@ -21,12 +22,10 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
+use tonic::Code;
 
 /// The most resources that plugins may register.
 const RESOURCES_LIMIT: usize = 256;
-/// The most open connections to `kubelet.sock`, and how long each may stay open.
-const CONNECTIONS_LIMIT: usize = 64;
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before the agent tries again to get the socket from another agent on the machine.
 const LISTEN_RETRY: Duration = Duration::from_secs(10);
 
@@ -37,6 +36,8 @@ struct Plugin {
     options: Options,
     /// Whether each device is healthy, by id.
     devices: BTreeMap<String, bool>,
+    /// The NUMA nodes of the devices that name them.
+    topology: BTreeMap<String, Topology>,
 }
 
 /// The device plugins of a node.
@@ -67,6 +68,13 @@ fn validate(request: &RegisterRequest) -> Result<(), String> {
     match Path::new(&request.endpoint).file_name() {
         Some(name) if name == request.endpoint.as_str() => Ok(()),
         _ => Err(format!("the endpoint {:?} must be a file name in the plugin directory", request.endpoint)),
+    }
+}
+
+/// Waits while another agent on the machine serves a socket.
+async fn until_unused(socket: &Path) {
+    while UnixStream::connect(socket).await.is_ok() {
+        tokio::time::sleep(LISTEN_RETRY).await;
     }
 }
 
@@ -120,9 +128,7 @@ impl Devices {
 
     /// Removes the old sockets, which tells running plugins to register again.
     async fn listen(&self) -> std::io::Result<UnixListener> {
-        while UnixStream::connect(self.socket("kubelet.sock")).await.is_ok() {
-            tokio::time::sleep(LISTEN_RETRY).await;
-        }
+        until_unused(&self.socket("kubelet.sock")).await;
         for entry in std::fs::read_dir(self.socket(""))?
             .flatten()
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()))
@@ -142,20 +148,24 @@ impl Devices {
             Err(error) => return tracing::warn!(%error, "cannot listen for device plugins"),
         };
         let (registrations, mut registered) = mpsc::channel(RESOURCES_LIMIT);
-        let (mut connections, mut followers) = (JoinSet::new(), JoinSet::new());
+        let devices = self.clone();
+        let register = move |method: &str, message: &[u8]| match method {
+            "/v1beta1.Registration/Register" => {
+                let accepted = devices.accept(grpc_server::request(message)?, &registrations);
+                accepted.map(|()| Vec::new()).map_err(|message| Refusal { code: Code::InvalidArgument, message })
+            }
+            _ => Err(Refusal::unimplemented(method)),
+        };
+        let mut server = std::pin::pin!(grpc_server::serve(listener, Arc::new(register)));
+        let mut followers = JoinSet::new();
         let mut following: BTreeMap<String, AbortHandle> = BTreeMap::new();
         loop {
             tokio::select! {
-                Ok((connection, _)) = listener.accept(), if connections.len() < CONNECTIONS_LIMIT => {
-                    let (devices, queue) = (self.clone(), registrations.clone());
-                    let register = move |request| devices.accept(request, &queue);
-                    connections.spawn(tokio::time::timeout(CONNECTION_TIMEOUT, listener::serve(connection, register)));
-                }
+                () = &mut server => return,
                 Some(request) = registered.recv() => {
                     let (resource, follower) = (request.resource_name.clone(), self.clone().follow(request));
                     following.insert(resource, followers.spawn(follower)).inspect(AbortHandle::abort);
                 }
-                Some(_) = connections.join_next() => {}
                 Some(_) = followers.join_next() => {}
             }
         }
@@ -179,8 +189,16 @@ impl Devices {
                 socket.call("/v1beta1.DevicePlugin/GetDevicePluginOptions", (), QUERY_TIMEOUT).await?;
             let mut lists = socket.watch::<DeviceList>("/v1beta1.DevicePlugin/ListAndWatch").await?;
             while let Some(list) = lists.try_next().await? {
+                let topology = list
+                    .devices
+                    .iter()
+                    .filter_map(|device| Some((device.id.clone(), device.topology.clone()?)))
+                    .collect();
                 let devices = list.devices.into_iter().map(|device| (device.id, device.health == "Healthy")).collect();
-                self.update(&resource, Some(Plugin { socket: socket.clone(), options: options.clone(), devices }));
+                self.update(
+                    &resource,
+                    Some(Plugin { socket: socket.clone(), options: options.clone(), devices, topology }),
+                );
             }
             Ok::<_, String>(())
         };

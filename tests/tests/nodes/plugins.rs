@@ -18,9 +18,13 @@ impl Drop for Process {
     }
 }
 
-fn plugin(mut python: Command, name: &str, kubelet_dir: &Path) -> Process {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/plugins").join(name);
-    Process(python.arg("-B").arg(script).arg(kubelet_dir).spawn().unwrap())
+fn script(mut python: Command, name: &str, kubelet_dir: &Path) -> Command {
+    python.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/nodes/plugins").join(name)).arg(kubelet_dir);
+    python
+}
+
+fn plugin(python: Command, name: &str, kubelet_dir: &Path) -> Process {
+    Process(script(python, name, kubelet_dir).spawn().unwrap())
 }
 
 #[test]
@@ -54,6 +58,10 @@ fn devices_are_scheduled_allocated_once_and_kept_across_restarts() {
     cluster.wait("the old agent's end", LIMIT, || (!Path::new(&format!("/proc/{agent}")).exists()).then_some(()));
     start("b");
     assert_eq!(device("b"), "gpu-0\n");
+    let python = Command::new(tools::require("python3.12"));
+    let listed = script(python, "pod_resources.py", &sandbox_path("KUBUS_KUBELET_DIR")).output().unwrap();
+    let expected = "gpu-0 gpu-1\na c example.com/gpu=gpu-1\nb c example.com/gpu=gpu-0\n";
+    assert_eq!(String::from_utf8_lossy(&listed.stdout), expected, "{listed:?}");
     start("c");
     shows(&cluster, "pod/c", ".status.conditions[*].message", "Insufficient example.com/gpu");
     cluster.run("kubus delete pod a");
