@@ -132,8 +132,13 @@ impl Agent {
         let heartbeat = tokio::spawn(heartbeat);
         let mut tasks = JoinSet::new();
         let (newest, samples) = watch::channel(None);
-        tasks.spawn(usage::publish_every(managers.usage_interval, context.clone(), newest));
-        let stats = Arc::new(Stats::new(context.clone()));
+        tasks.spawn(usage::publish_every(
+            managers.usage_interval,
+            context.clone(),
+            managers.operations.clone(),
+            newest,
+        ));
+        let stats = Stats::new(context.clone(), pods.clone(), managers.operations.clone());
         tasks.spawn(stats.clone().follow(samples.clone()));
         let mut devices = watch::channel(Default::default()).1;
         if let Some(host) = &managers.host {
@@ -150,7 +155,14 @@ impl Agent {
         tasks.spawn(evictor.run(samples, health_sender.clone()));
         tasks.spawn(images::follow(runtime.clone(), health_sender.clone()));
         tasks.spawn(heartbeat::check(runtime, health_sender.clone()));
-        tasks.spawn(register::run_with(api, facts, health, devices, context.recorder.clone()));
+        tasks.spawn(register::run_with(
+            api,
+            facts,
+            managers.registration.clone(),
+            health,
+            devices,
+            context.recorder.clone(),
+        ));
         let changes = if config.sources.is_empty() {
             context.api.watch_pods()
         } else {

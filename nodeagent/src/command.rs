@@ -5,10 +5,12 @@ use crate::api::KubeApi;
 use crate::config::{Arguments, RuntimeKind, host_address};
 use crate::csi::Csi;
 use crate::devices::Devices;
+use crate::kubelet_api::{self, Listeners};
 use crate::maintenance::{self, CommandLine};
 use crate::managers::{HostManagers, Managers};
 use crate::mounts::{self, KubeletDir};
 use crate::network::{Network, NetworkConfig, Options};
+use crate::node::register::Registration;
 use crate::options::NodeOptions;
 use crate::pod::admission::Policy;
 use crate::pod::seccomp::Seccomp;
@@ -177,6 +179,7 @@ async fn start(
         Seccomp { is_unconfined_by_default: !options.seccomp_default, kubelet_dir: Some(options.kubelet_dir.clone()) };
     let mut policy =
         Policy { allowed_unsafe_sysctls: options.allowed_unsafe_sysctls.clone(), seccomp, ..Policy::default() };
+    let mut listening_runtime = None;
     let runtime: Arc<dyn Runtime> = match arguments.runtime {
         RuntimeKind::Docker => {
             let docker = connect_docker(arguments, options, network, &node, data_dir).await;
@@ -184,6 +187,7 @@ async fn start(
                 (!docker.settings().has_app_armor, !docker.settings().has_se_linux);
             network.own_address = docker.settings().node_address;
             tokio::spawn(docker.clone().exit_with_node_network());
+            listening_runtime = Some(docker.clone());
             Arc::new(docker)
         }
         RuntimeKind::Sim => Arc::new(SimRuntime::new(SimConfig {
@@ -200,9 +204,6 @@ async fn start(
     if !credentials.names_all_servers() {
         tokio::spawn(follow_servers(bus.clone(), file));
     }
-    let mut registry = metrics::registry();
-    streams::register(&mut registry);
-    tokio::spawn(metrics::serve(bus.clone(), Arc::new(registry)));
     let api = KubeApi::new(bus.clone(), &node, witness);
     let api = Arc::new(match arguments.runtime {
         RuntimeKind::Docker => api.pinned(data_dir.join("cluster-identity")),
@@ -210,6 +211,12 @@ async fn start(
     });
     let node_ip =
         network.own_address.map(|own| own.to_string()).or(arguments.node_ip.clone()).unwrap_or_else(host_address);
+    // Simulated nodes have no address of their own to listen on.
+    let listeners = match &listening_runtime {
+        Some(docker) => Listeners::open(docker, &node_ip, options.kubelet_port, &credentials.servers).await,
+        None => Listeners::default(),
+    };
+    let registration = Registration { provider_id: options.provider_id.clone(), kubelet_port: listeners.port() };
     let network = match arguments.runtime {
         RuntimeKind::Docker => {
             let config = NetworkConfig {
@@ -253,12 +260,19 @@ async fn start(
     let default = std::time::Duration::from_millis(kubus_proto::usage::USAGE_INTERVAL_MS);
     let is_large_simulation = matches!(arguments.runtime, RuntimeKind::Sim) && heartbeat_interval >= Some(default);
     let usage_interval = is_large_simulation.then_some(2 * default);
-    let managers = Managers { policy, host, heartbeat_interval, usage_interval, ..Managers::default() };
+    let managers = Managers { policy, host, heartbeat_interval, usage_interval, registration, ..Managers::default() };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");
         agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
     }
+    tokio::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
+    tokio::spawn(kubelet_api::serve(
+        listeners,
+        credentials.certificate_authority,
+        agent.context().clone(),
+        agent.stats(),
+    ));
     tokio::spawn(streams::serve_with(bus, node, agent.pods().clone(), runtime, Some(agent.stats())));
     Ok(agent)
 }

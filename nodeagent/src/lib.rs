@@ -17,6 +17,7 @@ pub mod eviction;
 mod grpc;
 mod grpc_server;
 pub mod image;
+mod kubelet_api;
 pub mod maintenance;
 mod managers;
 mod mounts;

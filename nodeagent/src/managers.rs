@@ -3,10 +3,12 @@
 use crate::csi::Csi;
 use crate::devices::Devices;
 use crate::mounts::KubeletDir;
+use crate::node::register::Registration;
 use crate::pod::accounts::Accounts;
 use crate::pod::admission::Policy;
 use crate::pod::allocation::Allocations;
 use crate::pod_logs::PodLogs;
+use crate::stats::Operations;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The default admits pods by their resources alone and has no access to the host.
@@ -24,6 +26,10 @@ pub struct Managers {
     pub heartbeat_interval: Option<std::time::Duration>,
     /// Time between samples of resource usage; `None` for the default.
     pub usage_interval: Option<std::time::Duration>,
+    /// What the Node object says beyond its facts.
+    pub registration: Registration,
+    /// Counts and times what is done for pods.
+    pub operations: Arc<Operations>,
 }
 
 /// What needs root on the host of the Docker daemon.

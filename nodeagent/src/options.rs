@@ -1,6 +1,7 @@
-//! The node agent's flags for host directories, logs, image pulls and admission.
+//! The node agent's flags for host directories, logs, image pulls, admission and monitoring.
 
 use jiff::SignedDuration;
+use kubus_proto::proxy::KUBELET_PORT;
 use kubus_proto::quantity::Quantity;
 use std::path::PathBuf;
 
@@ -37,6 +38,12 @@ pub struct NodeOptions {
     /// Unsafe sysctls that pods may set, such as net.core.somaxconn,kernel.msg*
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Port of the kubelet API for monitoring; 0 turns it off
+    #[arg(long, value_name = "PORT", default_value_t = KUBELET_PORT)]
+    pub kubelet_port: u16,
+    /// The machine's ID at its cloud provider, such as aws:///us-east-1a/i-0abc; it cannot be changed later
+    #[arg(long, value_name = "ID", conflicts_with = "sim_credentials_dir")]
+    pub provider_id: Option<String>,
     /// Give the node its own IP address and host network, for a machine that runs several nodes
     #[arg(long, conflicts_with_all = ["node_ip", "pod_cidr_network"])]
     pub own_address: bool,

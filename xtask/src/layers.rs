@@ -25,7 +25,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("why", &["proto", "client", "scheduler"]),
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
-    ("nodeagent", &["proto", "manifest", "client", "runtime"]),
+    ("nodeagent", &["proto", "manifest", "client", "http", "runtime"]),
     ("gateway", &["proto", "manifest", "client", "formats", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
     // It starts the components as processes, and links none of them.

@@ -1,5 +1,5 @@
-//! The node proxy: a node agent's health, metrics and resource usage. Node agents do not listen on the kubelet port, so
-//! these requests go over NATS.
+//! The node proxy: the monitoring endpoints of a node agent. The control plane never connects to a node, so these requests
+//! go over NATS.
 //! <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
 
 use super::proxy::failed;
@@ -11,7 +11,7 @@ use http::{Method, Response};
 use kubus_client::metrics;
 use kubus_http::Body;
 use kubus_proto::ApiError;
-use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
+use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::subject::node_identity;
 
 /// The path prefix of all nodes.
@@ -24,13 +24,13 @@ enum Endpoint {
     Health,
     /// `/metrics`.
     Metrics,
-    /// The resource usage of its pods.
-    Usage,
+    /// Any other path. The node agent decides whether it exists.
+    Streamed,
 }
 
-/// Whether a request is for resource usage, which is proxied to the node agent.
+/// Whether a request is proxied to the node agent over a stream.
 pub(super) fn is_streamed(method: &Method, cut: &ProxyPath<'_>) -> bool {
-    matches!(resolve(method, cut), Ok((_, Endpoint::Usage)))
+    matches!(resolve(method, cut), Ok((_, Endpoint::Streamed)))
 }
 
 /// Serves a health or metrics request for a node.
@@ -46,7 +46,7 @@ pub(super) async fn handle(
     let Some(text) = reported else { return Err(failed(&"the node agent does not respond")) };
     let (text, content_type) = match endpoint {
         Endpoint::Health => ("ok".to_owned(), "text/plain; charset=utf-8"),
-        Endpoint::Metrics | Endpoint::Usage => (text, metrics::CONTENT_TYPE),
+        Endpoint::Metrics | Endpoint::Streamed => (text, metrics::CONTENT_TYPE),
     };
     let mut out = Response::new(kubus_http::full(text));
     response::set_content_type(&mut out, content_type);
@@ -65,8 +65,8 @@ fn resolve(method: &Method, cut: &ProxyPath<'_>) -> Result<(String, Endpoint), A
     let endpoint = match cut.rest {
         "/healthz" => Endpoint::Health,
         "/metrics" => Endpoint::Metrics,
-        path if USAGE_PATHS.contains(&path) => Endpoint::Usage,
-        _ => return Err(not_found()),
+        "" => return Err(not_found()),
+        _ => Endpoint::Streamed,
     };
     Ok((target.name.to_owned(), endpoint))
 }
@@ -82,7 +82,8 @@ mod tests {
             (Method::GET, "n1:10250/proxy/metrics", Ok(Endpoint::Metrics)),
             (Method::HEAD, "https:n1:10250/proxy/healthz", Ok(Endpoint::Health)),
             (Method::GET, "n1/proxy", Err(404)),
-            (Method::GET, "n1/proxy/run/default/web/c", Err(404)),
+            (Method::GET, "n1/proxy/pods", Ok(Endpoint::Streamed)),
+            (Method::POST, "n1/proxy/run/default/web/c", Err(405)),
             (Method::GET, "n1:22/proxy/metrics", Err(503)),
             (Method::POST, "n1/proxy/metrics", Err(405)),
         ] {

@@ -6,7 +6,7 @@ use crate::devices::Counts;
 use crate::event::Recorder;
 use futures::StreamExt;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{DaemonEndpoint, Node, NodeDaemonEndpoints};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +23,53 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Keeps the Node object registered and up to date.
-pub async fn run(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
-    run_with(api, facts, health, watch::channel(Counts::default()).1, recorder).await;
+/// What a Node says beyond its [`NodeFacts`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Registration {
+    /// The machine's ID at its cloud provider.
+    pub provider_id: Option<String>,
+    /// The port of the kubelet API; 0 if it is off.
+    pub kubelet_port: u16,
 }
 
-/// The same with the resources of device plugins.
+impl Registration {
+    fn endpoints(&self) -> NodeDaemonEndpoints {
+        NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: self.kubelet_port.into() }) }
+    }
+
+    /// The provider ID that is still to be set. The API refuses to change one.
+    fn missing_provider_id(&self, node: &Node) -> Option<&str> {
+        self.provider_id.as_deref().filter(|id| !id.is_empty() && provider_id(node).is_none())
+    }
+
+    fn is_outdated(&self, node: &Node) -> bool {
+        let endpoint =
+            node.status.as_ref().and_then(|status| status.daemon_endpoints.as_ref()?.kubelet_endpoint.as_ref());
+        endpoint.map_or(0, |endpoint| endpoint.port) != i32::from(self.kubelet_port)
+            || self.missing_provider_id(node).is_some()
+    }
+
+    /// A warning if the Node has another provider ID than the flag.
+    fn conflict(&self, node: &Node) -> Option<String> {
+        let (wanted, stored) = self.provider_id.as_deref().zip(provider_id(node)).filter(|(a, b)| a != b)?;
+        Some(format!("--provider-id {wanted} is not applied: the Node has {stored}; delete the Node to change it"))
+    }
+}
+
+fn provider_id(node: &Node) -> Option<&str> {
+    node.spec.as_ref()?.provider_id.as_deref().filter(|id| !id.is_empty())
+}
+
+/// Keeps the Node object registered and up to date.
+pub async fn run(api: Arc<dyn NodeApi>, facts: NodeFacts, health: watch::Receiver<Health>, recorder: Recorder) {
+    run_with(api, facts, Registration::default(), health, watch::channel(Counts::default()).1, recorder).await;
+}
+
+/// The same with a provider ID, a kubelet port and the resources of device plugins.
 pub(crate) async fn run_with(
     api: Arc<dyn NodeApi>,
     facts: NodeFacts,
+    registration: Registration,
     mut health: watch::Receiver<Health>,
     mut devices: watch::Receiver<Counts>,
     recorder: Recorder,
@@ -41,17 +79,22 @@ pub(crate) async fn run_with(
     // Register without waiting for the watch, so that pods can be scheduled sooner.
     let mut due = Some(Instant::now());
     let mut refresh = Instant::now() + REFRESH;
-    let mut announced = false;
+    let (mut announced, mut has_warned) = (false, false);
     loop {
+        if !has_warned && let Some(conflict) = known.as_ref().and_then(|node| registration.conflict(node)) {
+            has_warned = true;
+            tracing::warn!("{conflict}");
+            recorder.record_node(&facts.name, true, "ProviderIDMismatch", conflict);
+        }
         tokio::select! {
             change = changes.next() => match change {
                 Some(Change::All(nodes)) => {
                     let own = nodes.into_iter().find(|n| n.metadata.name.as_deref() == Some(&facts.name));
-                    due = due.or(next_due(own.as_ref(), &facts, &health.borrow(), &devices.borrow()));
+                    due = due.or(next_due(own.as_ref(), &facts, &registration, &health.borrow(), &devices.borrow()));
                     known = own;
                 }
                 Some(Change::Applied(node)) => {
-                    due = due.or(next_due(Some(&node), &facts, &health.borrow(), &devices.borrow()));
+                    due = due.or(next_due(Some(&node), &facts, &registration, &health.borrow(), &devices.borrow()));
                     known = Some(node);
                 }
                 Some(Change::Deleted(_)) => {
@@ -70,7 +113,7 @@ pub(crate) async fn run_with(
             () = tokio::time::sleep_until(due.map_or(refresh, |d| d.min(refresh))) => {
                 let now_health = health.borrow_and_update().clone();
                 let counts = devices.borrow_and_update().clone();
-                match write(api.as_ref(), &facts, &now_health, &counts, known.as_ref()).await {
+                match write(api.as_ref(), &facts, &registration, &now_health, &counts, known.as_ref()).await {
                     Ok(()) => {
                         due = None;
                         refresh = Instant::now() + REFRESH;
@@ -90,25 +133,37 @@ pub(crate) async fn run_with(
     }
 }
 
-fn next_due(node: Option<&Node>, facts: &NodeFacts, health: &Health, devices: &Counts) -> Option<Instant> {
+fn next_due(
+    node: Option<&Node>,
+    facts: &NodeFacts,
+    registration: &Registration,
+    health: &Health,
+    devices: &Counts,
+) -> Option<Instant> {
     let Some(mut node) = node.cloned() else { return Some(Instant::now()) };
     let status = node.status.get_or_insert_default();
     let has_devices = devices.are_reported(status);
     // The rest of the status is compared without them.
     devices.remove_from(status);
-    (!has_devices || object::outdated(&node, facts, health, Timestamp::now())).then(|| Instant::now() + PAUSE)
+    (!has_devices || registration.is_outdated(&node) || object::outdated(&node, facts, health, Timestamp::now()))
+        .then(|| Instant::now() + PAUSE)
 }
 
 async fn write(
     api: &dyn NodeApi,
     facts: &NodeFacts,
+    registration: &Registration,
     health: &Health,
     devices: &Counts,
     known: Option<&Node>,
 ) -> Result<(), ApiFailure> {
     let now = Timestamp::now();
     if known.is_none() {
-        match api.create_node(object::node(facts, health, now)).await {
+        let mut node = object::node(facts, health, now);
+        if let Some(id) = &registration.provider_id {
+            node.spec.get_or_insert_default().provider_id = Some(id.clone());
+        }
+        match api.create_node(node).await {
             // The API server may drop the status on create, so it is patched below in any case.
             Ok(()) | Err(ApiFailure::Exists) => {}
             Err(error) => return Err(error),
@@ -126,5 +181,33 @@ async fn write(
     let before = known.and_then(|n| n.status.clone()).unwrap_or_default();
     let mut status = object::status(facts, health, &before, now);
     devices.report(&mut status);
-    api.patch_node_status(json!({"status": status})).await
+    status.daemon_endpoints = Some(registration.endpoints());
+    api.patch_node_status(json!({"status": status})).await?;
+    match known.and_then(|node| registration.missing_provider_id(node)) {
+        Some(id) => api.patch_node(json!({"spec": {"providerID": id}})).await,
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_provider_id_is_set_once_and_the_port_follows_the_listener() {
+        let registration = Registration { provider_id: Some("aws:///a/i-1".to_owned()), kubelet_port: 10250 };
+        for (id, port, is_outdated, conflicts) in [
+            ("aws:///a/i-1", 10250, false, false),
+            ("aws:///a/i-1", 0, true, false),
+            ("", 10250, true, false),
+            ("aws:///a/i-2", 10250, false, true),
+        ] {
+            let node =
+                json!({"spec": {"providerID": id}, "status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": port}}}});
+            let node: Node = serde_json::from_value(node).expect("a node");
+            assert_eq!(registration.is_outdated(&node), is_outdated, "{id} {port}");
+            assert_eq!(registration.conflict(&node).is_some(), conflicts, "{id} {port}");
+            assert_eq!(Registration::default().conflict(&node), None);
+        }
+    }
 }

@@ -19,6 +19,7 @@ use crate::api::ApiFailure;
 use crate::managers::Managers;
 use crate::pod_logs::LogCopies;
 use crate::runtime::{Listed, Observed, RunState, SandboxInfo};
+use crate::stats::PodObserver;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
@@ -104,6 +105,7 @@ pub(crate) fn spawn_with(
     let uid = state.uid().to_owned();
     let known = pod.status.clone().unwrap_or_default();
     let task = Task {
+        observer: PodObserver::new(managers.operations.clone()),
         context,
         managers,
         refusal: container::refusal(&pod),
@@ -149,6 +151,7 @@ enum Write {
 struct Task {
     context: Arc<Context>,
     managers: Arc<Managers>,
+    observer: PodObserver,
     /// The unsupported field that keeps the pod from starting.
     refusal: Option<String>,
     resizes: ResizeProgress,
@@ -261,6 +264,7 @@ impl Task {
         let before = self.state.clone();
         let (state, commands) = step(before, event, now);
         self.state = state;
+        self.observer.observe(&self.state);
         self.wake = None;
         let mut over = false;
         for command in commands {
@@ -308,6 +312,7 @@ impl Task {
         if matches!(command, Command::RemovePod | Command::RemoveSandbox { is_last: true, .. }) {
             self.volume_setup.cancel();
         }
+        let timer = self.observer.time(&command, &self.state);
         let future: BoxFuture<'static, Event> = match command {
             Command::PrepareVolumes => {
                 // The sandbox starts at the same time. The setup repeats this, and reports a failure.
@@ -382,7 +387,7 @@ impl Task {
             }
             Command::Finish => return true,
         };
-        self.work.push(future);
+        self.work.push(timer.wrap(future));
         false
     }
 

@@ -1,6 +1,7 @@
 //! `/metrics/cadvisor` and `/metrics/resource` in Prometheus' text format. Pure.
 
 use super::Snapshot;
+use super::block_io::Device;
 use crate::runtime::{SANDBOX, Statistics};
 
 type Reading = fn(&Statistics) -> Option<f64>;
@@ -44,6 +45,9 @@ const CADVISOR: [(&str, &str, Reading); 15] = [
 /// In the order of an interface's counters.
 const NETWORK: [&str; 4] = ["bytes", "packets", "errors", "packets_dropped"];
 
+/// In the order of a block device's counters.
+const BLOCK_IO: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "writes"];
+
 fn labels(pairs: &[(&str, &str)]) -> String {
     let escaped = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     pairs.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect::<Vec<_>>().join(",")
@@ -70,7 +74,8 @@ fn cadvisor_labels(row: &Statistics) -> String {
     ])
 }
 
-pub(super) fn cadvisor(snapshot: &Snapshot) -> String {
+/// `io` has the block devices of each of the snapshot's rows.
+pub(super) fn cadvisor(snapshot: &Snapshot, io: &[Vec<Device>]) -> String {
     let root = Statistics {
         cgroup: "/".to_owned(),
         cpu_ns: snapshot.host.cpu_ns,
@@ -112,7 +117,33 @@ pub(super) fn cadvisor(snapshot: &Snapshot) -> String {
             samples,
         );
     }
-    text
+    text + &file_systems(snapshot, io)
+}
+
+/// The block I/O of each cgroup, and the space that the machine and each container use.
+fn file_systems(snapshot: &Snapshot, io: &[Vec<Device>]) -> String {
+    let mut text = String::new();
+    for (index, name) in BLOCK_IO.into_iter().enumerate() {
+        let samples = snapshot.rows.iter().zip(io).flat_map(|(row, devices)| {
+            devices.iter().map(move |device| {
+                (
+                    format!("{},{}", cadvisor_labels(row), labels(&[("device", &device.name)])),
+                    device.counters[index] as f64,
+                )
+            })
+        });
+        text += &family(&format!("container_fs_{name}_total"), "A counter of the cgroup's block I/O.", samples);
+    }
+    let (disk, root) = (snapshot.host.image_disk, Statistics { cgroup: "/".to_owned(), ..Statistics::default() });
+    let containers = snapshot.rows.iter().filter_map(|row| Some((row, snapshot.disks.layer_bytes(row)?)));
+    let used: Vec<_> = [(&root, disk.capacity_bytes.saturating_sub(disk.available_bytes))]
+        .into_iter()
+        .chain(containers)
+        .map(|(row, bytes)| (cadvisor_labels(row), bytes as f64))
+        .collect();
+    let limits = used.iter().map(|(labels, _)| (labels.clone(), disk.capacity_bytes as f64));
+    text += &family("container_fs_limit_bytes", "Size of the file system of images and containers.", limits);
+    text + &family("container_fs_usage_bytes", "Size of a container's writable layer and logs.", used)
 }
 
 pub(super) fn resource(snapshot: &Snapshot) -> String {

@@ -1,23 +1,42 @@
-//! The kubelet's endpoints for resource usage. The API gateway proxies requests to them over NATS.
+//! The kubelet's endpoints for monitoring. They are served on the kubelet port, and to the node proxy over NATS.
 //! <https://kubernetes.io/docs/reference/instrumentation/node-metrics/>
 
+mod block_io;
+mod disks;
+mod endpoint;
+mod gauges;
 mod metrics;
+mod operations;
 mod summary;
+
+pub use endpoint::Endpoint;
+pub use operations::{Operations, PodObserver};
 
 use crate::pod::context::Context;
 use crate::runtime::{Connection, HostCounters, RuntimeError, Statistics};
+use crate::sync::Pods;
 use crate::usage::{self, Sample};
-use http::{Response, StatusCode, header};
-use http_body_util::Full;
+use disks::{DiskReport, Disks};
+use http::{HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
+use kubus_client::metrics::{self as exposition, Registry};
+use kubus_http::Body;
 use kubus_proto::usage::NodeUsage;
+use serde_json::{Value, json};
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The buffer between the HTTP server and the stream.
 const BUFFER_BYTES: usize = 64 * 1024;
+/// Requests that read the containers' counters at the same time.
+const SNAPSHOTS_IN_FLIGHT: usize = 4;
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
+const JSON: &str = "application/json";
+const TEXT: &str = "text/plain; charset=utf-8";
+/// The results of the checks behind `/healthz`.
+const HEALTH_CHECKS: &str =
+    "# TYPE kubernetes_healthcheck gauge\nkubernetes_healthcheck{name=\"ping\",type=\"healthz\"} 1\n";
 
 /// Everything that a response is made from.
 struct Snapshot {
@@ -27,6 +46,7 @@ struct Snapshot {
     rows: Vec<Statistics>,
     /// The CPU rates of the last sampling interval.
     rates: Option<NodeUsage>,
+    disks: DiskReport,
 }
 
 impl Snapshot {
@@ -55,16 +75,50 @@ impl Snapshot {
     }
 }
 
-/// Serves the resource usage of one node.
+/// A plain text response.
+pub fn text(status: StatusCode, body: impl Into<String>) -> Response<Body> {
+    response(status, TEXT, body.into())
+}
+
+/// The response for a path that is no [`Endpoint`].
+pub fn not_found() -> Response<Body> {
+    text(StatusCode::NOT_FOUND, "404 page not found\n")
+}
+
+fn response(status: StatusCode, content_type: &'static str, body: String) -> Response<Body> {
+    let mut response = Response::new(kubus_http::full(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// Serves the endpoints of one node.
 pub struct Stats {
     context: Arc<Context>,
+    pods: Pods,
+    disks: Arc<Disks>,
+    operations: Arc<Operations>,
+    registry: Arc<Registry>,
+    snapshots: Semaphore,
     /// The last two samples, oldest first.
     samples: watch::Sender<Option<(Arc<Sample>, Arc<Sample>)>>,
 }
 
 impl Stats {
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context, samples: watch::Sender::default() }
+    pub fn new(context: Arc<Context>, pods: Pods, operations: Arc<Operations>) -> Arc<Self> {
+        let disks = Arc::new(Disks::new(context.clone(), pods.clone()));
+        let mut registry = exposition::registry();
+        crate::streams::register(&mut registry);
+        operations.register(&mut registry);
+        let gauges = gauges::Gauges { node: context.node.name.clone(), pods: pods.clone(), disks: disks.clone() };
+        registry.register_collector(Box::new(gauges));
+        let (registry, snapshots) = (Arc::new(registry), Semaphore::new(SNAPSHOTS_IN_FLIGHT));
+        Arc::new(Self { context, pods, disks, operations, registry, snapshots, samples: watch::Sender::default() })
+    }
+
+    /// The metrics of `/metrics`.
+    pub fn registry(&self) -> Arc<Registry> {
+        self.registry.clone()
     }
 
     /// Keeps the node's last samples, for CPU rates, until it is dropped.
@@ -77,17 +131,16 @@ impl Stats {
         }
     }
 
-    /// A new connection to an HTTP server of the endpoints.
+    /// A new connection to an HTTP server of the endpoints, for a client that the API server has authorized.
     pub fn connect(self: Arc<Self>) -> Box<dyn Connection> {
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
         let service = hyper::service::service_fn(move |request: http::Request<_>| {
-            let (stats, path) = (self.clone(), request.uri().path().to_owned());
+            let (stats, (head, _)) = (self.clone(), request.into_parts());
             async move {
-                let (status, content_type, body) = stats.respond(&path).await;
-                Response::builder()
-                    .status(status)
-                    .header(header::CONTENT_TYPE, content_type)
-                    .body(Full::new(bytes::Bytes::from(body)))
+                Ok::<_, std::convert::Infallible>(match Endpoint::of(head.uri.path()) {
+                    Some(endpoint) => stats.respond(endpoint, &head.method, &head.uri).await,
+                    None => not_found(),
+                })
             }
         });
         tokio::spawn(
@@ -96,31 +149,70 @@ impl Stats {
         Box::new(client)
     }
 
-    async fn respond(&self, path: &str) -> (StatusCode, &'static str, String) {
-        let (content_type, render): (_, fn(&Snapshot) -> String) = match path.trim_end_matches('/') {
-            "/metrics/cadvisor" => (EXPOSITION, metrics::cadvisor),
-            "/metrics/resource" => (EXPOSITION, metrics::resource),
-            "/stats/summary" => ("application/json", summary::render),
-            _ => return (StatusCode::NOT_FOUND, "text/plain", "404 page not found\n".to_owned()),
-        };
-        match self.snapshot().await {
-            Ok(snapshot) => (StatusCode::OK, content_type, render(&snapshot)),
-            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{error}\n")),
+    /// Responds to an authorized request.
+    pub async fn respond(&self, endpoint: Endpoint, method: &Method, uri: &Uri) -> Response<Body> {
+        if !matches!(*method, Method::GET | Method::HEAD) {
+            return text(StatusCode::METHOD_NOT_ALLOWED, "405: Method Not Allowed");
+        }
+        match self.render(endpoint, uri.query().unwrap_or_default()).await {
+            Ok((content_type, body)) => response(StatusCode::OK, content_type, body),
+            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
         }
     }
 
-    async fn snapshot(&self) -> Result<Snapshot, RuntimeError> {
+    async fn render(&self, endpoint: Endpoint, query: &str) -> Result<(&'static str, String), RuntimeError> {
+        Ok(match endpoint {
+            Endpoint::Health => (TEXT, "ok".to_owned()),
+            Endpoint::HealthMetrics => (EXPOSITION, HEALTH_CHECKS.to_owned()),
+            Endpoint::Pods => (JSON, self.pod_list().to_string()),
+            Endpoint::Probes => (exposition::CONTENT_TYPE, exposition::text(&self.operations.probe_registry())),
+            Endpoint::Metrics => {
+                self.disks.measure().await;
+                (exposition::CONTENT_TYPE, exposition::text(&self.registry))
+            }
+            Endpoint::Resource => (EXPOSITION, metrics::resource(&self.snapshot(false).await?)),
+            Endpoint::Cadvisor => {
+                let snapshot = self.snapshot(true).await?;
+                let io: Vec<_> = snapshot.rows.iter().map(|row| block_io::read(&row.cgroup)).collect();
+                (EXPOSITION, metrics::cadvisor(&snapshot, &io))
+            }
+            Endpoint::Summary => {
+                let has_disks = !query.split('&').any(|pair| pair == "only_cpu_and_memory=true");
+                (JSON, summary::render(&self.snapshot(has_disks).await?))
+            }
+        })
+    }
+
+    fn pod_list(&self) -> Value {
+        let item = |(_, handle): (String, crate::pod::task::PodHandle)| {
+            let mut pod = json!(&**handle.pod.borrow());
+            pod.as_object_mut().into_iter().for_each(|pod| pod.retain(|key, _| key != "kind" && key != "apiVersion"));
+            pod
+        };
+        let items: Vec<Value> = self.pods.all().into_iter().map(item).collect();
+        json!({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
+    }
+
+    async fn snapshot(&self, has_disks: bool) -> Result<Snapshot, RuntimeError> {
         let Context { runtime, node, mirrors, .. } = self.context.as_ref();
+        let mut disks = DiskReport::default();
+        if has_disks {
+            self.disks.measure().await;
+            disks = self.disks.report();
+        }
+        let _turn = self.snapshots.acquire().await;
         let (host, mut rows) = futures::try_join!(runtime.host(), runtime.statistics())?;
         let samples = self.samples.borrow().clone();
         let mut rates = samples.map(|(previous, newest)| usage::between(&node.name, &previous, &newest));
         let uids = rows
             .iter_mut()
             .map(|row| &mut row.owner.uid)
+            .chain(disks.layers.iter_mut().map(|layer| &mut layer.uid))
+            .chain(disks.volumes.iter_mut().map(|volume| &mut volume.uid))
             .chain(rates.iter_mut().flat_map(|rates| &mut rates.pods).map(|pod| &mut pod.uid));
         for uid in uids {
             *uid = mirrors.in_api(uid).unwrap_or_else(|| uid.clone());
         }
-        Ok(Snapshot { node: node.name.clone(), at: Timestamp::now(), host, rows, rates })
+        Ok(Snapshot { node: node.name.clone(), at: Timestamp::now(), host, rows, rates, disks })
     }
 }

@@ -1,6 +1,7 @@
 //! `/stats/summary`, the kubelet's Summary API. Pure.
 
 use super::Snapshot;
+use super::disks::VolumeUsage;
 use crate::runtime::{SANDBOX, Statistics};
 use jiff::Timestamp;
 use kubus_proto::usage::DiskUsage;
@@ -42,6 +43,20 @@ fn file_system(disk: DiskUsage, time: &str) -> Value {
     })
 }
 
+/// The part of a file system that a container or a volume uses. Its inodes are not counted.
+fn share(disk: DiskUsage, used_bytes: u64, time: &str) -> Value {
+    let mut share = file_system(disk, time);
+    (share["usedBytes"], share["inodesUsed"]) = (used_bytes.into(), Value::Null);
+    share
+}
+
+fn volume(volume: &VolumeUsage, time: &str) -> Value {
+    let mut entry = file_system(volume.disk, time);
+    (entry["name"], entry["usedBytes"]) = (volume.name.as_str().into(), volume.used_bytes.into());
+    entry["pvcRef"] = volume.claim.as_ref().map(|name| json!({"name": name, "namespace": volume.namespace})).into();
+    entry
+}
+
 pub(super) fn render(snapshot: &Snapshot) -> String {
     let (time, host) = (format!("{:.0}", snapshot.at), snapshot.host);
     let pod = |(total, rows): (Statistics, Vec<&Statistics>)| {
@@ -55,12 +70,21 @@ pub(super) fn render(snapshot: &Snapshot) -> String {
             let rate = rates.and_then(|all| all.iter().find(|one| one.name == row.name));
             let mut container = usage(row, rate.map(|rate| rate.usage.cpu_nano), &time);
             container["name"] = row.name.as_str().into();
+            container["rootfs"] =
+                snapshot.disks.layer_bytes(row).map(|bytes| share(host.image_disk, bytes, &time)).into();
             container
         };
         let mut pod = usage(&total, rates.map(|all| all.iter().map(|one| one.usage.cpu_nano).sum()), &time);
         pod["podRef"] = json!({"name": total.owner.pod, "namespace": total.owner.namespace, "uid": total.owner.uid});
         pod["containers"] = rows.iter().filter(|row| row.name != SANDBOX).map(container).collect();
         pod["network"] = rows.iter().find_map(|row| network(row, &time)).into();
+        let volumes: Vec<_> = snapshot.disks.volumes.iter().filter(|volume| volume.uid == total.owner.uid).collect();
+        pod["volume"] =
+            (!volumes.is_empty()).then(|| volumes.iter().map(|one| volume(one, &time)).collect::<Value>()).into();
+        let layers = snapshot.disks.layers.iter().filter(|layer| layer.uid == total.owner.uid).map(|layer| layer.bytes);
+        let scratch = volumes.iter().filter(|volume| volume.is_ephemeral).map(|volume| volume.used_bytes);
+        pod["ephemeral-storage"] =
+            layers.chain(scratch).reduce(u64::saturating_add).map(|bytes| share(host.disk, bytes, &time)).into();
         pod
     };
     let machine = Statistics {

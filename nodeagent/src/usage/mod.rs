@@ -2,6 +2,7 @@
 
 use crate::pod::context::Context;
 use crate::runtime::{Counters, HostCounters, SANDBOX};
+use crate::stats::Operations;
 use jiff::Timestamp;
 use kubus_proto::usage::{ContainerUsage, NodeUsage, PodUsage, USAGE_INTERVAL_MS, Usage};
 use std::collections::{BTreeMap, HashMap};
@@ -12,6 +13,9 @@ use tokio::time::MissedTickBehavior;
 
 #[doc(hidden)]
 pub use crate::compat::usage::*;
+
+/// The time between the first two samples. The node's first report creates its Lease.
+const FIRST_WINDOW: Duration = Duration::from_secs(2);
 
 /// One sample of all counters.
 #[derive(Clone, Debug)]
@@ -28,13 +32,14 @@ pub struct Sample {
 
 /// Samples and publishes periodically, and shares the latest sample through `newest`.
 pub async fn publish(context: Arc<Context>, newest: watch::Sender<Option<Arc<Sample>>>) {
-    publish_every(None, context, newest).await;
+    publish_every(None, context, Arc::default(), newest).await;
 }
 
 /// [`publish`] with another interval than the default.
 pub(crate) async fn publish_every(
     interval: Option<Duration>,
     context: Arc<Context>,
+    operations: Arc<Operations>,
     newest: watch::Sender<Option<Arc<Sample>>>,
 ) {
     let Context { api, runtime, mirrors, .. } = context.as_ref();
@@ -43,7 +48,10 @@ pub(crate) async fn publish_every(
     let mut before: Option<Arc<Sample>> = None;
     loop {
         interval.tick().await;
-        let (host, containers) = match futures::try_join!(runtime.host(), runtime.counters()) {
+        let began = Instant::now();
+        let sampled = futures::try_join!(runtime.host(), runtime.counters());
+        operations.relisted(began.elapsed(), before.as_ref().map(|before| before.at.elapsed()));
+        let (host, containers) = match sampled {
             Ok(found) => found,
             Err(error) => {
                 tracing::debug!(%error, "cannot measure resource usage");
@@ -52,7 +60,10 @@ pub(crate) async fn publish_every(
         };
         let now = Arc::new(Sample { at: Instant::now(), at_ms: Timestamp::now().as_millisecond(), host, containers });
         newest.send_replace(Some(now.clone()));
-        let Some(before) = before.replace(now.clone()) else { continue };
+        let Some(before) = before.replace(now.clone()) else {
+            interval.reset_after(FIRST_WINDOW);
+            continue;
+        };
         let mut usage = between(&context.node.name, &before, &now);
         let known = |pod: PodUsage| Some(PodUsage { uid: mirrors.in_api(&pod.uid)?, ..pod });
         usage.pods = usage.pods.into_iter().filter_map(known).collect();

@@ -13,7 +13,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use kubus_client::insecure_tls;
 use kubus_client::stream::Received;
-use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget, USAGE_PATHS};
+use kubus_proto::proxy::{KUBELET_PORT, ProxyPath, ProxyTarget};
 use kubus_proto::request::Method;
 use kubus_proto::stream::{FRAME_BYTES, channel};
 use kubus_proto::{ApiError, ApiRequest, Reason, codec};
@@ -52,9 +52,6 @@ pub(super) async fn proxy(
         return print(server.send(request.map(kubus_http::full)).await?, context).await;
     }
     let is_node = cut.resource.starts_with("/api/v1/nodes/");
-    if is_node && !USAGE_PATHS.contains(&cut.rest) {
-        fail!("--raw reads only {} of a node; for other paths use: kubus proxy", USAGE_PATHS.join(", "));
-    }
     let Some(target) = ProxyTarget::parse(&cut.name) else { fail!("invalid proxy request {:?}", cut.name) };
     let mut request = build_request(method, "", cut, query, body)?;
     let host = if target.port.is_empty() { target.name.to_owned() } else { format!("{}:{}", target.name, target.port) };

@@ -51,10 +51,8 @@ async fn connect(
     inside_pod: Vec<SocketAddr>,
     outside_pod: SocketAddr,
 ) -> io::Result<tokio::net::TcpStream> {
-    let details = docker.inspect_container(&sandbox.id, None).await.map_err(io::Error::other)?;
-    let process = details.state.and_then(|state| state.pid).unwrap_or_default();
-    let stream = match network(process, &sandbox.id) {
-        Some(namespace) => inside(namespace, inside_pod).await,
+    let stream = match network(docker, &sandbox.id).await? {
+        Some(namespace) => inside(namespace, move || connect_blocking(&inside_pod)).await,
         None => Err(Inside::Closed),
     };
     match stream {
@@ -65,10 +63,12 @@ async fn connect(
 }
 
 /// The network namespace of a container's main process.
-fn network(process: i64, container: &str) -> Option<File> {
-    let namespace = File::open(format!("/proc/{process}/ns/net")).ok()?;
+async fn network(docker: &Docker, container: &str) -> io::Result<Option<File>> {
+    let details = docker.inspect_container(container, None).await.map_err(io::Error::other)?;
+    let process = details.state.and_then(|state| state.pid).unwrap_or_default();
+    let namespace = File::open(format!("/proc/{process}/ns/net")).ok();
     // Checked after opening: the process may have exited and its PID been reused.
-    process::is_in_container(process, container).then_some(namespace)
+    Ok(namespace.filter(|_| process::is_in_container(process, container)))
 }
 
 /// Why a connection from inside the namespace failed.
@@ -79,19 +79,40 @@ enum Inside {
     Refused(io::Error),
 }
 
-/// Connects on a dedicated thread, because a thread stays in the namespace that it enters.
-async fn inside(namespace: File, addresses: Vec<SocketAddr>) -> Result<TcpStream, Inside> {
-    let (answer, answered) = oneshot::channel();
-    let enter_and_connect = move || {
+/// Runs `open` on a dedicated thread, because a thread stays in the namespace that it enters.
+async fn inside<T: Send + 'static>(
+    namespace: File,
+    open: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Inside> {
+    let (sender, opened) = oneshot::channel();
+    let enter_and_open = move || {
         let result = setns(&namespace, CloneFlags::CLONE_NEWNET)
             .map_err(|_| Inside::Closed)
-            .and_then(|()| connect_blocking(&addresses).map_err(Inside::Refused));
+            .and_then(|()| open().map_err(Inside::Refused));
         // The receiver is gone if the client disconnected.
-        let _ = answer.send(result);
+        let _ = sender.send(result);
     };
-    let spawned = std::thread::Builder::new().name("dial".to_owned()).spawn(enter_and_connect);
+    let spawned = std::thread::Builder::new().name("dial".to_owned()).spawn(enter_and_open);
     spawned.map_err(Inside::Refused)?;
-    answered.await.unwrap_or(Err(Inside::Closed))
+    opened.await.unwrap_or(Err(Inside::Closed))
+}
+
+impl DockerRuntime {
+    /// Runs `open` in the node's network namespace, which is the host's unless the node has an address of its own. The
+    /// sockets that it returns stay there. For the node agent; not API.
+    #[doc(hidden)]
+    pub async fn in_node_network<T: Send + 'static>(
+        &self,
+        open: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let Some(id) = &self.settings.node_sandbox else { return open() };
+        let closed = || io::Error::other("cannot enter the network namespace that holds the node's address");
+        let namespace = network(&self.docker, id).await?.ok_or_else(closed)?;
+        inside(namespace, open).await.map_err(|failure| match failure {
+            Inside::Closed => closed(),
+            Inside::Refused(error) => error,
+        })
+    }
 }
 
 fn connect_blocking(addresses: &[SocketAddr]) -> io::Result<TcpStream> {

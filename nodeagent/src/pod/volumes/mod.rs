@@ -14,6 +14,7 @@ mod payload;
 pub(crate) mod setup;
 mod write;
 
+pub(crate) use claim::name as claim_name;
 pub use claim::{Claimed, bound};
 pub use kubus_runtime::{disk_usage as size, host::pod_directory};
 pub(crate) use layout::Layout;
