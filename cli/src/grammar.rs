@@ -201,6 +201,7 @@ pub enum Command {
     Expose(commands::expose::ExposeArgs),
     Get(commands::get::GetArgs),
     History(commands::history::HistoryArgs),
+    #[command(args = kubus_lifecycle::internal::JoinFlags::definitions())]
     Join(kubus_lifecycle::JoinArgs),
     Kustomize(commands::kustomize::KustomizeArgs),
     Label(commands::label::LabelArgs),

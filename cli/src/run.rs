@@ -11,6 +11,7 @@ use crate::{grammar, release};
 use clap::FromArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use kubus_lifecycle as lifecycle;
+use kubus_lifecycle::internal::JoinFlags;
 use std::ffi::OsString;
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub fn main() -> i32 {
         let console = Arc::new(Console::standard());
         let words: Vec<OsString> = std::env::args_os().collect();
         match parse(&words, &console) {
-            Ok((cli, flags)) => run_with_cluster(cli, &flags, console).await,
+            Ok((cli, flags, join)) => run_with_cluster(cli, &flags, join, console).await,
             // An unknown command may be a plugin.
             Err(error) if error.kind() == ErrorKind::InvalidSubcommand => {
                 match commands::plugin::replace(&words[1..]) {
@@ -46,12 +47,12 @@ pub fn main() -> i32 {
 }
 
 /// Runs a command against the cluster that the global flags select.
-async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, console: Arc<Console>) -> i32 {
+async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, join: JoinFlags, console: Arc<Console>) -> i32 {
     if let Err(error) = flags.check(&cli) {
         return fail_with(&error, &console);
     }
     let context = connection::context(&cli, flags, console);
-    run(cli, context).await
+    run(cli, join, context).await
 }
 
 /// Runs a command line with the given context.
@@ -59,16 +60,17 @@ async fn run_with_cluster(cli: Cli, flags: &ConnectionFlags, console: Arc<Consol
 pub(crate) async fn run_words<'a>(words: impl Iterator<Item = &'a str>, context: Context) -> i32 {
     let words: Vec<OsString> = words.map(Into::into).collect();
     match parse(&words, &context.console) {
-        Ok((cli, _)) => run(cli, context).await,
+        Ok((cli, _, join)) => run(cli, join, context).await,
         Err(error) => report_usage(&error, &words, &context.console),
     }
 }
 
-fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags), clap::Error> {
+fn parse(words: &[OsString], console: &Console) -> Result<(Cli, ConnectionFlags, JoinFlags), clap::Error> {
     let grammar = grammar::command();
     let line = CommandLine::new(&grammar, words);
     let matches = grammar.try_get_matches_from(line.words())?;
-    let parsed = (Cli::from_arg_matches(&matches)?, ConnectionFlags::of(&matches)?);
+    let join = matches.subcommand_matches("join").map(JoinFlags::of).unwrap_or_default();
+    let parsed = (Cli::from_arg_matches(&matches)?, ConnectionFlags::of(&matches)?, join);
     line.warnings().iter().for_each(|warning| console.error_line(warning));
     Ok(parsed)
 }
@@ -101,12 +103,12 @@ fn report_usage(error: &clap::Error, words: &[OsString], console: &Console) -> i
     0
 }
 
-async fn run(cli: Cli, mut context: Context) -> i32 {
+async fn run(cli: Cli, join: JoinFlags, mut context: Context) -> i32 {
     // `-n "$NS"` with an empty NS means the default namespace, never all namespaces.
     context.explicit_namespace = cli.global.namespace.clone().filter(|namespace| !namespace.is_empty());
     context.verbosity = cli.global.verbosity;
     let is_strict = cli.global.warnings_as_errors;
-    let done = dispatch(cli, &context).await.and_then(|()| context.console.check());
+    let done = dispatch(cli, join, &context).await.and_then(|()| context.console.check());
     match done.and_then(|()| if is_strict { context.console.check_warnings() } else { Ok(()) }) {
         Ok(()) => 0,
         Err(error) => fail_with(&error, &context.console),
@@ -121,7 +123,7 @@ fn fail_with(error: &CliError, console: &Console) -> i32 {
     error.exit_code()
 }
 
-async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
+async fn dispatch(cli: Cli, join: JoinFlags, context: &Context) -> Result<()> {
     let global = cli.global;
     match cli.command {
         Command::Annotate(args) => commands::annotate::run(args, context).await,
@@ -154,7 +156,7 @@ async fn dispatch(cli: Cli, context: &Context) -> Result<()> {
         Command::Expose(args) => commands::expose::run(args, context).await,
         Command::Get(args) => commands::get::run(args, context).await,
         Command::History(args) => commands::history::run(args, context).await,
-        Command::Join(args) => process(lifecycle::run_join(args, global.home()?).await),
+        Command::Join(args) => process(lifecycle::internal::run_join(args, join, global.home()?).await),
         Command::Kustomize(args) => commands::kustomize::run(args, context),
         Command::Label(args) => commands::label::run(args, context).await,
         Command::Leave(args) => process(lifecycle::run_leave(&args, global.home()?).await),

@@ -34,7 +34,7 @@ fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
 }
 
 /// `kubus join`
-pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
+pub async fn join(mut args: JoinArgs, provider_id: Option<String>, home: &Home) -> anyhow::Result<()> {
     let token = JoinToken::read(&content(&args.join_token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
     // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
@@ -74,6 +74,7 @@ pub async fn join(mut args: JoinArgs, home: &Home) -> anyhow::Result<()> {
         ..ClusterSpec::new(token.cluster.0)
     };
     spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
+    spec.set_provider_id(provider_id.or_else(|| existing.as_ref()?.nodes.first()?.provider_id.clone()))?;
     preflight::run(&spec, home, args.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;

@@ -1,6 +1,6 @@
 //! For the CLI; not part of the API.
 
-use crate::{Home, RecoverArgs, RotateArgs, preflight, status, supervise};
+use crate::{Home, JoinArgs, RecoverArgs, RotateArgs, hosts, preflight, status, supervise};
 use std::path::PathBuf;
 
 pub use crate::kubeconfig::ApiAddresses;
@@ -8,6 +8,35 @@ pub use crate::kubeconfig::ApiAddresses;
 /// Runs `kubus doctor`, which passes each check's lines to `print`.
 pub fn run_doctor(home: PathBuf, print: impl Fn(&str)) -> anyhow::Result<()> {
     preflight::doctor(&Home::at(home), print)
+}
+
+/// The flags of `kubus join` that the released [`JoinArgs`] cannot have.
+#[derive(Clone, Debug, Default)]
+pub struct JoinFlags {
+    provider_id: Option<String>,
+}
+
+impl JoinFlags {
+    const PROVIDER_ID: &str = "provider-id";
+
+    /// Their definitions.
+    pub fn definitions() -> [clap::Arg; 1] {
+        [clap::Arg::new(Self::PROVIDER_ID)
+            .long(Self::PROVIDER_ID)
+            .value_name("ID")
+            .value_parser(clap::builder::NonEmptyStringValueParser::new())
+            .help("This machine's ID at its cloud provider, such as aws:///us-east-1a/i-0abc")]
+    }
+
+    /// Reads them from the matches of `kubus join`.
+    pub fn of(matches: &clap::ArgMatches) -> Self {
+        Self { provider_id: matches.get_one(Self::PROVIDER_ID).cloned() }
+    }
+}
+
+/// Runs `kubus join`.
+pub async fn run_join(args: JoinArgs, flags: JoinFlags, home: PathBuf) -> anyhow::Result<()> {
+    hosts::join(args, flags.provider_id, &Home::at(home)).await
 }
 
 /// Runs `kubus recover`.

@@ -41,6 +41,9 @@ pub struct SettingsArgs {
     /// Whether to restart components that exit [default: true]
     #[arg(long, value_name = "BOOL", conflicts_with = "supervise")]
     auto_restart: Option<bool>,
+    /// This machine's ID at its cloud provider, for its first node, such as aws:///us-east-1a/i-0abc
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) provider_id: Option<String>,
     #[command(flatten)]
     oidc: OidcArgs,
 }

@@ -42,12 +42,15 @@ pub struct NodeSpec {
     /// Whether it has its own address and host network namespace instead of the machine's.
     #[serde(default)]
     pub own_address: bool,
+    /// The machine's ID at its cloud provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider_id: Option<String>,
 }
 
 impl NodeSpec {
     /// A running node with the machine's address.
     pub fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), stopped: false, own_address: false }
+        Self { name: name.to_owned(), stopped: false, own_address: false, provider_id: None }
     }
 }
 
@@ -220,7 +223,18 @@ impl ClusterSpec {
         for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
             self.add_named_node(&name)?;
         }
+        self.set_provider_id(args.settings.provider_id.clone())?;
         self.change_ingress(args, &mut free_port)
+    }
+
+    /// Gives the first node a provider ID, unless it is `None`. No two nodes may share one.
+    pub fn set_provider_id(&mut self, id: Option<String>) -> anyhow::Result<()> {
+        match self.nodes.first_mut().filter(|_| self.runtime == Runtime::Docker) {
+            _ if id.is_none() => {}
+            Some(node) => node.provider_id = id,
+            None => bail!("--provider-id: this host has no node that runs containers"),
+        }
+        Ok(())
     }
 
     fn change_control_planes(&mut self, args: &UpArgs, free_port: &mut impl FnMut(u16) -> u16) -> anyhow::Result<()> {

@@ -288,7 +288,7 @@ fn nats_process(home: &Home, id: u64, program: PathBuf) -> Process {
 
 /// The node agent of one node. `$KUBUS_NODE_ARGUMENTS` comes last, so that it overrides other flags.
 pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
-    let name = format!("nodeagent-{node}");
+    let (name, own) = (format!("nodeagent-{node}"), spec.nodes.iter().find(|one| one.name == node));
     let text = |path: std::path::PathBuf| path.display().to_string();
     let arguments: Vec<String> = [
         ("--credentials", text(home.credentials(&subject::node_identity(node)))),
@@ -302,10 +302,11 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .chain(spec.is_on_one_machine().then(|| ("--eviction-hard", "memory.available<100Mi".to_owned())))
     .chain((!spec.is_on_one_machine()).then(|| ("--node-ip", spec.address.to_string())))
     .chain(spec.docker_socket.clone().map(|socket| ("--docker-socket", text(socket))))
+    .chain(own.and_then(|own| own.provider_id.clone()).map(|id| ("--provider-id", id)))
     .chain(spec.gateway_addresses().into_iter().map(|address| ("--gateway", address.to_string())))
     .flat_map(|(flag, value)| [flag.to_owned(), value])
     .chain(spec.network.node_arguments(spec.address))
-    .chain(spec.nodes.iter().any(|one| one.name == node && one.own_address).then(|| "--own-address".to_owned()))
+    .chain(own.is_some_and(|own| own.own_address).then(|| "--own-address".to_owned()))
     .chain(spec.settings.variables.host_path_arguments())
     .chain(spec.settings.variables.node_arguments())
     .collect();
