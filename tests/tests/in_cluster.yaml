@@ -8,7 +8,7 @@ kind: ClusterRole
 metadata: {name: addons}
 rules:
 - apiGroups: ["", discovery.k8s.io, networking.k8s.io]
-  resources: [nodes, nodes/proxy, services, endpoints, pods, secrets, configmaps, namespaces, endpointslices, ingresses, ingressclasses]
+  resources: [nodes, nodes/proxy, nodes/metrics, services, endpoints, pods, secrets, configmaps, namespaces, endpointslices, ingresses, ingressclasses]
   verbs: [get, list, watch]
 - {nonResourceURLs: [/metrics], verbs: [get]}
 ---
@@ -56,6 +56,24 @@ data:
       relabel_configs:
       - {target_label: __address__, replacement: "kubernetes.default.svc:443"}
       - {source_labels: [__meta_kubernetes_node_name], target_label: __metrics_path__, replacement: "/api/v1/nodes/$1/proxy/metrics/resource"}
+    - job_name: kubelet
+      scheme: https
+      metrics_path: /metrics
+      tls_config: {insecure_skip_verify: true}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
+    - job_name: kubelet-cadvisor
+      scheme: https
+      metrics_path: /metrics/cadvisor
+      tls_config: {insecure_skip_verify: true}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
+    - job_name: kubelet-probes
+      scheme: https
+      metrics_path: /metrics/probes
+      tls_config: {insecure_skip_verify: true}
+      bearer_token_file: /var/run/secrets/kubernetes.io/serviceaccount/token
+      kubernetes_sd_configs: [{role: node}]
     - job_name: pods
       kubernetes_sd_configs: [{role: pod}]
       relabel_configs: [{source_labels: [__meta_kubernetes_pod_name], action: keep, regex: prometheus}]
@@ -70,8 +88,14 @@ spec:
     image: prometheus:test
     command: [prometheus, --config.file=/config/prometheus.yml, --storage.tsdb.path=/data]
     ports: [{containerPort: 9090}]
-    volumeMounts: [{name: config, mountPath: /config}]
-  volumes: [{name: config, configMap: {name: prometheus}}]
+    livenessProbe: {tcpSocket: {port: 9090}, periodSeconds: 1, failureThreshold: 600}
+    volumeMounts: [{name: config, mountPath: /config}, {name: data, mountPath: /data}]
+  volumes: [{name: config, configMap: {name: prometheus}}, {name: data, persistentVolumeClaim: {claimName: samples}}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: samples}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---
 apiVersion: v1
 kind: Service
