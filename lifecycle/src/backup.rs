@@ -1,5 +1,6 @@
 //! `kubus backup`: writes all stored API objects to one file, and verifies such files.
 
+use super::progress::print_line;
 use super::progress::{Step, step};
 use super::spec::ClusterSpec;
 use super::{BackupArgs, BackupCommand, Home, encryption, members, process};
@@ -17,7 +18,9 @@ use std::process::Command;
 pub async fn run(args: &BackupArgs, home: &Home) -> anyhow::Result<()> {
     match &args.command {
         BackupCommand::Create { file } => create(home, file).await,
-        BackupCommand::Verify { file } => verify(home, file).map(|summary| println!("{}: {summary}", file.display())),
+        BackupCommand::Verify { file } => {
+            verify(home, file).map(|summary| print_line!("{}: {summary}", file.display()))
+        }
     }
 }
 

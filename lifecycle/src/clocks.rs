@@ -1,5 +1,6 @@
 //! The part of `kubus status` that finds wrong clocks.
 
+use super::progress::print_line;
 use jiff::Timestamp;
 use kubus_client::Bus;
 use kubus_proto::duration::human;
@@ -18,7 +19,7 @@ const REMEDY: &str = "correct the clock of the host that is wrong, for example w
 pub async fn check(bus: &Bus) -> Vec<String> {
     let Ok((clocks, here)) = read(bus).await else { return Vec::new() };
     if let Some(jump) = &clocks.jump {
-        println!("\n{}", describe(jump));
+        print_line!("\n{}", describe(jump));
     }
     disagreements(&clocks.members, here)
 }

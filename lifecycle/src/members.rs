@@ -1,6 +1,6 @@
 //! `kubus member`: lists, removes and repairs the members of the Raft cluster.
 
-use super::progress::step;
+use super::progress::{print_line, step};
 use super::spec::ClusterSpec;
 use super::{Home, MemberArgs, MemberCommand, UpArgs, hosts, process, recover, supervise, up};
 use anyhow::{Context, bail, ensure};
@@ -53,11 +53,11 @@ pub async fn list(bus: &Bus) -> anyhow::Result<Vec<Member>> {
 /// Prints the table of members and returns them. It needs no quorum.
 pub async fn print(bus: &Bus) -> anyhow::Result<Vec<Member>> {
     let (members, addresses) = (list(bus).await?, hosts::list(bus, "resourceVersion=0").await?);
-    println!("{:<6} {:<40} {:<8} {:<12} LAG", "ID", "ADDRESS", "LEADER", "HEALTH");
+    print_line!("{:<6} {:<40} {:<8} {:<12} LAG", "ID", "ADDRESS", "LEADER", "HEALTH");
     for Member { id, is_voter, is_leader, health, lag } in &members {
         let address = addresses["data"][id.to_string()].as_str().unwrap_or("127.0.0.1");
         let health = format!("{health:?}{}", if *is_voter { "" } else { ",Learner" });
-        println!(
+        print_line!(
             "{id:<6} {address:<40} {is_leader:<8} {health:<12} {}",
             lag.map_or("-".to_owned(), |lag| lag.to_string())
         );

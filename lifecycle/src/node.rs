@@ -1,7 +1,7 @@
 //! `kubus node`: adds, deletes, stops and starts the nodes of this machine.
 
 use super::process::{self, start};
-use super::progress::step;
+use super::progress::{print_line, step};
 use super::spec::ClusterSpec;
 use super::{Home, NodeArgs, NodeCommand, Runtime, down, pki, ready, up};
 use anyhow::{Context, bail};
@@ -85,7 +85,7 @@ async fn list(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         let object = items().find(|o| o["metadata"]["name"] == node.name.as_str());
         let addresses = object.and_then(|o| o["status"]["addresses"].as_array()).into_iter().flatten();
         let address = addresses.into_iter().find(|a| a["type"] == "InternalIP").and_then(|a| a["address"].as_str());
-        println!("{}\t{}", node.name, address.unwrap_or("<none>"));
+        print_line!("{}\t{}", node.name, address.unwrap_or("<none>"));
     }
     Ok(())
 }

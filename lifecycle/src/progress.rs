@@ -1,8 +1,24 @@
-//! Progress output of the lifecycle commands: a spinner on a terminal, plain lines otherwise.
+//! Output of the lifecycle commands. Progress is a spinner on a terminal, and plain lines otherwise.
 
 use indicatif::{ProgressBar, ProgressStyle};
-use std::io::IsTerminal;
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::time::Duration;
+
+/// Like `println!`, which panics in `kubus status | head`.
+macro_rules! print_line {
+    ($($argument:tt)*) => { $crate::progress::write_line(format_args!($($argument)*)) };
+}
+pub(crate) use print_line;
+
+/// A reader may stop early. Any other failure ends the process, so that truncated output does not look complete.
+pub fn write_line(line: std::fmt::Arguments<'_>) {
+    if let Err(error) = writeln!(std::io::stdout(), "{line}")
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        eprintln!("error: write /dev/stdout: {error}");
+        std::process::exit(1);
+    }
+}
 
 /// A step in progress.
 pub struct Step {

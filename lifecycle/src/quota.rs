@@ -1,5 +1,6 @@
 //! The store quota in `kubus status`, from the leader's metrics.
 
+use super::progress::print_line;
 use kubus_client::Bus;
 use kubus_proto::server_status::Member;
 
@@ -8,7 +9,7 @@ pub async fn status(bus: &Bus, members: &[Member]) -> Option<String> {
     let leader = members.iter().find(|member| member.is_leader)?;
     let metrics = kubus_client::metrics::of(bus, &format!("apiserver-{}", leader.id)).await.ok()??;
     let (usage, problem) = describe(&metrics)?;
-    println!("\nStore quota: {usage}");
+    print_line!("\nStore quota: {usage}");
     problem
 }
 

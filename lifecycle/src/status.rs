@@ -1,5 +1,6 @@
 //! `kubus status`: the condition of this host and of the control plane. It works while the cluster is down.
 
+use super::progress::print_line;
 use super::spec::ClusterSpec;
 use super::{Home, members, process, quota, ready, supervise, up};
 use jiff::Timestamp;
@@ -16,10 +17,10 @@ const BACKUP_SLACK_S: u64 = 120;
 /// Prints the status, and fails with a list of the problems.
 pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
     let (spec, mut problems) = (ClusterSpec::existing(home)?, Vec::new());
-    println!("kubus {version}\n");
+    print_line!("kubus {version}\n");
     processes(&spec, home, &mut problems)?;
     if spec.is_control_plane() {
-        println!();
+        print_line!("");
         let connected = async {
             let bus = up::connect(home).await?;
             anyhow::Ok((members::print(&bus).await?, bus))
@@ -41,12 +42,12 @@ pub async fn run(home: &Home, version: &str) -> anyhow::Result<()> {
 fn processes(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyhow::Result<()> {
     let background = (!supervise::is_running(home)).then(|| supervise::BACKGROUND.to_owned());
     let mut stopped = Vec::new();
-    println!("{:<32} {:<9} PID", "PROCESS", "STATE");
+    print_line!("{:<32} {:<9} PID", "PROCESS", "STATE");
     for name in up::processes(spec, home)?.into_iter().map(|process| process.name).chain(background) {
         match process::running(home, &name) {
-            Some(id) => println!("{name:<32} Running   {id}"),
+            Some(id) => print_line!("{name:<32} Running   {id}"),
             None => {
-                println!("{name:<32} Stopped   -");
+                print_line!("{name:<32} Stopped   -");
                 stopped.push(name);
             }
         }
@@ -73,17 +74,17 @@ fn member_problems(members: &[Member]) -> impl Iterator<Item = String> {
 }
 
 fn storage(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) {
-    println!();
+    print_line!("");
     for id in spec.local().map(|one| one.id) {
         let size = home.store_bytes(id).map_or("missing".to_owned(), |bytes| format!("{:.1} MB", bytes as f64 / 1e6));
-        println!("Store of apiserver-{id}: {size}");
+        print_line!("Store of apiserver-{id}: {size}");
     }
     let interval = spec.settings.backup_interval_s;
     let Some((time, file)) = backups::list(&home.backups()).pop() else {
-        return println!("Last backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
+        return print_line!("Last backup: none{}", if interval == 0 { ", and none is scheduled" } else { " yet" });
     };
     let age = Timestamp::now().duration_since(time).as_secs();
-    println!("Last backup: {} ({} ago)", file.display(), human(age));
+    print_line!("Last backup: {} ({} ago)", file.display(), human(age));
     if interval > 0 && age.unsigned_abs().saturating_sub(BACKUP_SLACK_S) / 2 > interval {
         problems.push("the scheduled backup is overdue; see the API server's log".to_owned());
     }
@@ -93,10 +94,10 @@ fn expiries(spec: &ClusterSpec, home: &Home, problems: &mut Vec<String>) -> anyh
     let identity = if spec.is_control_plane() { "admin".to_owned() } else { ready::own_node(spec)? };
     let token = Credentials::load(&home.credentials(&identity)).ok().and_then(|own| bus_token::expiry(&own.token));
     let certificates = certificate::list(&home.pki("")).into_iter().map(|(name, found)| (name, found.not_after));
-    println!("\n{:<32} EXPIRES", "CERTIFICATE OR TOKEN");
+    print_line!("\n{:<32} EXPIRES", "CERTIFICATE OR TOKEN");
     let if_right = format!("if this host's clock ({:.0}) is right", Timestamp::now());
     for (name, expiry) in certificates.chain(token.map(|expiry| (format!("{identity}.json"), expiry))) {
-        println!("{name:<32} {expiry}");
+        print_line!("{name:<32} {expiry}");
         if name == "ca.crt" && expiry < Timestamp::now() + CA_WARNING {
             problems.push(format!("the CA is valid only until {expiry}; {if_right}, run: kubus rotate ca"));
         } else if expiry < Timestamp::now() {

@@ -1,6 +1,7 @@
 //! `kubus token`: creates, lists and revokes join tokens.
 
 use super::network::NetworkSpec;
+use super::progress::print_line;
 use super::settings::Settings;
 use super::spec::ClusterSpec;
 use super::variables::Variables;
@@ -70,8 +71,8 @@ pub async fn run(args: &TokenArgs, home: &Home) -> anyhow::Result<()> {
             create(spec, home, &bus, *control_plane, *ttl_minutes).await?
         }
         TokenCommand::List => {
-            println!("{:<30} EXPIRES", "NAME");
-            valid(&bus).await?.iter().for_each(|(name, expires)| println!("{name:<30} {expires:.0}"));
+            print_line!("{:<30} EXPIRES", "NAME");
+            valid(&bus).await?.iter().for_each(|(name, expires)| print_line!("{name:<30} {expires:.0}"));
         }
         TokenCommand::Delete { name } => {
             let name = JoinToken::read(name).map_or_else(|_| name.clone(), |token| token.credentials.identity);
@@ -134,7 +135,7 @@ async fn create(
         network: NetworkSpec { ingress_address: None, ..spec.network },
         credentials,
     };
-    println!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
+    print_line!("kubus join {}", URL_SAFE_NO_PAD.encode(codec::encode(&token)?));
     let what =
         if control_plane { "a control plane, which receives all of the cluster's keys" } else { "a worker node" };
     eprintln!("Run this on the other host within {ttl_minutes} min. It will join as {what}.");

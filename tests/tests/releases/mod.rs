@@ -105,4 +105,7 @@ fn version_status_and_api_name_the_same_commit() {
     }
     let status = cluster.run("kubus status");
     assert!(status.starts_with(&format!("kubus {version}")), "{status}");
+    // As in `kubus status | head -1`.
+    let (_, closed_pipe) = std::io::pipe().unwrap();
+    assert!(cluster.command(&["status"]).stdout(closed_pipe).status().unwrap().success());
 }
