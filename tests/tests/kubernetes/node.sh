@@ -60,6 +60,9 @@ grpc.address = "$directory/containerd.sock"
 [plugins."io.containerd.grpc.v1.cri"]
 sandbox_image = "docker.io/library/pause:reference"
 restrict_oom_score_adj = true
+# The defaults since containerd 2.0.
+enable_unprivileged_ports = true
+enable_unprivileged_icmp = true
 cni = { bin_dir = "/usr/lib/cni", conf_dir = "$directory/cni" }
 END
 start containerd --config containerd.toml

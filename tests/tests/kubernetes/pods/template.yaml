@@ -291,8 +291,8 @@ parts:
     steps:
     # Some combinations of mounts cannot start.
     - request: GET @URL@
-      until: 'main.state.running|reason: \w*Error'
-      skip_rest_if: 'reason: \w*Error'
+      until: 'main.state.running|reason: \w*(Error|CannotRun)'
+      skip_rest_if: 'reason: \w*(Error|CannotRun)'
     - {request: *log, until: 'run 1: observed'}
   - *environment
   - *security
@@ -322,7 +322,7 @@ parts:
           all_of:
           - [{request: PATCH @URL@/resize, body: {spec: {containers: [{name: main, resources: {limits: {memory: 96Mi}}}]}}}]
           - *restarted
-  - steps: [{shell: 'ls @HOST@/state', compare: files}]
+  - steps: [{shell: 'cd @HOST@/state; echo files: *', compare: state}]
 
 # A pod that cannot start, or whose first container fails.
 - &failing
@@ -429,9 +429,11 @@ case:
 # Replacements for what differs from run to run, as regular expressions.
 rewrites:
 - ['\d{4}-\d\d-\d\dT[\d:.]+Z', TIME]
-- ['\.\.\d{4}_\d\d_\d\d_[\d_.]+', ..TIME]
+- ['\.\.(\d{4}_\d\d_\d\d_[\d_.]+|data_[0-9a-f]{32})', ..VERSION]
 - ['kube-api-access-\w{5}', kube-api-access]
 - ['(docker|containerd)://[0-9a-f]{64}', CONTAINER]
+- ['docker://sha256:|docker\.io/library/', '']
+- ['\bsha256:', '']
 - ['kube-probe/[\d.]+', kube-probe/VERSION]
 - ['\b10\.(9[6-9]|10\d|11[01])\.\d+\.\d+\b', SERVICE_IP]
 # The sandbox's resolver is at the address of Kubus' node.

@@ -39,10 +39,8 @@ awk '
     }' /proc/$$/status /proc/$$/limits /etc/resolv.conf /etc/hosts /proc/$$/mountinfo
 show /etc/hostname /etc/hostname
 show oom_score_adj /proc/$$/oom_score_adj
-for name in kernel/hostname kernel/domainname kernel/shm_rmid_forced net/ipv4/ip_local_port_range \
-    net/ipv4/ip_unprivileged_port_start net/ipv4/ping_group_range; do
-    show "sysctl $name" /proc/sys/$name
-done
+sysctl kernel.hostname kernel.domainname kernel.shm_rmid_forced net.ipv4.ip_local_port_range \
+    net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range | sed 's/ = /: /'
 for name in memory.max cpu.max cpu.weight memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us cpu/cpu.shares; do
     [ ! -e /sys/fs/cgroup/$name ] || show "cgroup $name" /sys/fs/cgroup/$name
 done
