@@ -33,6 +33,7 @@ END
 }
 main='"Entrypoint": ["main"], "Cmd": ["from", "the image"]'
 image plain "$main"
+image next "$main"
 image user-name "$main"', "User": "app"'
 image user-id "$main"', "User": "1000"'
 image user-unlisted "$main"', "User": "4000"'

@@ -48,6 +48,9 @@ parts:
             - exec: {command: [sh, -c, "echo preStop >>/state/trace"]}
             - exec: {command: [sh, -c, "echo preStop fails >>/state/trace; exit 1"]}
             - sleep: {seconds: {one_of: [0, 1]}}
+    - main:
+        env: [{name: LISTEN, value: ":@PORT@"}]
+        lifecycle: {preStop: {httpGet: {port: "@PORT@", path: {one_of: [/hook, hook, "/from/a?/hook", /status/500]}}}}
   - steps:
     - {request: DELETE @URL@}
     - {request: GET @URL@, until: *ended, compare: deleted}
@@ -76,7 +79,7 @@ parts:
     - one_of:
       - before: [*host_directory]
         pod: {spec: {volumes: [{name: v@I@, hostPath: {path: "@HOST@/@I@", type: {one_of: [~, Directory]}}}]}}
-      - pod: {spec: {volumes: [{name: v@I@, hostPath: {path: {one_of: ["@HOST@/new/@I@", "@HOST@/new:@I@"]}, type: DirectoryOrCreate}}]}}
+      - pod: {spec: {volumes: [{name: v@I@, hostPath: {path: {one_of: ["@HOST@/new/@I@", "@HOST@/new:@I@"]}, type: {one_of: [~, DirectoryOrCreate, DirectoryOrCreate]}}}]}}
       - all_of:
         - before:
           - *host_directory
@@ -233,7 +236,7 @@ parts:
 
 - &exec
   one_of:
-  - {shell: "kubectl exec @POD@ -c main -- sh -c 'grep -E \"^(Uid|Gid|Groups|CapEff|NoNewPrivs)\" /proc/self/status; echo directory: $PWD; env | sed \"s/^/env /; s/=/: /\"; exit 7'", compare: exec}
+  - {shell: "kubectl exec @POD@ -c main -- sh -c '. /bin/observe; exit 7' 2>/dev/null", compare: exec}
   - {shell: "kubectl exec @POD@ -c main -- sh -c 'echo out; echo error >&2; kill -9 $$' 2>@HOST@/errors; sed 's/^/stderr /' @HOST@/errors", compare: exec}
   - {shell: "seq 200000 | kubectl exec -i @POD@ -c main -- cat | md5sum", compare: exec}
   - {shell: "kubectl exec @POD@ -c main -- absent >/dev/null 2>&1", compare: exec of a missing command}
@@ -280,6 +283,7 @@ parts:
         steps: [*exit]
       - main: {livenessProbe: {exec: {command: [sh, -c, "! rm /state/sick"]}, periodSeconds: 2, timeoutSeconds: 30, failureThreshold: 1}}
         steps: [{shell: ': >@HOST@/state/sick'}]
+      - steps: [{request: PATCH @URL@, body: {spec: {containers: [{name: main, image: pod:next}]}}}]
     - steps: *restarted
 
 # A pod that runs, is observed from inside, and then ends in one of many ways.
@@ -304,6 +308,14 @@ parts:
     - {request: GET @URL@, until: '(?m)^podIP', compare: running}
     - {request: *log, compare: log}
     - {percent: 50, then: *exec}
+  - percent: 10
+    then:
+      pod: {spec: {volumes: [{name: labels, downwardAPI: {items: [{path: all, fieldRef: {fieldPath: metadata.labels}}]}}]}}
+      main: {volumeMounts: [{name: labels, mountPath: /labels}, {name: state, mountPath: /labels/inside}]}
+      steps:
+      - {request: PATCH @URL@, body: {metadata: {labels: {added: later}}}}
+      - shell: kubectl exec @POD@ -c main -- sh -c 'cd /labels; until grep -q later all; do sleep 0.2; done; ls inside/control; cat all'
+        compare: updated volume
   - percent: 8
     then:
       steps:

@@ -20,9 +20,10 @@ for signal in TERM USR2; do
     esac
 done
 exec 3>&1 4<>/state/control
-[ -z "$LISTEN" ] || nc -ll -p "${LISTEN#:}" -e respond &
 # shellcheck source=/dev/null
 . /bin/observe
+# Not earlier, or its lines could split those above.
+[ -z "$LISTEN" ] || nc -ll -p "${LISTEN#:}" -e respond &
 echo "run $(wc -l </state/runs): observed"
 
 {
