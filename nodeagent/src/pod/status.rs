@@ -188,6 +188,7 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
     };
     let spec = super::state::containers(&state.pod).map(|(spec, _)| spec).find(|spec| spec.name == c.name);
     let id = c.id().map(|id| format!("docker://{id}"));
+    let allocated = c.id().and(spec).and_then(|spec| spec.resources.as_ref());
     let ready = match c.role {
         Role::Init => ended.is_some_and(|e| e.exit.code == 0),
         Role::Sidecar | Role::App => running.is_some_and(Running::ready),
@@ -203,8 +204,8 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
         container_id: id,
         state: Some(present),
         last_state: Some(last.map_or_else(ApiState::default, terminated_state)),
-        allocated_resources: running.and(spec).and_then(|spec| spec.resources.as_ref()?.requests.clone()),
-        resources: running.and_then(|r| r.resources.clone()),
+        allocated_resources: allocated.and_then(|resources| resources.requests.clone()),
+        resources: running.map_or(allocated, |running| running.resources.as_ref()).cloned(),
         ..ContainerStatus::default()
     }
 }
@@ -272,7 +273,7 @@ fn conditions(state: &PodState, status: &PodStatus, before: &PodStatus, now: Tim
         let message = format!("containers with incomplete status: [{}]", incomplete.join(" "));
         (false, Some("ContainersNotInitialized"), Some(message))
     };
-    let sandbox: Verdict = (matches!(state.sandbox, Sandbox::Ready(_)), None, None);
+    let sandbox: Verdict = (matches!(state.sandbox, Sandbox::Ready(_)) && done.is_none(), None, None);
     let gates = if ready.0 { closed_gates(&state.pod) } else { String::new() };
     let pod_ready = if gates.is_empty() { ready.clone() } else { (false, Some("ReadinessGatesNotReady"), Some(gates)) };
     let verdicts = [sandbox, initialized, pod_ready, ready];

@@ -105,3 +105,18 @@ fn a_sandbox_that_cannot_be_removed_is_tried_again_later() {
     assert_eq!(brief(&story.hear(busy())), ["wake 5"]);
     assert_eq!(story.at(5, Event::Tick), [remove(false)]);
 }
+
+#[test]
+fn a_deleted_pod_reports_its_resources_and_no_sandbox() {
+    let mut spec = one("Always");
+    let resources = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
+    spec["containers"][0]["resources"] = resources.clone();
+    assert!(Story::new(spec.clone()).0.container()["resources"].is_null(), "there is no container yet");
+    let mut story = Story::running(spec);
+    story.delete(30);
+    story.ended("c", 0, 0);
+    assert_eq!(story.container()["resources"], resources);
+    assert_eq!(story.container()["allocatedResources"], resources["requests"]);
+    let is_sandbox_down = |c: &PodCondition| c.type_ == "PodReadyToStartContainers" && c.status == "False";
+    assert!(story.status.conditions.iter().flatten().any(is_sandbox_down));
+}
