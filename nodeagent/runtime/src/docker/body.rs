@@ -74,7 +74,6 @@ pub(super) fn sandbox(spec: &SandboxSpec, cluster: &str, node: &str, oom_floor: 
     ContainerCreateBody {
         // A host-network pod has the host's name.
         hostname: Some(hostname).filter(|_| !spec.host_network),
-        domainname: Some(spec.domain.clone()).filter(|d| !spec.host_network && !spec.qualified && !d.is_empty()),
         image: Some(format!("{}:{}", pause::IMAGE.0, pause::IMAGE.1)),
         entrypoint: Some(vec![pause::PATH.to_owned()]),
         exposed_ports: some(exposed),
