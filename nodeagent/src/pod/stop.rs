@@ -11,7 +11,8 @@ use jiff::Timestamp;
 
 /// Seconds before SIGKILL is repeated for a container whose exit was not observed.
 const KILL_AGAIN_S: i64 = 10;
-/// Seconds between SIGTERM and SIGKILL for a container whose hook took all of its grace period.
+/// Seconds between SIGTERM and SIGKILL for a container whose grace period went to its hook or, for a sidecar, to the
+/// containers that stop before it.
 const LEAST_GRACE_S: i64 = 2;
 
 /// Seconds past the grace period that a volume setup in flight may delay the removal; a disk may hang forever. The next
@@ -122,10 +123,13 @@ pub(super) fn begin(
         None => {
             out.record(false, "Killing", message, Some(who));
             let pre_stop = kill_at > now && hook::start(state, index, &running.id, Hook::PreStop, out);
+            let is_sidecar = state.containers[index].role == Role::Sidecar;
+            let (wanted_by, kill_at) =
+                (kill_at, if is_sidecar { kill_at.max(after(now, LEAST_GRACE_S)) } else { kill_at });
             if kill_at > now && !pre_stop {
                 out.push(Command::Signal { id: running.id.clone(), signal: stop_signal(state, index, &running) });
             }
-            running.stop = Some(Stop { wanted_by: kill_at, kill_at, killed_at: None, pre_stop, replaced: false });
+            running.stop = Some(Stop { wanted_by, kill_at, killed_at: None, pre_stop, replaced: false });
         }
     }
     state.containers[index].run = Run::Running(running);

@@ -120,3 +120,13 @@ fn a_deleted_pod_reports_its_resources_and_no_sandbox() {
     let is_sandbox_down = |c: &PodCondition| c.type_ == "PodReadyToStartContainers" && c.status == "False";
     assert!(story.status.conditions.iter().flatten().any(is_sandbox_down));
 }
+
+#[test]
+fn a_sidecar_gets_sigterm_after_the_grace_period_has_run_out() {
+    let mut story = two_running(with_sidecar(None));
+    story.delete(30);
+    assert_eq!(brief(&story.at(30, Event::Tick)), ["SIGKILL c-0", "wake 40"]);
+    assert_eq!(brief(&story.ended("c", 0, 137)), ["Killing!", "SIGTERM s-0", "wake 32"]);
+    assert_eq!(brief(&story.at(31, Event::Tick)), ["wake 32"]);
+    assert_eq!(brief(&story.at(32, Event::Tick)), ["SIGKILL s-0", "wake 42"]);
+}
