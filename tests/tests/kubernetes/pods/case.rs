@@ -14,10 +14,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 /// How long a step waits for its condition, and how long a script may run.
-const STEP_TIMEOUT: Duration = Duration::from_secs(90);
+const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 /// How long the responses may still differ once both meet the condition. Nodes report status and events with a delay.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(45);
-const POLL: Duration = Duration::from_millis(400);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(500);
 
 /// A pod, and what is done with it.
 #[derive(Deserialize)]

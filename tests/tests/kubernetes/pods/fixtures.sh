@@ -45,7 +45,7 @@ image stop-signal "$main"', "StopSignal": "SIGUSR2"'
 image working-dir "$main"', "WorkingDir": "/home/app", "ExposedPorts": {"80/tcp": {}}'
 image no-command '"WorkingDir": "/"'
 echo "[${manifest#,}]" >manifest.json
-tar -c layer.tar ./*.json | docker load --quiet
+tar -c layer.tar ./*.json | docker load >/dev/null
 
 # Serves HTTPS on port $1 with a certificate for a new key of the kind $2, valid for $3 days, and the options after that.
 serve() {

@@ -43,7 +43,8 @@ async fn pods_agree_with_the_kubelet() {
     require::docker();
     let directory = std::env::temp_dir().join("pods");
     assert!(Command::new(source("fixtures.sh")).arg(&directory).status().expect("it runs").success());
-    let cluster = Cluster::up_with_variables(&[("KUBUS_NODE_ARGUMENTS", "--seccomp-default=false")], &["--node-name", NODE_NAME]);
+    let cluster =
+        Cluster::up_with_variables(&[("KUBUS_NODE_ARGUMENTS", "--seccomp-default=false")], &["--node-name", NODE_NAME]);
     let reference = Kubernetes::start(&cluster, Dns::None).await;
     cluster.wait_for("kubus get serviceaccount default", super::TIMEOUT, |_| true);
 

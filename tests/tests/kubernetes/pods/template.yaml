@@ -162,17 +162,16 @@ parts:
   pod:
     spec:
       all_of:
-      - dnsPolicy: {one_of: [~, ~, Default, ClusterFirstWithHostNet]}
-        dnsConfig:
-          percent: 40
-          then:
-            nameservers: {one_of: [~, [192.0.2.53], [192.0.2.53, 192.0.2.54, 192.0.2.55]]}
+      - one_of:
+        - dnsPolicy: {one_of: [~, Default, ClusterFirstWithHostNet]}
+        - dnsPolicy: {one_of: [~, Default, ClusterFirstWithHostNet, None]}
+          dnsConfig:
+            nameservers: {one_of: [[192.0.2.53], [192.0.2.53, 192.0.2.53], [192.0.2.53, 192.0.2.54, 192.0.2.55]]}
             searches: {one_of: [~, [example.com], [svc.cluster.local, example.com.]]}
             options: {one_of: [~, [{name: ndots, value: "2"}], [{name: edns0}]]}
         hostAliases:
           percent: 25
           then: [{ip: 192.0.2.7, hostnames: [one, two.example]}, {ip: {one_of: [192.0.2.7, "2001:db8::1", 127.0.0.1]}, hostnames: [three]}]
-      - {percent: 10, then: {dnsPolicy: None, dnsConfig: {nameservers: {one_of: [[192.0.2.53]]}}}}
       - one_of:
         - {}
         - hostNetwork: true
