@@ -449,3 +449,5 @@ rewrites:
 - ['\b10\.(9[6-9]|10\d|11[01])\.\d+\.\d+\b', SERVICE_IP]
 # The sandbox's resolver is at the address of Kubus' node.
 - ['198\.51\.100\.2\b', HOST_IP]
+# The other node is named like a word of this message.
+- [invalid NODE format, invalid reference format]
