@@ -84,7 +84,7 @@ impl Constraints {
             max_items: count("maxItems"),
             unique_items: schema["uniqueItems"] == true,
             min_properties: count("minProperties"),
-            max_properties: count("maxProperties"),
+            max_properties: if schema["additionalProperties"] == false { Some(0) } else { count("maxProperties") },
             required: texts(&schema["required"]),
             all_of: list("allOf"),
             any_of: list("anyOf"),

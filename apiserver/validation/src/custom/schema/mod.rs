@@ -164,7 +164,8 @@ impl Structural {
                 .map(|(name, field)| (name.clone(), Self::parse(field)))
                 .collect(),
             additional: match &schema["additionalProperties"] {
-                Value::Bool(true) => Some(Additional::Any),
+                // With `false`, the fields are kept so that `max_properties` refuses them.
+                Value::Bool(_) => Some(Additional::Any),
                 Value::Object(_) => Some(Additional::Schema(Box::new(Self::parse(&schema["additionalProperties"])))),
                 _ => None,
             },

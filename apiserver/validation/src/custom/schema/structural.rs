@@ -127,10 +127,8 @@ fn check_object(path: &str, schema: &Value, causes: &mut Vec<Cause>) {
     let at = format!("{path}.additionalProperties");
     let additional = &schema["additionalProperties"];
     let has_fields = schema["properties"].as_object().is_some_and(|fields| !fields.is_empty());
-    if *additional == false {
-        causes.push(forbidden(&at, "additionalProperties cannot be set to false"));
-    } else if !additional.is_null() {
-        if has_fields {
+    if !additional.is_null() {
+        if has_fields && *additional != true {
             causes.push(forbidden(&at, "additionalProperties and properties are mutual exclusive"));
         }
         if flag(schema, "x-kubernetes-embedded-resource") {

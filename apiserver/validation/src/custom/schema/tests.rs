@@ -294,7 +294,7 @@ fn schemas_must_be_structural() {
         ),
         (
             json!({"type": "object", "properties": {"a": {"type": "object", "properties": {"b": {"type": "string"}},
-                "additionalProperties": true}}}),
+                "additionalProperties": false}}}),
             vec![
                 "s.properties[a].additionalProperties: Forbidden: additionalProperties and properties are mutual \
                  exclusive",
