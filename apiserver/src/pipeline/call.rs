@@ -1,6 +1,7 @@
 //! A parsed request: its verb, resource and parameters, and its authorization.
 
 use super::options::Query;
+use super::patch::{PatchType, patch_type};
 use super::response::{Accept, ItemTypes};
 use crate::admission::Request;
 use crate::admission::dynamic::Operation;
@@ -284,6 +285,9 @@ impl Call {
         object: &mut Value,
         validation: FieldValidation,
     ) -> Result<Vec<String>, ApiError> {
+        // An apply has refused the fields that a CRD does not declare. The rest, in objects without properties, are pruned.
+        let is_checked = self.custom.is_some() && matches!(patch_type(self), Ok(PatchType::Apply));
+        let validation = if is_checked { FieldValidation::Ignore } else { validation };
         if self.duplicates.is_empty() || self.query.field_validation()? != FieldValidation::Strict {
             return self.strategy().decode(path, verb, object, validation);
         }
