@@ -163,6 +163,7 @@ impl ListOptions {
         if let Some(unknown) = fields.paths().find(|path| !known.contains_key(*path)) {
             return Err(bad(format!("field label not supported: {unknown}")));
         }
+        query.number("timeoutSeconds")?;
         // A negative limit is none.
         let limit = usize::try_from(query.number("limit")?.unwrap_or(0)).unwrap_or(0);
         let continue_token = query.text("continue").to_owned();
