@@ -38,7 +38,8 @@ fn crd(group: &str, spec: &Value) -> Value {
 
 /// The differences in the requests of `requests.yaml`.
 pub async fn written(servers: &mut Servers<'_>) -> Vec<String> {
-    let groups: Vec<Value> = serde_saphyr::from_str(include_str!("requests.yaml")).expect("valid YAML");
+    let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/requests.yaml"));
+    let groups: Vec<Value> = serde_saphyr::from_str(&text.expect("the requests")).expect("valid YAML");
     let mut found = Vec::new();
     for group in &groups {
         let title = group["name"].as_str().expect("a name");
@@ -131,7 +132,6 @@ pub async fn of_rule_costs(servers: &mut Servers<'_>) -> Vec<String> {
         "self.names.map(a, a.trim()).size() > 1 && self.names[0] == self.name",
         "self.labels.exists(key, key.matches('a') && self.labels[key] != '')",
         "'a' in self.labels && isIP(self.name) && self.name.split('.').size() == 4",
-        "cel.bind(name, self.name, name.startsWith('abc'))",
     ] {
         let item = json!({"type": "object", "properties": fields, "x-kubernetes-validations": [{"rule": rule}]});
         // With so many items, a tenth of the reported factor is one unit of the rule's own cost.

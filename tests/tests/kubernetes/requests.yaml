@@ -112,6 +112,7 @@
       atomic: {type: object, x-kubernetes-map-type: atomic}
       list: {type: array, items: {type: object}}
       closed: {type: object, properties: {a: {type: string}}}
+      open: {type: object, properties: {a: {type: string}}, additionalProperties: true}
       shut: {type: object, additionalProperties: false}
       inner: {type: object, x-kubernetes-embedded-resource: true, properties: {spec: {type: object}}}
   steps:
@@ -120,6 +121,9 @@
   - [apply, *a, {metadata: {name: a}, spec: {closed: {b: c}}}]
   - [apply, *a, {metadata: {name: a}, spec: {shut: {b: c}}}]
   - [apply, *a, {metadata: {name: a}, spec: {inner: {apiVersion: v1, kind: K, spec: {a: b}}}}]
+  - [apply, *a, {metadata: {name: a}, spec: {open: {a: b, c: d}, shut: {}}}]
+  - [create, "THINGS?dryRun=All", {metadata: {name: a}, spec: {open: {a: 1}}}]
+  - [create, "THINGS?dryRun=All", {metadata: {name: a}, spec: {shut: {b: c}}}]
 - name: embedded
   schema:
     type: object
