@@ -541,7 +541,9 @@ async fn a_repeated_list_is_current_and_authorized() {
             // The root CA's ConfigMap may appear at any moment.
             let own = |list: &Value| {
                 let items = list["items"].as_array().unwrap().iter();
-                items.filter(|item| item["data"]["key"].is_string()).cloned().collect::<Vec<_>>()
+                let own = items.filter(|item| item["data"]["key"].is_string());
+                // Only the items over NATS have a kind.
+                own.map(|item| json!([item["metadata"], item["data"]])).collect::<Vec<_>>()
             };
             assert!(own(&list) == own(&direct), "{method} {name} {query}");
             assert_eq!(list["metadata"]["continue"].is_null(), direct["metadata"]["continue"].is_null());
