@@ -88,6 +88,8 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
     event_ttl: u64,
     #[command(flatten)]
+    disabled: bootstrap::built_ins::Disabled,
+    #[command(flatten)]
     audit: AuditArguments,
     #[command(flatten)]
     oidc: OidcArguments,
@@ -229,6 +231,7 @@ async fn run() -> anyhow::Result<()> {
         store.leadership(),
         arguments.service_cidr,
         arguments.service_ipv6_cidr,
+        arguments.disabled,
     ));
     tasks.spawn(crd_finalizer::run(api.for_own_tasks(), store.leadership()));
     tasks.spawn(api_service_availability::run(api.for_own_tasks(), store.leadership()));

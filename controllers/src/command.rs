@@ -1,9 +1,11 @@
 //! `kubus-controllers`: one replica of the controller manager.
 
 use crate::certificates::signer::Signer;
+use crate::load_balancer;
 use crate::node_ipam::PodCidrs;
 use crate::replica::{self, LEASE};
 use crate::settings::Settings;
+use crate::table::CONTROLLERS;
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
@@ -77,6 +79,9 @@ struct Arguments {
     /// addresses are used
     #[arg(long, env = "KUBUS_LOAD_BALANCER_POOL", value_name = "CIDR,…", value_delimiter = ',')]
     load_balancer_pool: Vec<ipnet::Ipv4Net>,
+    /// Assign no addresses to LoadBalancer Services, and remove those that were assigned
+    #[arg(long)]
+    disable_load_balancer: bool,
     /// Gateway port on the control plane hosts, published as the endpoints of the `kubernetes` Service; without it,
     /// each node routes that Service itself
     #[arg(long, value_name = "PORT")]
@@ -149,7 +154,12 @@ async fn run() -> anyhow::Result<()> {
         ..ElectionConfig::new(LEASE, bus.identity())
     };
     let settings = arguments.settings(&credentials)?;
-    Ok(replica::run(&bus, config, settings, !arguments.node_silence_only, stopped()).await?)
+    let mut controllers = CONTROLLERS.to_vec();
+    if arguments.disable_load_balancer {
+        controllers.retain(|controller| controller.name != load_balancer::CONTROLLER.name);
+        controllers.push(&load_balancer::DISABLED);
+    }
+    Ok(replica::run_with(&controllers, &bus, config, settings, !arguments.node_silence_only, stopped()).await?)
 }
 
 /// Resolves on SIGINT or SIGTERM.

@@ -2,7 +2,7 @@
 //! to the nodes. <https://kubernetes.io/docs/concepts/services-networking/service/#loadbalancer>
 
 use crate::api::FIELD_MANAGER;
-use crate::controller::{Controller, Observation, Watch, no_first_keys};
+use crate::controller::{Controller, Observation, Watch, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
 use crate::ingress_status::first_served;
 use crate::node_lifecycle::is_ready;
@@ -42,7 +42,16 @@ pub static CONTROLLER: Controller = Controller {
         Watch { row: Some(&endpoint_slice::ROW), keys: keys_of_slice },
         Watch { row: Some(&ingress::ROW), keys: keys_of_ingress },
     ],
-    plan: reconcile,
+    plan: |o, key| reconcile(o, key, assign),
+    workers: 1,
+    first_keys: no_first_keys,
+};
+
+/// Replaces [`CONTROLLER`] when the load balancer is turned off. It only removes the addresses that that one assigned.
+pub(crate) static DISABLED: Controller = Controller {
+    name: "service-lb-controller",
+    watches: &[Watch { row: Some(&service::ROW), keys: own_key }],
+    plan: |o, key| reconcile(o, key, |_, _, service| write(service, Vec::new(), PROXY_MODE)),
     workers: 1,
     first_keys: no_first_keys,
 };
@@ -133,8 +142,11 @@ fn ingress_points(service: &Service) -> impl Iterator<Item = &LoadBalancerIngres
 }
 
 /// Leaves a Service alone while its addresses are those of another controller, such as MetalLB.
-fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
-    let Some(service) = o.caches.services.get(key).filter(|_| o.in_flight.is_empty()) else { return Plan::nothing() };
+fn reconcile(o: &Observation<'_>, key: &Key, assign: fn(&Observation<'_>, &Key, &Service) -> Plan) -> Plan {
+    let Some(service) = o.caches.services.get(key).filter(|service| o.in_flight.is_empty() && !is_anothers(service))
+    else {
+        return Plan::nothing();
+    };
     let mut plan = assign(o, key, &service);
     if ingress_points(&service).next().is_none() || plan.steps.is_empty() && plan.events.is_empty() {
         return plan;
@@ -159,7 +171,7 @@ fn has_foreign_addresses(service: &Value) -> bool {
 
 fn assign(o: &Observation<'_>, key: &Key, service: &Service) -> Plan {
     if !is_balanced(service) {
-        return if is_anothers(service) { Plan::nothing() } else { write(service, Vec::new(), PROXY_MODE) };
+        return write(service, Vec::new(), PROXY_MODE);
     }
     if let Some(pool) = Some(&o.settings.load_balancer_pool).filter(|pool| !pool.is_empty()) {
         let lookup = Lookup::list(&service::ROW);

@@ -1,11 +1,13 @@
 //! Runs one controller manager replica: its watches, leader election and controllers.
 
 use crate::api::BusApi;
+use crate::controller::Controller;
 use crate::executor::Executor;
 use crate::informer::{Caches, watch};
 use crate::recorder::{Recorder, write_events};
 use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;
+use crate::table::CONTROLLERS;
 use kubus_client::election::{self, ElectionConfig};
 use kubus_client::{Bus, BusError, heartbeat};
 use std::sync::Arc;
@@ -36,6 +38,18 @@ pub async fn run(
     uses_disconnects: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
+    run_with(CONTROLLERS, bus, election, settings, uses_disconnects, stop).await
+}
+
+/// Like [`run`], with these controllers.
+pub(crate) async fn run_with(
+    controllers: &[&'static Controller],
+    bus: &Bus,
+    election: ElectionConfig,
+    settings: Settings,
+    uses_disconnects: bool,
+    stop: impl Future<Output = ()>,
+) -> Result<(), ReplicaError> {
     let started = Instant::now();
     // Subscribe before the election, so that a standby knows the nodes when it takes over.
     let heartbeats = heartbeat::subscribe(bus).await?;
@@ -47,7 +61,7 @@ pub async fn run(
     let api = BusApi::new(bus.with_fencing_token(election.fencing_token()));
     let (informed, leading) = channel(false);
     let executor = Executor::new(api, leading.clone(), recorder, clock);
-    let runtime = Runtime::new(caches.clone(), executor, leading, settings);
+    let runtime = Runtime::of(controllers, caches.clone(), executor, leading, settings);
     let mut tasks = JoinSet::new();
     tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
     let progress = watch::spawn_all(&mut tasks, bus, &caches, &runtime);

@@ -67,6 +67,17 @@ impl<A: ApiServer> Runtime<A> {
         leading: watch::Receiver<bool>,
         settings: Settings,
     ) -> Arc<Self> {
+        Self::of(CONTROLLERS, caches, executor, leading, settings)
+    }
+
+    /// Like [`Runtime::new`], with these controllers.
+    pub(crate) fn of(
+        controllers: &[&'static Controller],
+        caches: Arc<Caches>,
+        executor: Executor<A>,
+        leading: watch::Receiver<bool>,
+        settings: Settings,
+    ) -> Arc<Self> {
         let lane = |controller: &&'static Controller| Lane {
             controller,
             queue: Mutex::default(),
@@ -81,7 +92,7 @@ impl<A: ApiServer> Runtime<A> {
             back_offs: BackOffs::default(),
             looks: Recommendations::default(),
             settings,
-            lanes: CONTROLLERS.iter().map(lane).collect(),
+            lanes: controllers.iter().map(lane).collect(),
             leading,
             has_begun: AtomicBool::new(false),
         })

@@ -3,6 +3,7 @@
 use super::home::{Home, write_private};
 use super::process::{self, Process, binary_path};
 use super::progress;
+use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{encryption, pki, ready};
 use anyhow::bail;
@@ -65,6 +66,9 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let arguments = arguments.into_iter().chain(age).chain(size).chain(quota);
     let arguments = arguments.chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
+    let arguments = arguments
+        .chain(spec.settings.if_disabled(BuiltIn::Ingress, "--disable-ingress"))
+        .chain(spec.settings.if_disabled(BuiltIn::LocalStorage, "--disable-local-storage"));
     let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home))).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }
 }

@@ -2,6 +2,7 @@
 
 use super::Home;
 use super::process::{Process, binary_path};
+use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{Runtime, UpArgs};
 use anyhow::bail;
@@ -61,7 +62,12 @@ impl ClusterSpec {
         args: &UpArgs,
         free_port: &mut impl FnMut(u16) -> u16,
     ) -> anyhow::Result<()> {
-        if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
+        if self.settings.disabled.contains(&BuiltIn::Ingress) {
+            if args.ingress_http_port.or(args.ingress_https_port).is_some_and(|port| port != 0) {
+                bail!("--ingress-http-port, --ingress-https-port: the Ingress controller is turned off; see --disable");
+            }
+            self.ingress = None;
+        } else if self.is_control_plane() && self.runtime == Runtime::Docker && !self.nodes.is_empty() {
             self.ingress = Some(ports(self.ingress, args, free_port)?);
         } else if args.network.ingress_address.is_some() {
             bail!("--ingress-address: only a control plane with Docker nodes runs an Ingress controller");

@@ -44,8 +44,21 @@ pub struct SettingsArgs {
     /// This machine's ID at its cloud provider, for its first node, such as aws:///us-east-1a/i-0abc
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) provider_id: Option<String>,
+    /// Built-ins to turn off, so that other software can replace them [default: none]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    disable: Vec<BuiltIn>,
     #[command(flatten)]
     oidc: OidcArgs,
+}
+
+/// A value of `--disable`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum BuiltIn {
+    LoadBalancer,
+    Ingress,
+    LocalStorage,
+    None,
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
@@ -88,6 +101,8 @@ pub struct Settings {
     pub store_quota_bytes: Option<u64>,
     pub credential_lifetime_s: u64,
     pub auto_restart: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub disabled: Vec<BuiltIn>,
     pub oidc: Option<OidcSettings>,
     pub variables: Variables,
 }
@@ -102,6 +117,7 @@ impl Default for Settings {
             store_quota_bytes: None,
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
+            disabled: Vec::new(),
             oidc: None,
             variables: Variables::default(),
         }
@@ -127,8 +143,17 @@ impl Settings {
         self.backup_retention = args.backup_retention.map_or(self.backup_retention, NonZeroU16::get);
         self.credential_lifetime_s = args.credential_lifetime.unwrap_or(self.credential_lifetime_s);
         self.auto_restart = args.auto_restart.unwrap_or(self.auto_restart);
+        if !args.disable.is_empty() {
+            anyhow::ensure!(is_control_plane, "--disable: this host is a worker; set it on the control planes");
+            self.disabled = args.disable.iter().copied().filter(|name| *name != BuiltIn::None).collect();
+        }
         self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
         Ok(())
+    }
+
+    /// A component's `flag`, if the built-in is turned off.
+    pub fn if_disabled(&self, built_in: BuiltIn, flag: &str) -> Option<String> {
+        self.disabled.contains(&built_in).then(|| flag.to_owned())
     }
 
     pub fn lifetime(&self) -> Duration {

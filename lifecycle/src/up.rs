@@ -2,6 +2,7 @@
 
 use super::process::{self, Process, binary_path};
 use super::progress::step;
+use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{
     Home, Runtime, UpArgs, apiserver, down, home, ingress, kubeconfig, nats, pki, preflight, purge, ready, recover,
@@ -266,6 +267,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
             .chain(silence)
             .chain(ingress)
             .chain(gateway)
+            .chain(spec.settings.if_disabled(BuiltIn::LoadBalancer, "--disable-load-balancer"))
             .chain(spec.settings.variables.controller_arguments());
         all.push(ours(&name, "kubus-controllers", &name, more.collect()));
     }

@@ -4,6 +4,7 @@ mod access;
 mod apiserver_faults;
 mod atomic_apply;
 mod bad_input;
+mod built_ins;
 mod certificates;
 mod client_patches;
 mod clients;

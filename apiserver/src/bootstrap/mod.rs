@@ -1,20 +1,21 @@
 //! The objects that every cluster starts with. The leader creates those that are missing.
 
 mod api_services;
+pub(crate) mod built_ins;
 mod default_roles;
 
 use crate::aggregation::authentication_config_map;
 use crate::pipeline::Api;
 use crate::pipeline::strategy::service_cidr as cidrs;
+use built_ins::Disabled;
 use default_roles::Step;
 use futures::{StreamExt, stream};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use kubus_proto::kinds::{config_map, ingress_class, namespace, priority_class, service, service_cidr, storage_class};
+use kubus_proto::kinds::{config_map, namespace, priority_class, service, service_cidr};
 use kubus_proto::network::{DEFAULT_SERVICE_CIDR, SERVICE_CIDR, api_address, dns_address};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
-use kubus_proto::storage::LOCAL_PROVISIONER;
-use kubus_proto::{ApiRequest, codec, ingress};
+use kubus_proto::{ApiRequest, codec};
 use kubus_storage::state::{Key, State};
 use kubus_validation::strategy::priority_class::SYSTEM_CLASSES;
 use serde_json::{Value, json};
@@ -35,13 +36,19 @@ const WRITES_IN_FLIGHT_LIMIT: usize = 32;
 /// Creates the missing objects whenever this API server becomes the leader. With `ipv6` a new cluster is dual-stack.
 /// Returns when the store shuts down.
 pub async fn run(api: Api, leadership: watch::Receiver<bool>, ipv6: Option<Ipv6Net>) {
-    run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6).await;
+    run_with(api, leadership, DEFAULT_SERVICE_CIDR, ipv6, Disabled::default()).await;
 }
 
 /// Like [`run`], with `ipv4` as the Service CIDR of a new cluster.
-pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) {
+pub(crate) async fn run_with(
+    api: Api,
+    mut leadership: watch::Receiver<bool>,
+    ipv4: Ipv4Net,
+    ipv6: Option<Ipv6Net>,
+    disabled: Disabled,
+) {
     while leadership.wait_for(|leads| *leads).await.is_ok() {
-        while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6).await {
+        while *leadership.borrow() && !ensure_with(&api, ipv4, ipv6, disabled).await {
             tokio::time::sleep(Duration::from_millis(RETRY_MS)).await;
         }
         if leadership.wait_for(|leads| !*leads).await.is_err() {
@@ -52,10 +59,10 @@ pub(crate) async fn run_with(api: Api, mut leadership: watch::Receiver<bool>, ip
 
 /// Creates the missing objects once. Returns whether all of them exist.
 pub async fn ensure(api: &Api, ipv6: Option<Ipv6Net>) -> bool {
-    ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6).await
+    ensure_with(api, DEFAULT_SERVICE_CIDR, ipv6, Disabled::default()).await
 }
 
-async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> bool {
+async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>, disabled: Disabled) -> bool {
     let ipv4 = match cidrs::stored(&api.current(), false) {
         Some(IpNet::V4(stored)) => stored,
         _ => ipv4,
@@ -73,6 +80,9 @@ async fn ensure_with(api: &Api, ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> bool {
             tracing::warn!(path, name = %body["metadata"]["name"], code, "failed to create a bootstrap object");
             is_complete = false;
         }
+    }
+    for step in built_ins::steps(&api.current(), disabled) {
+        is_complete &= send(api, step).await;
     }
     if !api.ca_certificate().is_empty() {
         // The CA may have been rotated. Otherwise this changes nothing.
@@ -123,18 +133,6 @@ fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)>
             "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": API_PORT}]},
     });
     let service = (ResourcePath::of(&service::ROW, "default", "", ""), kubernetes);
-    // A claim without a class gets a directory on the node that its pod is scheduled to.
-    let standard = json!({
-        "metadata": {"name": "standard", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
-        "provisioner": LOCAL_PROVISIONER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
-        "allowVolumeExpansion": true,
-    });
-    let standard = (ResourcePath::of(&storage_class::ROW, "", "", ""), standard);
-    let class = json!({
-        "metadata": {"name": ingress::OWN_CLASS},
-        "spec": {"controller": ingress::CONTROLLER},
-    });
-    let class = (ResourcePath::of(&ingress_class::ROW, "", "", ""), class);
     // Each node serves DNS at this address. `kubectl cluster-info` selects by the labels.
     let dns = json!({
         "metadata": {"name": "kube-dns", "labels": {"k8s-app": "kube-dns", "kubernetes.io/cluster-service": "true",
@@ -144,7 +142,7 @@ fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)>
             {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53}]},
     });
     let dns = (ResourcePath::of(&service::ROW, "kube-system", "", ""), dns);
-    let objects = [service, standard, class, dns];
+    let objects = [service, dns];
     [service_cidr].into_iter().chain(namespaces).chain(classes).chain(objects).collect()
 }
 

@@ -1,0 +1,21 @@
+//! Turning the built-in replacements of add-ons off and on.
+
+use kubus_tests::Cluster;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const ADDRESSES: &str = "kubus get service web -o jsonpath={.status.loadBalancer.ingress}";
+const CLASSES: &str = "kubus get ingressclasses,storageclasses -o name";
+
+#[test]
+fn disabled_built_ins_remove_their_addresses_and_classes() {
+    let cluster = Cluster::up(&["--runtime=sim"]);
+    cluster.run("kubus create service loadbalancer web --tcp=80");
+    cluster.wait_for(ADDRESSES, TIMEOUT, |addresses| addresses.contains("ip"));
+    cluster.run("kubus up --disable=load-balancer,ingress,local-storage");
+    cluster.wait_for(ADDRESSES, TIMEOUT, |addresses| addresses.trim().is_empty());
+    cluster.wait_for(CLASSES, TIMEOUT, |classes| classes.trim().is_empty());
+    cluster.run("kubus up --disable=none");
+    cluster.wait_for(ADDRESSES, TIMEOUT, |addresses| addresses.contains("ip"));
+    cluster.wait_for(CLASSES, TIMEOUT, |classes| classes.lines().count() == 2);
+}
