@@ -51,7 +51,7 @@ fn workloads_roll_out_and_a_namespace_is_deleted() {
     cluster.wait_for("kubus get node kubus -o jsonpath={.spec.taints}", TIMEOUT, str::is_empty);
     stop_controllers(&cluster);
     let common = "--kubeconfig kubeconfig --secure-port 0";
-    // Node heartbeats are bus messages, not Leases, so the node lifecycle controller would see none.
+    // Node Leases follow usage reports, not heartbeats, so the node lifecycle controller stays off.
     let _manager = Process::start(
         &cluster,
         "kube-controller-manager",
