@@ -231,7 +231,12 @@ fn image(state: &mut PodState, index: usize, result: Result<Fetched, ImageFailur
             } else {
                 failure.message.clone()
             };
-            out.record(true, "Failed", text, Some(pod));
+            let reason = match failure.reason {
+                "ErrImageNeverPull" => "ErrImageNeverPull",
+                "InvalidImageName" => "InspectFailed",
+                _ => "Failed",
+            };
+            out.record(true, reason, text, Some(pod));
             out.record(true, "Failed", format!("Error: {}", failure.reason), Some(pod));
             let container = &mut state.containers[index];
             container.image_backoff.advance(now, now);
