@@ -1,5 +1,6 @@
 //! `kubus join` and `leave`, and the cluster's list of control planes.
 
+use super::internal::JoinFlags;
 use super::progress::step;
 use super::spec::{ClusterSpec, ControlPlane, NodeSpec};
 use super::tokens::{JoinToken, content};
@@ -34,7 +35,7 @@ fn own_address(servers: &[String]) -> anyhow::Result<IpAddr> {
 }
 
 /// `kubus join`
-pub async fn join(mut args: JoinArgs, provider_id: Option<String>, home: &Home) -> anyhow::Result<()> {
+pub async fn join(mut args: JoinArgs, flags: JoinFlags, home: &Home) -> anyhow::Result<()> {
     let token = JoinToken::read(&content(&args.join_token)?)?;
     let is_control_plane = token.credentials.identity.starts_with(JOIN_CONTROL_PLANE);
     // A worker may join again for new credentials or addresses, and keeps its pods and volumes.
@@ -74,7 +75,8 @@ pub async fn join(mut args: JoinArgs, provider_id: Option<String>, home: &Home) 
         ..ClusterSpec::new(token.cluster.0)
     };
     spec.docker_socket = existing.as_ref().and_then(|old| old.docker_socket.clone());
-    spec.set_provider_id(provider_id.or_else(|| existing.as_ref()?.nodes.first()?.provider_id.clone()))?;
+    spec.settings.seccomp_default = flags.seccomp_default.unwrap_or(spec.settings.seccomp_default);
+    spec.set_provider_id(flags.provider_id.or_else(|| existing.as_ref()?.nodes.first()?.provider_id.clone()))?;
     preflight::run(&spec, home, args.supervise)?;
     if existing.is_none() {
         spec.adopt_docker_context()?;

@@ -294,7 +294,7 @@ pub async fn run_token(args: &TokenArgs, home: PathBuf) -> anyhow::Result<()> {
 
 /// Runs `kubus join`.
 pub async fn run_join(args: JoinArgs, home: PathBuf) -> anyhow::Result<()> {
-    hosts::join(args, None, &Home::at(home)).await
+    hosts::join(args, internal::JoinFlags::default(), &Home::at(home)).await
 }
 
 /// Runs `kubus leave`.

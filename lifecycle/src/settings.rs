@@ -17,7 +17,7 @@ const HISTORY_BYTES: std::ops::RangeInclusive<u64> = 1 << 20..=1 << 30;
 /// The smallest store quota, in bytes.
 const SMALLEST_QUOTA_BYTES: u64 = 1 << 20;
 
-/// Flags for backups, history, the store quota, credentials, restarts and OIDC.
+/// Flags for backups, history, the store quota, credentials, restarts, nodes and OIDC.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct SettingsArgs {
     /// Time between scheduled backups, such as 30m; 0 turns them off [default: 1h]
@@ -47,6 +47,9 @@ pub struct SettingsArgs {
     /// Built-ins to turn off, so that other software can replace them [default: none]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     disable: Vec<BuiltIn>,
+    /// Whether containers without a seccomp profile get Docker's; false runs them unconfined [default: true]
+    #[arg(long, value_name = "BOOL")]
+    seccomp_default: Option<bool>,
     #[command(flatten)]
     oidc: OidcArgs,
 }
@@ -103,6 +106,7 @@ pub struct Settings {
     pub auto_restart: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub disabled: Vec<BuiltIn>,
+    pub seccomp_default: bool,
     pub oidc: Option<OidcSettings>,
     pub variables: Variables,
 }
@@ -118,6 +122,7 @@ impl Default for Settings {
             credential_lifetime_s: LIFETIME_S,
             auto_restart: true,
             disabled: Vec::new(),
+            seccomp_default: true,
             oidc: None,
             variables: Variables::default(),
         }
@@ -147,6 +152,7 @@ impl Settings {
             anyhow::ensure!(is_control_plane, "--disable: this host is a worker; set it on the control planes");
             self.disabled = args.disable.iter().copied().filter(|name| *name != BuiltIn::None).collect();
         }
+        self.seccomp_default = args.seccomp_default.unwrap_or(self.seccomp_default);
         self.oidc = args.oidc.apply(self.oidc.clone(), is_control_plane)?;
         Ok(())
     }

@@ -309,6 +309,7 @@ pub fn node_process(spec: &ClusterSpec, home: &Home, node: &str) -> Process {
     .flat_map(|(flag, value)| [flag.to_owned(), value])
     .chain(spec.network.node_arguments(spec.address))
     .chain(own.is_some_and(|own| own.own_address).then(|| "--own-address".to_owned()))
+    .chain((!spec.settings.seccomp_default).then(|| "--seccomp-default=false".to_owned()))
     .chain(spec.settings.variables.host_path_arguments())
     .chain(spec.settings.variables.node_arguments())
     .collect();
@@ -352,6 +353,16 @@ pub async fn connect_within(home: &Home, limit: Duration) -> anyhow::Result<Bus>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_node_agent_gets_the_saved_seccomp_default() {
+        let (mut spec, home) = (ClusterSpec::new("c".to_owned()), Home::at("/home".into()));
+        for is_default in [true, false] {
+            spec.settings.seccomp_default = is_default;
+            let arguments = node_process(&spec, &home, "n").arguments;
+            assert_eq!(arguments.contains(&"--seccomp-default=false".to_owned()), !is_default);
+        }
+    }
 
     #[test]
     fn a_backup_that_cannot_be_read_begins_no_cluster() {
