@@ -32,7 +32,7 @@ pub struct NetworkArgs {
     /// Add a DNS name or IP address to the API's serving certificate; may be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = subject_name)]
     pub tls_san: Vec<String>,
-    /// Pod CIDR of a new cluster, a /24 per node [default: 10.244.0.0/16 with --address, else Docker's bridge]
+    /// Pod CIDR of a new cluster, a /24 per node [default: 10.244.0.0/16 with --address, else a Docker network]
     #[arg(long, value_name = "CIDR", value_parser = |text: &str| cidr(text, 8..=NODE_PREFIX))]
     pub pod_cidr: Option<Ipv4Net>,
     /// Service CIDR of a new cluster [default: 10.96.0.0/12]
@@ -75,6 +75,8 @@ pub struct NetworkSpec {
     pub pod_cidr: Option<Ipv4Net>,
     pub service_cidr: Option<Ipv4Net>,
     pub backend: Option<Backend>,
+    /// Pods without a CIDR are on a Docker network of the cluster's own, not on the default bridge.
+    pub cluster_network: bool,
     /// `None` for all addresses.
     pub ingress_address: Option<IpAddr>,
 }
@@ -85,6 +87,7 @@ impl NetworkSpec {
         if !exists {
             (self.pod_cidr, self.service_cidr) = (args.pod_cidr, args.service_cidr);
             self.backend = Some(Backend::Vxlan);
+            self.cluster_network = self.pods(address).is_none();
             self.ingress_address = address.is_loopback().then_some(Ipv4Addr::LOCALHOST.into());
         }
         let (pods, services) = (self.pods(address), self.services());
@@ -121,7 +124,7 @@ impl NetworkSpec {
         Ok(())
     }
 
-    /// The pod CIDR of a cluster whose host has `address`; `None` if pods are on Docker's default bridge.
+    /// The pod CIDR of a cluster whose host has `address`; `None` if Docker chooses their subnet.
     pub fn pods(&self, address: IpAddr) -> Option<Ipv4Net> {
         self.pod_cidr.or((!address.is_loopback()).then_some(DEFAULT_POD_CIDR))
     }
@@ -147,6 +150,7 @@ impl NetworkSpec {
     pub fn node_arguments(&self, address: IpAddr) -> Vec<String> {
         let arguments = [
             self.pods(address).map(|_| "--pod-cidr-network".to_owned()),
+            (self.cluster_network && self.pods(address).is_none()).then(|| "--cluster-network".to_owned()),
             self.service_cidr.map(|cidr| format!("--cluster-dns={}", dns_address(cidr))),
             (self.backend == Some(Backend::Vxlan)).then(|| "--network-backend=vxlan".to_owned()),
         ];
@@ -177,6 +181,10 @@ mod tests {
             changed("", false, [127, 0, 0, 1]).expect("valid").ingress_address,
             Some(Ipv4Addr::LOCALHOST.into())
         );
+        for (flags, expected) in [("", true), ("--pod-cidr 10.42.0.0/16", false)] {
+            let arguments = changed(flags, false, [127, 0, 0, 1]).expect("valid").node_arguments([127, 0, 0, 1].into());
+            assert_eq!(arguments.contains(&"--cluster-network".to_owned()), expected, "{flags}");
+        }
         let spec = changed("", false, [10, 0, 0, 1]).expect("valid");
         assert_eq!((spec.backend, spec.ingress_address), (Some(Backend::Vxlan), None));
     }

@@ -384,7 +384,7 @@ impl ClusterSpec {
             );
         }
         self.network.check_capacity(self.nodes.len() + 1)?;
-        // Such an address is on Docker's default bridge, which pods with a CIDR of their own cannot reach.
+        // Such an address is on a Docker network that pods with a CIDR of their own cannot reach.
         let own_address = !self.nodes.is_empty() && self.network.pods(self.address).is_none();
         self.nodes.push(NodeSpec { own_address, ..NodeSpec::new(name) });
         Ok(())
