@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
+    ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -165,10 +165,6 @@ impl NodeApi for KubeApi {
     }
 
     fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
-        changes(&self.bus, "")
-    }
-
-    fn watch_namespaces(&self) -> BoxStream<'static, Change<Namespace>> {
         changes(&self.bus, "")
     }
 

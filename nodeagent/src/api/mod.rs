@@ -4,7 +4,7 @@ use crate::pod::tokens::TokenNeed;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::{
-    ConfigMap, Event, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
+    ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
@@ -57,10 +57,6 @@ pub trait NodeApi: Send + Sync + 'static {
     /// Watches every Node.
     fn watch_nodes(&self) -> BoxStream<'static, Change<Node>> {
         Box::pin(futures::stream::pending())
-    }
-    /// Watches every Namespace.
-    fn watch_namespaces(&self) -> BoxStream<'static, Change<Namespace>> {
-        Box::pin(futures::stream::once(std::future::ready(Change::All(Vec::new()))))
     }
     /// Watches every Service.
     fn watch_services(&self) -> BoxStream<'static, Change<Service>> {

@@ -34,8 +34,8 @@ pub struct Cache {
     pub services: Services,
     /// Their EndpointSlices.
     pub slices: Slices,
-    /// Every Namespace, under an empty namespace.
-    pub namespaces: BTreeMap<Key, Namespace>,
+    /// The namespace of cluster DNS.
+    pub dns_namespace: Option<Namespace>,
     /// Every NetworkPolicy.
     pub policies: BTreeMap<Key, NetworkPolicy>,
     /// The node's pods by uid, as the API has them.
@@ -136,7 +136,7 @@ impl Cache {
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
         let policies: Vec<_> = self.policies.values().collect();
         let mut content = rules::policies(&PolicyChains::new(&own, &policies));
-        if let Some(namespace) = self.namespaces.get(&(String::new(), policy::dns::NAMESPACE.to_owned())) {
+        if let Some(namespace) = &self.dns_namespace {
             let dns = policy::dns::rules(&own, &policies, namespace, dns_address);
             content.chains.extend(dns.chains);
             content.sets.extend(dns.sets);

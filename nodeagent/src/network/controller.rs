@@ -11,7 +11,7 @@ use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
 use super::table::{Part, Table};
-use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, policy, routes, rules, udp};
+use super::{NetworkConfig, Notice, Services, Shared, affinity, dns, kernel, routes, rules, udp};
 use crate::api::Change;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
@@ -37,7 +37,7 @@ struct Synced {
     services: bool,
     slices: bool,
     policies: bool,
-    namespaces: bool,
+    dns_namespace: bool,
     pods: bool,
     /// The pods that a previous agent started.
     own: bool,
@@ -80,10 +80,10 @@ pub(super) async fn run(
     };
     let (mut services, mut slices) = (api.watch_services(), api.watch_endpoint_slices());
     let (mut policies, mut pods, mut node) = (api.watch_network_policies(), api.watch_pods(), api.watch_node());
-    let mut namespaces = api.watch_namespaces().fuse();
+    let mut dns_namespace = super::dns_namespace::poll(api.clone());
     let mut controller = Controller {
         name: host::table(&config.cluster, &config.node),
-        service_sync: ServiceSync::new(names.clone()),
+        service_sync: ServiceSync::new(names),
         cache: Cache { services: known, addresses: config.node_ip.parse().into_iter().collect(), ..Cache::default() },
         table: Table::default(),
         is_loaded: false,
@@ -103,7 +103,7 @@ pub(super) async fn run(
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let is_synced =
-            synced.services && synced.slices && synced.policies && synced.namespaces && synced.pods && synced.own;
+            synced.services && synced.slices && synced.policies && synced.dns_namespace && synced.pods && synced.own;
         if is_synced {
             controller.status.clear(Fault::NotSynced);
         } else if sync_deadline.is_elapsed() {
@@ -135,14 +135,12 @@ pub(super) async fn run(
                 follow(&mut controller.cache.policies, change);
                 (synced.policies, controller.has_stale_policies) = (true, true);
             }
-            Some(change) = namespaces.next() => {
-                for key in follow(&mut controller.cache.namespaces, change) {
-                    names.set_namespace(&key.1, controller.cache.namespaces.contains_key(&key));
-                    if key.1 == policy::dns::NAMESPACE {
-                        (due, controller.has_stale_policies) = (Some(Instant::now()), true);
-                    }
+            Some(namespace) = dns_namespace.next() => {
+                if namespace.is_some() && namespace != controller.cache.dns_namespace {
+                    due = soon();
+                    (controller.cache.dns_namespace, controller.has_stale_policies) = (namespace, true);
                 }
-                synced.namespaces = true;
+                synced.dns_namespace = true;
             }
             () = &mut sync_deadline, if !is_synced && !sync_deadline.is_elapsed() => {}
             Some(change) = pods.next() => {

@@ -8,6 +8,7 @@ mod conntrack;
 pub mod content;
 mod controller;
 pub mod dns;
+mod dns_namespace;
 mod docker_table;
 mod draining;
 mod firewall;

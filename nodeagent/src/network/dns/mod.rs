@@ -35,11 +35,6 @@ impl DnsState {
         self.cluster.write().unwrap_or_else(PoisonError::into_inner).set(service, names);
     }
 
-    /// Records whether a namespace exists.
-    pub(super) fn set_namespace(&self, name: &str, exists: bool) {
-        self.cluster.write().unwrap_or_else(PoisonError::into_inner).set_namespace(name, exists);
-    }
-
     /// Looks up a name in the cluster zone.
     fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         self.cluster.read().unwrap_or_else(PoisonError::into_inner).lookup(name, wanted)

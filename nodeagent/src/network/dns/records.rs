@@ -93,14 +93,13 @@ impl Records {
 
     /// Looks up `name`, ignoring case and a trailing dot.
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
-        lookup(&self.services, None, |address| pointers(self.services.values(), address), name, wanted)
+        lookup(&self.services, |address| pointers(self.services.values(), address), name, wanted)
     }
 }
 
-/// Looks up `name` among `services`. If the cluster's `namespaces` are unknown, pod names resolve in any.
+/// Looks up `name` among `services`. Only they show that a namespace exists.
 pub(super) fn lookup(
     services: &BTreeMap<Key, ServiceNames>,
-    namespaces: Option<&BTreeSet<String>>,
     pointers: impl FnOnce(IpAddr) -> Vec<RecordData>,
     name: &str,
     wanted: QueryType,
@@ -110,15 +109,14 @@ pub(super) fn lookup(
         let found = unreversed(&name).filter(|_| wanted == QueryType::Name).map(pointers);
         return found.filter(|found| !found.is_empty()).map_or(Lookup::Foreign, Lookup::Known);
     };
-    let exists = |namespace: &str| match namespaces {
-        Some(all) => all.contains(namespace),
-        None => services.keys().any(|key| key.0 == namespace),
+    let exists = |namespace: &str| {
+        services.range((namespace.to_owned(), String::new())..).next().is_some_and(|(key, _)| key.0 == namespace)
     };
     let found = match inner.split('.').collect::<Vec<_>>().as_slice() {
         [""] | ["svc" | "pod"] => Some(Vec::new()),
         [namespace, "svc" | "pod"] => exists(namespace).then(Vec::new),
         // Every address resolves, whether or not a pod has it.
-        [address, namespace, "pod"] if namespaces.is_none() || exists(namespace) => undashed(address)
+        [address, _, "pod"] => undashed(address)
             .map(|address| Vec::from_iter((wanted == QueryType::of(address)).then_some(RecordData::Address(address)))),
         [prefix @ .., service, namespace, "svc"] => services
             .get(&((*namespace).to_owned(), (*service).to_owned()))

@@ -3,7 +3,7 @@
 use super::records::{self, Lookup, QueryType, Records};
 use super::service::{ServiceNames, pointers};
 use crate::network::cache::Key;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,8 +13,6 @@ pub struct Zone {
     services: BTreeMap<Key, ServiceNames>,
     /// The Services that have a PTR record for each address. A pod may back several.
     addresses: HashMap<IpAddr, Vec<Arc<Key>>>,
-    /// `None` until they are listed.
-    namespaces: Option<BTreeSet<String>>,
 }
 
 impl Zone {
@@ -37,23 +35,13 @@ impl Zone {
         }
     }
 
-    /// Records whether a namespace exists.
-    pub(super) fn set_namespace(&mut self, name: &str, exists: bool) {
-        let all = self.namespaces.get_or_insert_default();
-        if exists {
-            all.insert(name.to_owned());
-        } else {
-            all.remove(name);
-        }
-    }
-
     /// Looks up `name`, like [`Records::lookup`].
     pub fn lookup(&self, name: &str, wanted: QueryType) -> Lookup {
         let reverse = |address: IpAddr| {
             let keys = self.addresses.get(&address).into_iter().flatten();
             pointers(keys.filter_map(|key| self.services.get(&**key)), address)
         };
-        records::lookup(&self.services, self.namespaces.as_ref(), reverse, name, wanted)
+        records::lookup(&self.services, reverse, name, wanted)
     }
 }
 
@@ -104,10 +92,6 @@ mod tests {
         for foreign in ["example.com", "a.default.svc.mycluster.local"] {
             assert_eq!(all.lookup(foreign, QueryType::Address), Lookup::Foreign, "{foreign}");
         }
-        all.set_namespace("empty", true);
-        assert_eq!(known(&all, "empty.svc.cluster.local", QueryType::Address), Some(0));
-        assert_eq!(known(&all, "10-1-2-3.empty.pod.cluster.local", QueryType::Address), Some(1));
-        assert_eq!(known(&all, "10-1-2-3.other.pod.cluster.local", QueryType::Address), None);
         all.set(headless("a").0, None);
         let left = Lookup::Known(vec![RecordData::Name("pod.b.default.svc.cluster.local".to_owned())]);
         assert_eq!(all.lookup("1.0.0.10.in-addr.arpa", QueryType::Name), left);
