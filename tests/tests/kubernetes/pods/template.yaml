@@ -217,7 +217,7 @@ parts:
     - one_of:
       - main: {readinessProbe: {httpGet: {path: {one_of: [
           ~, plain, "/a b", /é, /a%2Fb, "/a?b=c&d", "/a#b", /a/../b, //a, /100%, /status/204, /status/304, /status/399,
-          "/from/a?/b", "/from/a?b", "/from/a?../b", "/from/a?http://elsewhere.example/", /loop]}}}}
+          "/from/a?/b", "/from/a?b", "/from/a?../b", "/from/a?http://elsewhere.example/", /status/201]}}}}
         steps: [*is_ready]
       - main: {readinessProbe: {httpGet: {path: {one_of: [
           /status/400, /status/503, "/from/a?/missing", "/from/a?missing", "/from/a?./missing", "/from/a?../missing"]}}}}

@@ -14,7 +14,6 @@ location=
 case $target in
 /status/*) code=${target#/status/} ;;
 /from/*\?*) code=302 location=${target#*\?} ;;
-/loop) code=302 location=/loop ;;
 *missing*) code=404 ;;
 *) code=200 ;;
 esac
