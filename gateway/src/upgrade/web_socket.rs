@@ -23,8 +23,9 @@ const MESSAGE_LIMIT_BYTES: usize = 4 * 1024 * 1024;
 const MESSAGES_LIMIT: usize = 8;
 /// Interval between pings.
 const PING_INTERVAL_MS: u64 = 5_000;
-/// Pings that are skipped in a row while input is blocked. A client that has closed its socket responds to a ping with a
-/// reset, which discards the input that its kernel still holds. kubectl times out after 60 s of silence.
+/// Pings that are skipped in a row while input arrives or is blocked. A ping that reaches a closed socket, or is unread
+/// when it closes, resets it, and the client's kernel discards the input that it still holds. kubectl times out after
+/// 60 s of silence.
 const SKIPPED_PINGS_LIMIT: u32 = 5;
 /// A client that sends nothing for this long is disconnected. The timeout is long because Python clients reply to pings
 /// only while they read, and may leave a shell idle. TCP detects a vanished host earlier, from unacknowledged pings.
@@ -66,12 +67,12 @@ where
 {
     let (sink, stream) = socket.split();
     let (messages, queue) = mpsc::channel(MESSAGES_LIMIT);
-    let is_reading = Arc::new(AtomicBool::new(false));
-    let mut writing = std::pin::pin!(write(sink, queue, is_reading.clone()));
+    let activity = Arc::new(Activity::default());
+    let mut writing = std::pin::pin!(write(sink, queue, activity.clone()));
     let mut incoming = tokio::select! {
         // The client disconnected.
         () = &mut writing => return,
-        incoming = work(Incoming { stream, is_reading }, messages) => incoming,
+        incoming = work(Incoming { stream, activity }, messages) => incoming,
     };
     let ending = async {
         writing.await;
@@ -106,19 +107,30 @@ pub async fn send_all<E>(
 /// The messages from the client.
 pub struct Incoming {
     stream: SplitStream<Socket>,
+    activity: Arc<Activity>,
+}
+
+/// What the writer knows about the input.
+#[derive(Default)]
+struct Activity {
     /// A reader waits for the next message, so input is not blocked.
-    is_reading: Arc<AtomicBool>,
+    is_reading: AtomicBool,
+    /// Data has arrived since the last ping was due.
+    has_data: AtomicBool,
 }
 
 impl Incoming {
     /// Returns the next message, or `None` after a disconnect or read timeout.
     pub async fn next(&mut self) -> Option<Message> {
-        self.is_reading.store(true, Ordering::Relaxed);
+        self.activity.is_reading.store(true, Ordering::Relaxed);
         let next = tokio::time::timeout(Duration::from_millis(READ_TIMEOUT_MS), self.stream.next()).await;
-        self.is_reading.store(false, Ordering::Relaxed);
+        self.activity.is_reading.store(false, Ordering::Relaxed);
         match next {
             Ok(Some(Ok(Message::Close(_)))) | Ok(Some(Err(_)) | None) | Err(_) => None,
-            Ok(Some(Ok(message))) => Some(message),
+            Ok(Some(Ok(message))) => {
+                self.activity.has_data.fetch_or(message.is_binary() || message.is_text(), Ordering::Relaxed);
+                Some(message)
+            }
         }
     }
 
@@ -132,7 +144,7 @@ impl Incoming {
 }
 
 /// Writes queued messages and pings until all senders are dropped or the client disconnects.
-async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>, is_reading: Arc<AtomicBool>) {
+async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<Message>, activity: Arc<Activity>) {
     let mut pings = tokio::time::interval(Duration::from_millis(PING_INTERVAL_MS));
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     pings.tick().await;
@@ -144,7 +156,8 @@ async fn write(mut sink: SplitSink<Socket, Message>, mut queue: mpsc::Receiver<M
                 None => break,
             },
             _ = pings.tick() => {
-                if !is_reading.load(Ordering::Relaxed) && skipped < SKIPPED_PINGS_LIMIT {
+                let has_data = activity.has_data.swap(false, Ordering::Relaxed);
+                if (has_data || !activity.is_reading.load(Ordering::Relaxed)) && skipped < SKIPPED_PINGS_LIMIT {
                     skipped += 1;
                     continue;
                 }
