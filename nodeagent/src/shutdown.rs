@@ -7,7 +7,7 @@ use crate::pod::state::Verdict;
 use crate::pod::task::{Notice, PodHandle};
 use crate::sync::Pods;
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::Pod;
+use kubus_proto::internal::pod::is_finished;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -41,17 +41,13 @@ fn groups(periods: Periods) -> [(bool, i64); 2] {
     [(false, periods.total.as_secs() - critical), (true, critical)]
 }
 
-fn phase(pod: &Pod) -> &str {
-    pod.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or_default()
-}
-
 fn runs(handle: &PodHandle) -> bool {
     handle.view.borrow().containers.iter().any(|container| container.running)
 }
 
 /// Whether the pod's terminal phase is stored.
 fn is_told(handle: &PodHandle) -> bool {
-    matches!(phase(&handle.pod.borrow()), "Succeeded" | "Failed")
+    is_finished(&handle.pod.borrow())
 }
 
 /// Why a pod is not taken that comes from now on: it would be killed with the host, and the API would take it to run.

@@ -6,6 +6,7 @@ use super::probe::Probes;
 use crate::runtime::{Exit, ImageInfo, Observed, SandboxInfo};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, ResourceRequirements};
+use kubus_proto::internal::pod::is_sidecar;
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
@@ -396,7 +397,7 @@ pub fn container(pod: &Pod, index: usize) -> Option<Cow<'_, Container>> {
 pub fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, Role)> {
     let spec = spec(pod);
     let inits = spec.init_containers.iter().flatten().map(|c| {
-        let sidecar = c.restart_policy.as_deref() == Some("Always");
+        let sidecar = is_sidecar(c);
         (c, if sidecar { Role::Sidecar } else { Role::Init })
     });
     inits.chain(spec.containers.iter().map(|c| (c, Role::App)))

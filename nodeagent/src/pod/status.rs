@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
     ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kubus_proto::internal::pod::is_terminal;
 use kubus_proto::pod_resources::RESIZE_PENDING;
 
 /// Conditions this node owns, in the order they are written.
@@ -38,7 +39,7 @@ pub fn status(state: &PodState, before: &PodStatus, host_ip: &str, now: Timestam
     let (inits, others) = statuses.split_at(count(Role::is_init));
     let (apps, added) = others.split_at(count(|role| role == Role::App));
     let (phase, verdict) = match phase(state) {
-        end if is_end(end) && lingers(state, before) => (before.phase.as_deref().unwrap_or("Pending"), None),
+        end if is_terminal(end) && lingers(state, before) => (before.phase.as_deref().unwrap_or("Pending"), None),
         phase => (phase, state.verdict.as_ref()),
     };
     let (pod_ips, host_ip) = (pod_ips(state, before, host_ip), Some(host_ip.to_owned()).filter(|ip| !ip.is_empty()));
@@ -64,14 +65,10 @@ pub fn status(state: &PodState, before: &PodStatus, host_ip: &str, now: Timestam
     status
 }
 
-fn is_end(phase: &str) -> bool {
-    matches!(phase, "Succeeded" | "Failed")
-}
-
 /// Whether the terminal phase must be withheld because containers still run: a replacement pod would take over its
 /// volumes. A phase that was already reported is not retracted.
 fn lingers(state: &PodState, before: &PodStatus) -> bool {
-    let is_told = is_end(state.api_phase()) || before.phase.as_deref().is_some_and(is_end);
+    let is_told = is_terminal(state.api_phase()) || before.phase.as_deref().is_some_and(is_terminal);
     !is_told && state.containers.iter().any(ContainerState::is_live)
 }
 
@@ -87,7 +84,7 @@ fn pod_ips(state: &PodState, before: &PodStatus, host_ip: &str) -> Vec<PodIP> {
         Sandbox::Ready(_) if host_network => vec![host_ip],
         Sandbox::Ready(sandbox) => vec![sandbox.ip.as_str(), &sandbox.ipv6],
         // A pod that ended keeps the addresses it had; one that gets a new sandbox has none until then.
-        _ if is_end(phase(state)) || state.intent != Intent::Run => {
+        _ if is_terminal(phase(state)) || state.intent != Intent::Run => {
             before.pod_ips.iter().flatten().map(|one| one.ip.as_str()).collect()
         }
         _ => Vec::new(),

@@ -25,6 +25,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use futures::{FutureExt, future};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubus_proto::internal::pod::is_terminal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc, watch};
@@ -211,8 +212,7 @@ impl Task {
         };
         while !over {
             // Stop updating volume files: no container reads them, and a write could recreate removed ones.
-            let finished =
-                matches!(self.state.api_phase(), "Succeeded" | "Failed") || self.state.removal != Removal::None;
+            let finished = is_terminal(self.state.api_phase()) || self.state.removal != Removal::None;
             let wake = [self.wake, self.write_after, self.hold].into_iter().flatten().min();
             tokio::select! {
                 notice = self.inbox.recv() => match notice {
@@ -449,7 +449,7 @@ impl Task {
     /// Whether the API has the pod's end already, with the end of all its containers.
     fn settled(&self) -> bool {
         let settled = matches!(self.state.intent, Intent::Stop { cause: Cause::Settled | Cause::Deleted, .. })
-            && matches!(self.state.api_phase(), "Succeeded" | "Failed");
+            && is_terminal(self.state.api_phase());
         let live = self.state.pod.status.iter().flat_map(|s| s.container_statuses.iter().flatten());
         settled && !live.into_iter().any(|c| c.state.as_ref().is_some_and(|s| s.running.is_some()))
     }

@@ -4,6 +4,7 @@ use super::mirror;
 use crate::api::Change;
 use crate::pod::state::uid;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kubus_proto::internal::pod::is_terminal;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -109,7 +110,7 @@ impl Reconciler {
         let mut pod = pod.clone();
         if let Some(mirror) = self.mirror(name, &pod) {
             // Ignore a terminal status: the manifest still asks for the pod, also after a reboot.
-            let ended = |status: &&PodStatus| matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+            let ended = |status: &&PodStatus| status.phase.as_deref().is_some_and(is_terminal);
             pod.status = mirror.status.as_ref().filter(|status| !ended(status)).cloned();
             pod.metadata.resource_version = mirror.metadata.resource_version.clone();
             pod.metadata.generation = mirror.metadata.generation;

@@ -4,6 +4,7 @@
 use super::types::{Field, Key, Node, Relation, Scalar, Struct, Types};
 use crate::learn;
 use k8s_openapi::api::core::v1::ConfigMap;
+use kubus_proto::internal::json::text;
 use serde_json::{Map, Value};
 use std::sync::LazyLock;
 
@@ -39,10 +40,6 @@ struct Compiler {
     structs: Vec<Struct>,
 }
 
-fn text<'a>(schema: &'a Value, key: &str) -> &'a str {
-    schema[key].as_str().unwrap_or_default()
-}
-
 impl Compiler {
     fn node(&mut self, schema: &Value, depth: usize) -> Node {
         if depth > DEPTH_LIMIT {
@@ -54,10 +51,10 @@ impl Compiler {
         if schema["x-kubernetes-embedded-resource"] == true {
             return self.embedded(schema, depth);
         }
-        match text(schema, "type") {
+        match text(&schema["type"]) {
             "object" => self.map(schema, depth),
             "array" => {
-                let relation = match text(schema, "x-kubernetes-list-type") {
+                let relation = match text(&schema["x-kubernetes-list-type"]) {
                     "set" => Relation::Set,
                     "map" => Relation::Keyed(keys(schema)),
                     _ => Relation::Atomic,
@@ -72,7 +69,7 @@ impl Compiler {
     }
 
     fn map(&mut self, schema: &Value, depth: usize) -> Node {
-        let atomic = text(schema, "x-kubernetes-map-type") == "atomic";
+        let atomic = text(&schema["x-kubernetes-map-type"]) == "atomic";
         let open = schema["x-kubernetes-preserve-unknown-fields"] == true;
         let item = match &schema["additionalProperties"] {
             Value::Object(_) => Some(self.node(&schema["additionalProperties"], depth + 1)),

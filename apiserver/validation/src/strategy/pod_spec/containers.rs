@@ -7,6 +7,7 @@ use super::{
 use crate::strategy::names::dns_label;
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{Container, EphemeralContainer, PodSpec};
+use kubus_proto::internal::pod::is_sidecar;
 use kubus_proto::status::Cause;
 use kubus_schema::causes::{duplicate, forbidden, invalid, not_found, required};
 use std::collections::BTreeSet;
@@ -72,7 +73,7 @@ pub fn validate_init_containers(spec: &PodSpec, scope: &Scope<'_>, path: &FieldP
         }
         // Init containers run one after another, so each may take the same host ports.
         ports::validate_host_ports(std::slice::from_ref(container), &path, causes);
-        if container.restart_policy.as_deref() == Some("Always") {
+        if is_sidecar(container) {
             validate_hooks(container, scope, &path, causes);
             continue;
         }
