@@ -44,8 +44,8 @@ address add $address/24 dev eth0
 route add default via 198.51.100.1
 EOF
 
-unset DOCKER_HOST KUBECONFIG KUBUS_CREDENTIALS KUBUS_SERVER
-export DOCKER_CONTEXT='' DOCKER_CONFIG="$TMPDIR/docker-config" KUBUS_SANDBOX=1
+unset DOCKER_CONTEXT DOCKER_HOST KUBECONFIG KUBUS_CREDENTIALS KUBUS_SERVER
+export DOCKER_CONFIG="$TMPDIR/docker-config" KUBUS_SANDBOX=1
 # Not exec: this shell is process 1 and reaps orphans.
 "$@" &
 wait $!
