@@ -67,7 +67,7 @@ impl<'a> Selection<'a> {
     }
 
     pub fn tools(&self) -> Vec<&'static Tool> {
-        let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST];
+        let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST, &tools::TIME_ZONES];
         if self.runs_all_of(&NODE_CRATES) {
             needed.extend([tools::SANDBOX, tools::NODE_TESTS].concat());
         }

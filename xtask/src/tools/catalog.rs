@@ -58,6 +58,10 @@ pub const FAULTS: &[&Tool] = &[
     &debian("e2fsprogs", &["mkfs.ext4"], "formats the disk of a host"),
 ];
 
+pub const TIME_ZONES: Tool = Tool {
+    probe: Probe::Check(|| Path::new("/usr/share/zoneinfo/Etc/UTC").exists()),
+    ..debian("tzdata", &[], "the time zones of CronJobs")
+};
 pub const NEXTEST: Tool = Tool {
     name: "cargo-nextest",
     why: "runs the tests",
