@@ -1,10 +1,17 @@
-//! Paths of release 0.1.0 that were moved or renamed.
+//! Paths of releases that were moved or renamed, and auto traits that their types had.
 
 #![allow(missing_docs)]
 
 use crate::state::{Key, RequestId, Snapshot, State};
 use crate::store::{StoreDirs, Switch};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
+
+// Their semaphores are not marked, but only count queued bytes, and a panic returns the permits.
+impl UnwindSafe for crate::publish::Outbox {}
+impl RefUnwindSafe for crate::publish::Outbox {}
+impl UnwindSafe for crate::store::writer::Writer {}
+impl RefUnwindSafe for crate::store::writer::Writer {}
 
 pub mod raft {
     pub use crate::raft::{SharedState as Shown, Transport as Carrier};
