@@ -167,6 +167,10 @@ table ip {table} {{
     ct state new ip daddr . meta l4proto . th dport vmap @guarded
     ct state new fib daddr type local meta l4proto . th dport vmap @guarded_ports
   }}
+  chain enter_from_host {{
+    type filter hook output priority -106; policy accept;
+    ct state new ip daddr . meta l4proto . th dport vmap @guarded
+  }}
   chain prerouting {{
     type nat hook prerouting priority -105; policy accept;
     ip saddr @pods ip daddr . meta l4proto . th dport vmap @services
