@@ -12,6 +12,9 @@ use kubus_tests::{Cluster, images};
 use site::Site;
 use std::collections::BTreeMap;
 
+/// The number of Kubus' site.
+const KUBUS: u8 = 1;
+
 /// What was seen, by what was tried.
 type Observations = BTreeMap<String, String>;
 
@@ -30,11 +33,12 @@ fn services_and_dns_agree_with_kube_proxy_and_coredns() {
     let cluster = Cluster::up(&[]);
     let address = cluster.run("kubus get nodes -o jsonpath={.items[0].status.addresses[0].address}");
     let own_network = format!("/proc/{}/ns/net", std::process::id());
-    let kubus = Site::new(1, cluster.https(1), runtime.handle(), &own_network, &address);
+    let kubus = Site::new(KUBUS, cluster.https(1), runtime.handle(), &own_network, &address);
     let (ours, theirs) = std::thread::scope(|scope| {
         let ours = scope.spawn(|| observe(&kubus));
         let reference = runtime.block_on(Kubernetes::start(&cluster, Dns::CoreDns));
-        let site = Site::new(2, reference.client.clone(), runtime.handle(), "/run/netns/reference", NODE_ADDRESS);
+        let site =
+            Site::new(KUBUS + 1, reference.client.clone(), runtime.handle(), "/run/netns/reference", NODE_ADDRESS);
         let theirs = observe(&site);
         (ours.join().expect("the scenario runs on Kubus"), theirs)
     });

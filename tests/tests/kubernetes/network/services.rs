@@ -1,8 +1,8 @@
 //! The scenario for Services and host ports: clients in a pod, on the node and outside live through endpoint changes.
 
-use super::Observations;
 use super::probe::{NONE, PORT, Probe, serve, settle};
 use super::site::{Pod, SERVICES, SLICES, Site};
+use super::{KUBUS, Observations};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -116,12 +116,14 @@ fn endpoint_changes(site: &Site, client: &Pod, a: &Pod, b: &Pod) -> Observations
     let ready = |pod: &Pod| json!({"addresses": [pod.address]});
     let terminating =
         json!({"addresses": [a.address], "conditions": {"ready": false, "serving": true, "terminating": true}});
+    // A known difference: each side waits for its own result.
+    let flow_without_endpoints = if site.number == KUBUS { NONE } else { "b" };
     let mut seen = Observations::new();
     for (step, endpoints, tcp, udp) in [
         ("first endpoint", json!([ready(a)]), "a", "a"),
         ("terminating endpoint", json!([terminating, ready(b)]), "b", "a"),
         ("replaced endpoint", json!([ready(b)]), "b", "b"),
-        ("no endpoint", json!([]), NONE, NONE),
+        ("no endpoint", json!([]), NONE, flow_without_endpoints),
         ("only a terminating endpoint", json!([terminating]), "a", "a"),
     ] {
         site.patch(&format!("{SLICES}/changing"), &json!({"endpoints": endpoints}));
