@@ -194,7 +194,7 @@ fn container_status(c: &ContainerState, image: &str, state: &PodState, initializ
     ContainerStatus {
         name: c.name.clone(),
         ready,
-        started: Some(running.is_some_and(Running::started)),
+        started: (c.role != Role::Ephemeral).then(|| running.is_some_and(Running::started)),
         restart_count: i32::try_from(c.attempt).unwrap_or(i32::MAX),
         image: if info.reference.is_empty() { image.to_owned() } else { info.reference.clone() },
         image_id: if info.id.is_empty() { String::new() } else { info.image_id() },

@@ -121,7 +121,7 @@ fn is_recursive(pod: &Pod, mount: &VolumeMount, has_recursive: bool) -> bool {
     is_wanted && has_recursive && mount.read_only == Some(true)
 }
 
-/// Adds the mounts to the status of each init and app container.
+/// Adds the mounts to the status of each container.
 pub(crate) fn report_mounts(pod: &Pod, status: &mut PodStatus, has_recursive: bool) {
     let report = |mount: &VolumeMount| {
         let read_only = mount.read_only.filter(|read_only| *read_only);
@@ -134,9 +134,12 @@ pub(crate) fn report_mounts(pod: &Pod, status: &mut PodStatus, has_recursive: bo
             ..VolumeMountStatus::default()
         }
     };
-    for reported in status.init_container_statuses.iter_mut().chain(&mut status.container_statuses).flatten() {
-        let container = containers(pod).find(|(container, _)| container.name == reported.name);
-        let mounts = container.and_then(|(container, _)| container.volume_mounts.as_ref());
+    let added = || spec(pod).ephemeral_containers.iter().flatten().map(|one| (&one.name, &one.volume_mounts));
+    let all =
+        [&mut status.init_container_statuses, &mut status.container_statuses, &mut status.ephemeral_container_statuses];
+    for reported in all.into_iter().flatten().flatten() {
+        let mut declared = containers(pod).map(|(one, _)| (&one.name, &one.volume_mounts)).chain(added());
+        let mounts = declared.find(|(name, _)| **name == reported.name).and_then(|(_, mounts)| mounts.as_ref());
         reported.volume_mounts = mounts.filter(|all| !all.is_empty()).map(|all| all.iter().map(report).collect());
     }
 }
