@@ -326,7 +326,7 @@ fn network() -> Vec<Case> {
                 &policy(
                     "p",
                     "policyTypes: [Egress], \
-                egress: [{ports: [{port: <<443|80>>}]}]",
+                egress: [{ports: [{port: <<443|80>>}, {port: 53, protocol: UDP}]}]",
                 ),
             )
             .pod(
