@@ -21,6 +21,8 @@ use tokio::sync::watch;
 /// Ping interval in milliseconds. The client drops a server after two missed pongs. The NATS default of one minute
 /// would leave requests on a dead connection for that long.
 const PING_INTERVAL_MS: u64 = 250;
+/// The pause before the one retry of rejected credentials.
+const REFUSAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Ping interval where a slow link or a busy host is likelier than a dead server. Only a complete message resets the
 /// timer, so each must arrive within three intervals. Including a reconnect, that is still less than the node grace
 /// period.
@@ -126,6 +128,21 @@ pub(super) async fn join(transport: Arc<dyn Transport>, identity: &str) -> Resul
 /// Connects, trying the servers for [`CONNECT_TIMEOUT_MS`] or two handshake timeouts, whichever is longer. Every
 /// attempt reloads the key and token from `file`. Pings are at least `min_ping` apart.
 pub(super) async fn connect(
+    credentials: &Credentials,
+    file: Option<&Path>,
+    min_ping: Duration,
+) -> Result<Connection, BusError> {
+    match connect_once(credentials, file, min_ping).await {
+        // A server that reloads its configuration, as after a revocation, may reject a handshake in progress.
+        Err(BusError::Refused { .. }) => {
+            tokio::time::sleep(REFUSAL_RETRY_DELAY).await;
+            connect_once(credentials, file, min_ping).await
+        }
+        result => result,
+    }
+}
+
+async fn connect_once(
     credentials: &Credentials,
     file: Option<&Path>,
     min_ping: Duration,
