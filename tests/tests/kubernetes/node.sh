@@ -41,7 +41,10 @@ if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
         sed 's/[a-z_]\+/+&/g' /sys/fs/cgroup/cgroup.controllers >"/sys/fs/cgroup$path/cgroup.subtree_control"
     done
 else
-    for hierarchy in /sys/fs/cgroup/*/; do mkdir -p "$hierarchy$cgroup"; done
+    for hierarchy in /sys/fs/cgroup/*/; do
+        # systemd leaves directories for controllers that it could not mount.
+        [ ! -e "$hierarchy/cgroup.procs" ] || mkdir -p "$hierarchy$cgroup"
+    done
 fi
 
 start() { "$@" >"$1.log" 2>&1 </dev/null & }
