@@ -30,8 +30,9 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Install missing tools and run every check and test; --quick skips those that need Docker or root, -p CRATE
-    /// builds and tests one crate, --test NAME selects one file, other arguments are passed to `cargo nextest run`
+    /// Install missing tools and run the checks and tests; --quick skips those that need Docker or root, --ecosystem
+    /// runs Argo CD, OpenTofu and other third-party software instead, -p CRATE builds and tests one crate, --test NAME
+    /// selects one file, other arguments are passed to `cargo nextest run`
     Test {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,

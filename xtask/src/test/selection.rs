@@ -3,7 +3,7 @@
 use crate::features;
 use crate::layers::Package;
 use crate::tools::{self, Tool};
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 /// The crate of the cluster tests, which start the binaries of `kubus`.
 const CLUSTER_CRATE: &str = "tests";
@@ -15,6 +15,8 @@ const FUSE_CRATE: &str = "apiserver";
 /// The tests that a command line selects.
 pub struct Selection<'a> {
     is_quick: bool,
+    /// Only the cluster tests with third-party software, which the other selections omit.
+    is_ecosystem: bool,
     /// Empty for the whole workspace.
     packages: Vec<&'a Package>,
     /// The arguments for nextest.
@@ -24,7 +26,7 @@ pub struct Selection<'a> {
 impl<'a> Selection<'a> {
     /// Reads arguments in the style of `cargo test`. `--test NAME` selects the module `NAME` of the integration binaries.
     pub fn parse(arguments: &[String], workspace: &'a [Package]) -> anyhow::Result<Self> {
-        let mut selection = Self { is_quick: false, packages: Vec::new(), rest: Vec::new() };
+        let mut selection = Self { is_quick: false, is_ecosystem: false, packages: Vec::new(), rest: Vec::new() };
         let mut words = arguments.iter().map(String::as_str);
         while let Some(word) = words.next() {
             let (flag, attached) = match word.strip_prefix("-p").filter(|name| !name.is_empty()) {
@@ -34,10 +36,18 @@ impl<'a> Selection<'a> {
             let mut value = || attached.or_else(|| words.next()).with_context(|| format!("{flag} needs a name"));
             match flag {
                 "--quick" => selection.is_quick = true,
+                "--ecosystem" => selection.is_ecosystem = true,
                 "--test" => selection.rest.push(format!("--filterset=kind(test) & test(/^{}::/)", value()?)),
                 "-p" | "--package" => selection.packages.push(find(value()?, workspace)?),
                 _ => selection.rest.push(word.to_owned()),
             }
+        }
+        if selection.is_ecosystem {
+            ensure!(
+                !selection.is_quick && selection.packages.is_empty(),
+                "--ecosystem cannot be combined with --quick or -p"
+            );
+            selection.packages.push(find(CLUSTER_CRATE, workspace)?);
         }
         Ok(selection)
     }
@@ -54,7 +64,7 @@ impl<'a> Selection<'a> {
 
     /// Whether nextest gets arguments that may leave tests out.
     pub fn is_filtered(&self) -> bool {
-        !self.rest.is_empty()
+        self.is_ecosystem || !self.rest.is_empty()
     }
 
     pub fn needs_root(&self) -> bool {
@@ -68,6 +78,9 @@ impl<'a> Selection<'a> {
 
     pub fn tools(&self) -> Vec<&'static Tool> {
         let mut needed = vec![&tools::NATS_SERVER, &tools::NEXTEST, &tools::TIME_ZONES];
+        if self.is_ecosystem {
+            return [&needed, tools::SANDBOX, tools::ECOSYSTEM_TESTS].concat();
+        }
         if self.runs_all_of(&NODE_CRATES) {
             needed.extend([tools::SANDBOX, tools::NODE_TESTS].concat());
         }
@@ -82,7 +95,13 @@ impl<'a> Selection<'a> {
 
     /// The profile in `.config/nextest.toml`.
     pub fn profile(&self) -> &'static str {
-        if self.is_quick { "quick" } else { "default" }
+        if self.is_quick {
+            "quick"
+        } else if self.is_ecosystem {
+            "ecosystem"
+        } else {
+            "default"
+        }
     }
 
     /// Cargo's arguments for the build. Built together, binaries and tests share one set of dependencies.
@@ -94,7 +113,8 @@ impl<'a> Selection<'a> {
     /// Cargo's arguments for the run. `threads` applies unless the command line has its own.
     pub fn nextest<'b>(&'b self, configuration: &'b str, threads: &'b str) -> Vec<&'b str> {
         let has_threads = self.rest.iter().any(|word| word.starts_with("--test-threads") || word.starts_with("-j"));
-        let options = self.is_quick.then_some("--profile=quick").into_iter().chain((!has_threads).then_some(threads));
+        let profile = self.is_quick.then_some("--profile=quick").or(self.is_ecosystem.then_some("--profile=ecosystem"));
+        let options = profile.into_iter().chain((!has_threads).then_some(threads));
         let rest = self.rest.iter().map(String::as_str);
         ["nextest", "run", configuration].into_iter().chain(self.scope()).chain(options).chain(rest).collect()
     }
@@ -158,6 +178,16 @@ mod tests {
     fn quick_tests_need_no_root() {
         let (_, run, needs_root) = plan("--quick").expect("valid");
         assert_eq!((run.as_str(), needs_root), ("nextest run --config-file=c --workspace --profile=quick -j3", false));
+    }
+
+    #[test]
+    fn ecosystem_tests_are_cluster_tests_with_their_own_profile() {
+        let scope = "-p kubus-tests -p kubus -p kubus-features";
+        let run = format!("nextest run --config-file=c {scope} --profile=ecosystem -j3 spark");
+        assert_eq!(plan("--ecosystem spark").expect("valid"), (format!("build --tests --bins {scope}"), run, true));
+        for line in ["--ecosystem --quick", "-p cli --ecosystem"] {
+            assert_eq!(plan(line).expect_err(line).to_string(), "--ecosystem cannot be combined with --quick or -p");
+        }
     }
 
     #[test]
