@@ -1,20 +1,27 @@
-//! Resolves each NetworkPolicy's peers to addresses and stores them in an annotation, because nodes see only their own
+//! Resolves each NetworkPolicy's peers to addresses and stores them in its snapshot, because nodes see only their own
 //! pods. <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 use crate::controller::{Controller, Observation, Watch, no_first_keys};
 use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
-use crate::plan::{Action, Plan, Target};
+use crate::plan::{Action, EventDraft, Plan, Severity, Step, Target};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kubus_proto::kinds::{namespace, network_policy, pod};
+use kubus_proto::internal::policy_snapshot as snapshot;
+use kubus_proto::kinds::{namespace, network_policy, node, pod};
 use kubus_proto::network_policy::{ANNOTATION, Member, Namespaces, Rules, concerns};
 use serde_json::json;
+use std::sync::Arc;
 
-/// Row of the controllers table. Its keys are policies.
+/// The ends of the versions of node agents that read rules only from the policy's own annotation.
+const VERSIONS_WITHOUT_SNAPSHOTS: [&str; 2] = ["+kubus.0.1.0", "+kubus.0.2.0"];
+
+/// Row of the controllers table. Its keys are policies and snapshots.
 pub static CONTROLLER: Controller = Controller {
     name: "networkpolicy",
     watches: &[
-        Watch { row: Some(&network_policy::ROW), keys: crate::controller::own_key },
+        Watch { row: Some(&network_policy::ROW), keys: keys_of_policy },
+        Watch { row: Some(&node::ROW), keys: keys_of_node },
         Watch { row: Some(&pod::ROW), keys: keys_of_pod },
         Watch { row: Some(&namespace::ROW), keys: keys_of_namespace },
     ],
@@ -32,9 +39,48 @@ fn namespaces(caches: &Caches) -> Namespaces {
     labels.collect()
 }
 
+/// The policies that users wrote.
+fn policies(caches: &Caches) -> Vec<Arc<NetworkPolicy>> {
+    let mut all = caches.network_policies.all();
+    all.retain(|policy| snapshot::source(policy).is_none());
+    all
+}
+
+fn all_keys(caches: &Caches) -> Vec<Key> {
+    policies(caches).iter().map(|policy| Key::of(&policy.metadata)).collect()
+}
+
+/// A policy and its snapshot, whichever of them changed.
+fn keys_of_policy(_: &Caches, change: &Change) -> Vec<Key> {
+    let pair = |object: &Object| {
+        let Object::NetworkPolicy(policy) = object else { return None };
+        let other = match snapshot::source(policy) {
+            Some((namespace, name)) => Key::new(namespace, name),
+            None => snapshot_key(policy),
+        };
+        Some([Key::of(&policy.metadata), other])
+    };
+    change.before.iter().chain(&change.after).filter_map(pair).flatten().collect()
+}
+
+fn snapshot_key(policy: &NetworkPolicy) -> Key {
+    Key::new(snapshot::NAMESPACE, snapshot::name(policy))
+}
+
+/// All policies, if a node begins or ceases to need their annotations.
+fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
+    let is_old = |object: &Option<Object>| matches!(object, Some(Object::Node(node)) if needs_annotation(node));
+    if is_old(&change.before) == is_old(&change.after) { Vec::new() } else { all_keys(caches) }
+}
+
+fn needs_annotation(node: &Node) -> bool {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| VERSIONS_WITHOUT_SNAPSHOTS.iter().any(|end| info.kubelet_version.ends_with(end)))
+}
+
 /// The policies that select the pod before or after the change. Most pod changes affect none.
 fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
-    let policies = caches.network_policies.all();
+    let policies = policies(caches);
     if policies.is_empty() {
         return Vec::new();
     }
@@ -57,34 +103,61 @@ fn keys_of_namespace(caches: &Caches, change: &Change) -> Vec<Key> {
     if labels(&change.before) == labels(&change.after) {
         return Vec::new();
     }
-    caches.network_policies.all().iter().map(|policy| Key::of(&policy.metadata)).collect()
+    all_keys(caches)
 }
 
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let mut plan = Plan::nothing();
-    let Some(policy) = o.caches.network_policies.get(key).filter(|policy| !object::is_deleting(&policy.metadata))
-    else {
+    let Some(policy) = o.caches.network_policies.get(key) else { return plan };
+    if let Some((namespace, name)) = snapshot::source(&policy) {
+        let source = o.caches.network_policies.get(&Key::new(namespace, name));
+        if source.is_none_or(|source| snapshot_key(&source) != *key) {
+            let target = Target::any_version(&network_policy::ROW, &policy.metadata);
+            plan.act(Action::Delete { target, grace_seconds: None, propagation: None });
+        }
         return plan;
-    };
-    let namespaces = namespaces(o.caches);
-    let pods = o.caches.pods.filter(None, |key, pod| {
-        let member = Member { namespace: key.namespace.clone(), labels: pod.labels().clone(), ..Member::default() };
-        concerns(&policy, &member, &namespaces)
-    });
-    let pods: Vec<Member> = pods.iter().map(|pod| Member::of(pod)).collect();
-    let rules = Rules::new(&policy, &pods, &namespaces);
-    let known = policy.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION));
-    let is_known = known.and_then(|text| Rules::from_annotation(text)).is_some_and(|known| known == rules);
-    if !is_known {
-        let patch = json!({"metadata": {"annotations": {ANNOTATION: rules.to_annotation()}}});
+    }
+    let rules = resolve(o.caches, &policy);
+    if let Some(action) = write_snapshot(o.caches, &policy, &rules) {
+        let about = (&network_policy::ROW, &policy.metadata);
+        let message = "Nodes cannot enforce the current peers, because the snapshot in kube-system was not written";
+        let failure = EventDraft::new("networkpolicy-controller", about, Severity::Warning, "FailedSnapshot", message);
+        plan.steps.push(Step { action, then: None, otherwise: Some(failure) });
+    }
+    // After the snapshot, which nodes turn to when the annotation goes.
+    let has_old_node = o.caches.nodes.all().iter().any(|node| needs_annotation(node));
+    let is_right = if has_old_node { snapshot::has_rules(&policy, &rules) } else { snapshot::rules(&policy).is_none() };
+    if !is_right {
+        let patch = json!({"metadata": {"annotations": {ANNOTATION: has_old_node.then(|| rules.to_annotation())}}});
         // The precondition guards against a concurrent change of the rules.
-        plan.act(Action::Patch {
-            target: Target::exact(&network_policy::ROW, &policy.metadata),
-            subresource: "",
-            patch,
-        });
+        let target = Target::exact(&network_policy::ROW, &policy.metadata);
+        plan.act(Action::Patch { target, subresource: "", patch });
     }
     plan
+}
+
+fn resolve(caches: &Caches, policy: &NetworkPolicy) -> Rules {
+    let namespaces = namespaces(caches);
+    let pods = caches.pods.filter(None, |key, pod| {
+        let member = Member { namespace: key.namespace.clone(), labels: pod.labels().clone(), ..Member::default() };
+        concerns(policy, &member, &namespaces)
+    });
+    let pods: Vec<Member> = pods.iter().map(|pod| Member::of(pod)).collect();
+    Rules::new(policy, &pods, &namespaces)
+}
+
+/// The write that brings the snapshot of `policy` up to date; `None` if it is.
+fn write_snapshot(caches: &Caches, policy: &NetworkPolicy, rules: &Rules) -> Option<Action> {
+    let (key, wanted) = (snapshot_key(policy), snapshot::of(policy, rules.to_annotation()));
+    let Some(stored) = caches.network_policies.get(&key) else {
+        let Key { namespace, name } = key;
+        return Some(Action::Create { row: &network_policy::ROW, namespace, name, object: json!(wanted) });
+    };
+    // What others added to the metadata stays.
+    let mut updated = NetworkPolicy { metadata: stored.metadata.clone(), spec: wanted.spec };
+    updated.metadata.annotations.get_or_insert_default().extend(wanted.metadata.annotations.into_iter().flatten());
+    let patch = object::difference(&*stored, &updated)?;
+    Some(Action::Patch { target: Target::exact(&network_policy::ROW, &stored.metadata), subresource: "", patch })
 }
 
 #[cfg(test)]
@@ -93,9 +166,14 @@ mod tests {
     use crate::simulation::Simulation;
     use serde_json::Value;
 
+    fn stored(simulation: &Simulation, namespace: &str, name: &str) -> Option<NetworkPolicy> {
+        Some(serde_json::from_value(simulation.get(&network_policy::ROW, namespace, name)?).expect("a policy"))
+    }
+
     fn meant(simulation: &Simulation) -> String {
-        let policy = simulation.get(&network_policy::ROW, "ns", "p").expect("a policy");
-        let rules = Rules::of(&serde_json::from_value(policy).expect("a policy"));
+        let policy = stored(simulation, "ns", "p").expect("a policy");
+        let snapshot = stored(simulation, snapshot::NAMESPACE, &snapshot::name(&policy));
+        let rules = Rules::of(&snapshot::enforced(&policy, snapshot.as_ref()));
         let peers = rules.ingress.into_iter().flat_map(|rule| rule.from.unwrap_or_default());
         peers.filter_map(|peer| peer.ip_block).map(|block| block.cidr).collect::<Vec<_>>().join(" ")
     }
@@ -131,5 +209,25 @@ mod tests {
         simulation.patch(&pod::ROW, "other", "b", json!({"status": {"message": "well"}}));
         simulation.settle();
         assert_eq!(simulation.take_actions(), Vec::<String>::new());
+        assert_eq!(stored(&simulation, "ns", "p").expect("a policy").metadata.annotations, None);
+        simulation.delete(&network_policy::ROW, "ns", "p", None);
+        simulation.settle();
+        assert_eq!(simulation.list(&network_policy::ROW), Vec::<Value>::new());
+    }
+
+    #[test]
+    fn a_policy_has_the_annotation_only_while_a_node_of_an_earlier_release_exists() {
+        let mut simulation = Simulation::new(&["networkpolicy"]);
+        let status = |version: &str| json!({"nodeInfo": {"kubeletVersion": version}});
+        simulation.create(&node::ROW, json!({"metadata": {"name": "n"}, "status": status("v1.36.0+kubus.0.1.0")}));
+        let spec = json!({"podSelector": {}, "ingress": [{"from": [{"podSelector": {}}]}]});
+        simulation.create(&network_policy::ROW, json!({"metadata": {"namespace": "ns", "name": "p"}, "spec": spec}));
+        add_pod(&simulation, "ns", "a", "10.0.0.1");
+        for (version, is_annotated) in [("v1.36.0+kubus.0.1.0", true), (kubus_proto::VERSION, false)] {
+            simulation.patch(&node::ROW, "", "n", json!({"status": status(version)}));
+            simulation.settle();
+            let policy = stored(&simulation, "ns", "p").expect("a policy");
+            assert_eq!((snapshot::rules(&policy).is_some(), &*meant(&simulation)), (is_annotated, "10.0.0.1/32"));
+        }
     }
 }

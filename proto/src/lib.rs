@@ -72,6 +72,9 @@ pub mod internal {
     pub mod json {
         pub use crate::json::*;
     }
+    pub mod policy_snapshot {
+        pub use crate::network_policy::snapshot::*;
+    }
     pub mod pod {
         pub use crate::pod::*;
     }
@@ -79,6 +82,12 @@ pub mod internal {
     pub mod parts {
         pub use crate::parts::*;
     }
+
+    /// The annotation of `kube-system` that applies egress policies to cluster DNS, and its value. Clusters of earlier
+    /// releases lack it, and their policies may rely on DNS being exempt.
+    pub const DNS_EGRESS: (&str, &str) = ("network.kubus.io/dns-egress", "enforced");
+    /// The extra attribute of a user with the key id of their client certificate, which shows whether it is revoked.
+    pub const CERTIFICATE_KEY: &str = "kubus.io/certificate-key";
 }
 
 /// What `version` and nodes report: the Kubernetes API level and Kubus' own version.

@@ -79,6 +79,33 @@ impl Story {
     }
 }
 
+/// Replaces the policy `some` while the one allowed peer keeps connecting. A dropped SYN is resent after a second.
+fn assert_replacing_drops_nothing(story: &Story) {
+    let stored = || story.cluster.run("kubus get networkpolicy -n here some -o jsonpath={.metadata.resourceVersion}");
+    let resent = || story.shell(3, "busybox awk '/^Tcp: [0-9]/ {print $13}' /proc/net/snmp");
+    let before = resent();
+    let connect = format!("until [ -f /tmp/stop ]; do nc {} 81 </dev/null; echo; done", story.addresses[0]);
+    let file = story.cluster.home().join("policy.yaml");
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| story.shell(3, &connect));
+        for _ in 0..10 {
+            story.cluster.run(&format!("kubus replace -f {}", file.display()));
+        }
+        story.shell(3, "touch /tmp/stop");
+        assert!(client.join().expect("the client ends").lines().count() > 1);
+    });
+    assert_eq!(resent().trim().parse::<u64>().expect("a counter"), before.trim().parse::<u64>().expect("a counter"));
+
+    // An exported manifest may have old addresses.
+    let version = stored();
+    story.cluster.run("kubus annotate networkpolicy -n here some network.kubus.io/rules={}");
+    assert_eq!(stored(), version);
+    assert_eq!(
+        story.cluster.run("kubus get networkpolicy -n here some -o jsonpath={.metadata.annotations}").trim(),
+        ""
+    );
+}
+
 #[test]
 fn policies_say_who_reaches_whom() {
     images::ensure();
@@ -112,6 +139,7 @@ fn policies_say_who_reaches_whom() {
     story.holds("one pod from there reaches one port", |from, to, port| {
         to.0 != "here" || (from == ("there", "b") && to == ("here", "a") && port == 81)
     });
+    assert_replacing_drops_nothing(&story);
     let conditions = story.cluster.run("kubus get pods -A --no-headers");
     assert_eq!(conditions.matches("1/1").count(), PODS.len(), "{conditions}");
 

@@ -110,6 +110,10 @@ async fn a_rolling_upgrade_fails_no_write_and_restarts_no_container() {
         assert_eq!(containers(), before, "after the upgrade of {}", host.name);
     }
 
+    let annotations = ["get", "networkpolicy", "keeper", "-o", "jsonpath={.metadata.annotations}"];
+    let is_moved = || Ok(!testbed.kubus(&annotations)?.contains("\"network.kubus.io/rules\""));
+    testbed.wait("the rules to leave the policy's annotation", is_moved).unwrap();
+
     let record = workload.stop().await;
     let (acknowledged, failed) = record.writes();
     let pause = record.write_unavailability(Duration::ZERO, record.length);

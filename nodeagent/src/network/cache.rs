@@ -133,8 +133,9 @@ impl Cache {
             known.or(joined.pod.as_ref()).map(|member| (*address, member.clone()))
         };
         let own: BTreeMap<Ipv4Addr, Member> = self.own.iter().filter_map(newest).collect();
+        let policies = policy::enforced(&self.policies, own.values());
+        let policies: Vec<_> = policies.iter().map(AsRef::as_ref).collect();
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
-        let policies: Vec<_> = self.policies.values().collect();
         let mut content = rules::policies(&PolicyChains::new(&own, &policies));
         if let Some(namespace) = &self.dns_namespace {
             let dns = policy::dns::rules(&own, &policies, namespace, dns_address);

@@ -1,8 +1,9 @@
 //! Resolves the peers of a NetworkPolicy to IP blocks. The controller manager, which sees all pods, stores the result
-//! in an annotation. Nodes, which see only their own pods, read it from there.
+//! in a snapshot. Nodes, which see only their own pods, read it from there.
 //! <https://kubernetes.io/docs/concepts/services-networking/network-policies/>
 
 mod annotation;
+pub(crate) mod snapshot;
 
 use crate::selector::Selector;
 use ipnet::IpNet;
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Annotation of a policy with its [`Rules`]; see [`Rules::to_annotation`].
+/// The annotation that holds [`Rules`]; see [`Rules::to_annotation`].
 pub const ANNOTATION: &str = "network.kubus.io/rules";
 
 /// The parts of a pod that policies depend on.

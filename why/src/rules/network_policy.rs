@@ -1,4 +1,4 @@
-//! Finds the NetworkPolicy that blocks a connection, from the resolved rules that the nodes enforce.
+//! Finds the NetworkPolicy that blocks a connection, by the rules that the nodes enforce.
 
 use super::pods;
 use super::service::Target;
@@ -6,12 +6,14 @@ use crate::cache::Filter;
 use crate::finding::Finding;
 use crate::text::counted;
 use crate::typed::{OrEmpty, Pod, Policy};
-use crate::view::View;
+use crate::view::{NAMESPACE, View};
 use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kubus_proto::internal::pod::{protocol, resolve_port};
-use kubus_proto::network_policy::Rules;
+use kubus_proto::internal::policy_snapshot;
+use kubus_proto::network_policy::{Member, Namespaces, Rules};
 use std::net::IpAddr;
 
 const INGRESS: &str = "Ingress";
@@ -79,18 +81,42 @@ fn has_rules(policy: Policy, direction: &str) -> bool {
 /// A policy that isolates `pod` in this direction, if none allows the flow.
 fn blocking<'a>(view: &View<'a>, pod: Pod, direction: &str, flow: &Flow) -> Option<Policy<'a>> {
     let policies = applying(view, pod, direction)?;
-    if policies.iter().any(|policy| allows(*policy, direction, flow)) {
+    if policies.iter().any(|policy| allows(view, *policy, direction, flow)) {
         return None;
     }
     // A policy with rules was meant to allow something, so it is likelier to be wrong than a default deny.
     policies.into_iter().min_by_key(|policy| !has_rules(*policy, direction))
 }
 
-fn allows(policy: Policy, direction: &str, flow: &Flow) -> bool {
-    let Rules { ingress, egress } = Rules::of(policy.whole);
-    let (rules, peer): (Vec<_>, _) = match direction {
-        INGRESS => (ingress.into_iter().map(|rule| (rule.from, rule.ports)).collect(), flow.client),
-        _ => (egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(), Some(flow.server)),
+/// The policy's rules as they concern `peer`, or any client. The controller's own result is in `kube-system`, which the
+/// user may not be allowed to read.
+fn resolve(view: &View, policy: Policy, peer: Option<Pod>) -> Option<Rules> {
+    let sources = policy.spec.ingress.or_empty().iter().flat_map(|rule| rule.from.or_empty());
+    let destinations = policy.spec.egress.or_empty().iter().flat_map(|rule| rule.to.or_empty());
+    let mut pods: Vec<Member> = peer.iter().map(|pod| Member::of(pod.whole)).collect();
+    for source in sources.clone().filter(|source| peer.is_none() && source.ip_block.is_none()) {
+        let namespace = if source.namespace_selector.is_some() { "" } else { policy.namespace() };
+        let selected = pods::selected(view, namespace, source.pod_selector.as_ref())?;
+        pods.extend(selected.iter().map(|pod| Member::of(pod.whole)));
+    }
+    let mut namespaces = Namespaces::new();
+    if sources.chain(destinations).any(|peer| peer.namespace_selector.is_some()) {
+        let filter = peer.map_or(Filter::All, |pod| Filter::Name(pod.namespace().to_owned()));
+        for namespace in view.list(NAMESPACE, "", filter)? {
+            let labels = namespace.decoded::<Namespace>()?.metadata.labels.clone();
+            namespaces.insert(namespace.name().to_owned(), labels.unwrap_or_default());
+        }
+    }
+    Some(Rules::new(policy.whole, &pods, &namespaces))
+}
+
+/// Whether the policy allows the flow, or may: it is not blamed if its peers cannot be read.
+fn allows(view: &View, policy: Policy, direction: &str, flow: &Flow) -> bool {
+    let peer = if direction == INGRESS { flow.client } else { Some(flow.server) };
+    let Some(Rules { ingress, egress }) = view.optional(|| resolve(view, policy, peer)) else { return true };
+    let rules: Vec<_> = match direction {
+        INGRESS => ingress.into_iter().map(|rule| (rule.from, rule.ports)).collect(),
+        _ => egress.into_iter().map(|rule| (rule.to, rule.ports)).collect(),
     };
     let address = peer.and_then(|peer| peer.status.pod_ip.or_empty().parse::<IpAddr>().ok());
     let has_peer = |peer: &NetworkPolicyPeer| {
@@ -115,6 +141,9 @@ fn has_port(port: &NetworkPolicyPort, flow: &Flow) -> bool {
 }
 
 pub fn diagnose(view: &View, policy: Policy) -> Finding {
+    if let Some((namespace, name)) = policy_snapshot::source(policy.whole) {
+        return Finding::healthy(format!("holds the resolved peers of networkpolicy/{name} in {namespace}"));
+    }
     let (own, selector) = (policy.reference(), policy.spec.pod_selector.as_ref());
     let Some(pods) = pods::selected(view, &own.namespace, selector) else {
         return Finding::unknown("selects pods that could not be read");

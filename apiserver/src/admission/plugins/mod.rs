@@ -8,6 +8,7 @@ mod default_toleration_seconds;
 mod ingress_annotations;
 mod limit_ranger;
 mod namespace_lifecycle;
+mod network_policy_rules;
 pub(crate) mod node_restriction;
 mod pod_security;
 mod rbac_escalation;
@@ -27,6 +28,7 @@ pub static PLUGINS: &[&Plugin] = &[
     &classes::RUNTIME_CLASS,
     &classes::DEFAULT_STORAGE_CLASS,
     &classes::DEFAULT_INGRESS_CLASS,
+    &network_policy_rules::NETWORK_POLICY_RULES,
     &limit_ranger::LIMIT_RANGER,
     &claim_resize::PERSISTENT_VOLUME_CLAIM_RESIZE,
     &pod_security::POD_SECURITY,

@@ -8,7 +8,7 @@ pub mod services;
 use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
 use super::host::{CHECK, HostError, allow_ipv6, has_table, table};
-use super::policy::PolicyChains;
+use super::policy::{self, PolicyChains};
 use super::services::is_proxied;
 use super::status::Fault;
 use super::subnet::Layout;
@@ -119,12 +119,13 @@ impl Cache {
         let member = |joined: &'_ Joined| self.pods.get(&joined.uid).or(joined.pod.as_ref()).cloned();
         let own: BTreeMap<Ipv6Addr, Member> =
             self.own.iter().filter_map(|(address, joined)| Some((*address, member(joined)?))).collect();
+        let policies = policy::enforced(&self.policies, own.values());
         let own = own.iter().map(|(address, member)| (*address, member)).collect();
         Wanted {
             pods: self.own.keys().copied().collect(),
             inside: layout.inside.clone(),
             ports: ports.collect(),
-            guards: PolicyChains::new(&own, &self.policies.values().collect::<Vec<_>>()),
+            guards: PolicyChains::new(&own, &policies.iter().map(AsRef::as_ref).collect::<Vec<_>>()),
         }
     }
 }

@@ -4,13 +4,16 @@
 
 pub(super) mod dns;
 
+use super::cache::Key;
 use super::content;
 use super::protocol::Protocol;
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kubus_proto::internal::policy_snapshot as snapshot;
 use kubus_proto::network_policy::{self, Member, Rules};
 use kubus_proto::selector::Selector;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -89,6 +92,17 @@ impl PolicyChains {
     }
 }
 
+/// The versions to enforce of the policies in the namespaces of `pods`.
+pub(super) fn enforced<'a, 'b>(
+    all: &'a BTreeMap<Key, NetworkPolicy>,
+    pods: impl Iterator<Item = &'b Member>,
+) -> Vec<Cow<'a, NetworkPolicy>> {
+    let namespaces: BTreeSet<&String> = pods.map(|pod| &pod.namespace).collect();
+    let policies = all.iter().filter(|((namespace, _), _)| namespaces.contains(namespace));
+    let snapshot_of = |policy| all.get(&(snapshot::NAMESPACE.to_owned(), snapshot::name(policy)));
+    policies.map(|(_, policy)| snapshot::enforced(policy, snapshot_of(policy))).collect()
+}
+
 /// Whether a policy applies to this direction.
 fn is_about(policy: &NetworkPolicy, direction: Direction) -> bool {
     let Some(spec) = &policy.spec else { return false };
@@ -147,8 +161,8 @@ fn others(peers: &[NetworkPolicyPeer], direction: Direction, is_ipv6: bool) -> O
     }
 }
 
-/// The match for a policy port; `None` if no packet can match. Users can write these rules directly, so their text is
-/// never copied into the script.
+/// The match for a policy port; `None` if no packet can match. Under earlier releases, users could write these rules,
+/// so their text is never copied into the script.
 fn condition(port: &NetworkPolicyPort, pods: &[(&IpAddr, &&Member)], is_ipv6: bool) -> Option<String> {
     let protocol = Protocol::of(port.protocol.as_deref())?;
     let number = |port: i32| u16::try_from(port).ok().filter(|port| *port > 0);
