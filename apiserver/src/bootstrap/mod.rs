@@ -113,7 +113,8 @@ fn initial_objects(ipv4: Ipv4Net, ipv6: Option<Ipv6Net>) -> Vec<(String, Value)>
         let mut namespace = json!({"metadata": {"name": name}});
         if name == "kube-system" {
             // Nodes then apply egress policies to DNS. An upgraded cluster already has this namespace, without it.
-            namespace["metadata"]["annotations"] = json!({"network.kubus.io/dns-egress": "enforced"});
+            let (key, value) = kubus_proto::internal::DNS_EGRESS;
+            namespace["metadata"]["annotations"] = json!({key: value});
         }
         (path, namespace)
     });

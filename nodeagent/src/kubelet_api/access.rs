@@ -6,6 +6,7 @@ use super::tls::CertifiedUser;
 use crate::api::{ApiFailure, NodeApi};
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
+use kubus_proto::internal::CERTIFICATE_KEY;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,8 +15,6 @@ use tokio::time::Instant;
 
 const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-/// The extra attribute by which the API server recognizes a revoked certificate.
-const CERTIFICATE_KEY: &str = "kubus.io/certificate-key";
 /// The longest token that is sent for review.
 const TOKEN_BYTES: usize = 16 * 1024;
 /// Reviews that are sent at the same time, and those that may wait for their turn too.

@@ -4,14 +4,13 @@ use super::Review;
 use crate::authorize::components::Role;
 use crate::authorize::{self, Attributes, Decision};
 use kubus_proto::ApiError;
+use kubus_proto::internal::CERTIFICATE_KEY;
 use kubus_proto::status::Cause;
 use kubus_proto::user::UserInfo;
 use kubus_schema::causes;
 use serde_json::{Value, json};
 
 const GROUP: &str = "authorization.k8s.io";
-/// The extra attribute with the key id of a user's client certificate.
-const CERTIFICATE_KEY: &str = "kubus.io/certificate-key";
 
 /// SelfSubjectAccessReview.
 pub fn own(review: &Review<'_>) -> Result<Value, ApiError> {

@@ -8,15 +8,13 @@ use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt;
+use kubus_proto::internal::DNS_EGRESS;
 use kubus_proto::network_policy::{Member, Rules, protocol};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
 /// The stand-in's namespace.
 pub const NAMESPACE: &str = "kube-system";
-/// The annotation of that namespace that turns the checks on. Clusters of earlier releases lack it, and their policies may
-/// rely on DNS being exempt.
-const ENFORCED: (&str, &str) = ("network.kubus.io/dns-egress", "enforced");
 const PORT: u16 = 53;
 /// The stand-in's ports: their names and protocols.
 const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
@@ -29,7 +27,7 @@ pub fn rules(
     dns_address: Ipv4Addr,
 ) -> Content {
     let mut content = Content::default();
-    if namespace.annotations().get(ENFORCED.0).is_none_or(|value| value != ENFORCED.1) {
+    if namespace.annotations().get(DNS_EGRESS.0).is_none_or(|value| value != DNS_EGRESS.1) {
         return content;
     }
     for (address, pod) in own {
@@ -136,7 +134,7 @@ mod tests {
             (port(json!({"port": "dns-tcp"})), tcp),
             (port(json!({"port": 443})), ""),
         ] {
-            let found = chains(json!({ENFORCED.0: ENFORCED.1}), &egress);
+            let found = chains(json!({DNS_EGRESS.0: DNS_EGRESS.1}), &egress);
             assert_eq!(found["dns-u"].join("\n"), expected, "{egress}");
             assert_eq!(found["dns-10.244.0.2"], ["jump dns-u", "drop"]);
             assert_eq!(found.len(), 2);
