@@ -4,14 +4,14 @@ use crate::credentials::{self, Peer};
 use crate::dashboard::{self, Isolation, Sessions};
 use crate::list_cache::ListCache;
 use crate::metrics::{self, Metrics};
-use crate::response;
+use crate::response::{self, Encoding, Format};
 use crate::route::{self, Route};
 use crate::tls::serving::ServingCertificate;
 use crate::unsent::Unsent;
 use crate::{body, health, upgrade, watch};
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
-use kubus_client::internal::request_in_parts;
+use kubus_client::internal::{request_in_parts, request_within};
 use kubus_client::metrics::Subject;
 use kubus_client::{Bus, BusError};
 use kubus_http::Body;
@@ -28,6 +28,10 @@ pub use crate::compat::gateway::*;
 
 /// Maximum in-flight requests, excluding watches and streams. Further requests get 429.
 const IN_FLIGHT_LIMIT: usize = 2_048;
+/// The largest response for a client that accepts only protobuf, which cannot be streamed.
+const UNSTREAMED_BYTES: usize = 32 << 20;
+/// Maximum in-flight requests of such clients. Further ones wait.
+const UNSTREAMED_LIMIT: usize = 8;
 /// `Retry-After` for transient errors: overload, no NATS connection, no leader.
 const RETRY_AFTER_SECONDS: u32 = 1;
 /// Maximum length of a client-supplied `Audit-ID`. A longer one is replaced.
@@ -50,6 +54,7 @@ struct Inner {
     last_probe: health::LastProbe,
     metrics: Metrics,
     in_flight: Semaphore,
+    unstreamed: Semaphore,
     stop: CancellationToken,
 }
 
@@ -66,6 +71,7 @@ impl Gateway {
                 last_probe: health::LastProbe::default(),
                 metrics: Metrics::new(),
                 in_flight: Semaphore::new(IN_FLIGHT_LIMIT),
+                unstreamed: Semaphore::new(UNSTREAMED_LIMIT),
                 stop,
             }),
         }
@@ -198,7 +204,9 @@ impl Gateway {
         request: Request<Incoming>,
     ) -> Result<Response<Body>, ApiError> {
         let mut api = api_request(caller?, &request)?;
-        let form = response::Format::negotiate(&api.accept, &api.path)?;
+        let encoding = Encoding::negotiate(&api.accept, &api.path)?;
+        // A protobuf body starts with its length, so a list that arrives in parts is streamed in another format.
+        let streamed = Format::negotiate(&api.accept, &api.path);
         let (parts, content) = request.into_parts();
         let content = body::read(content).await?;
         // Acquired after the body has arrived, so that slow uploads do not use up the limit.
@@ -220,8 +228,13 @@ impl Gateway {
             let known = kubus_proto::path::encode(&header_text(&parts.headers, header::IF_NONE_MATCH));
             api.query = format!("{}={known}&{}", kubus_client::etag::IF_NONE_MATCH, api.query);
         }
-        let lookup =
-            (form == response::Format::Json && !use_etag).then(|| self.inner.lists.look_up(&mut api)).flatten();
+        let Ok(form) = streamed else {
+            let _permit = self.inner.unstreamed.acquire().await.map_err(|_| busy())?;
+            let response = Box::pin(request_within(self.bus()?, api, UNSTREAMED_BYTES)).await.map_err(bus_error)?;
+            return Box::pin(response::convert(response, encoding, &parts.headers, false)).await;
+        };
+        let is_cached = encoding == Encoding::Plain(Format::Json) && !use_etag;
+        let lookup = is_cached.then(|| self.inner.lists.look_up(&mut api)).flatten();
         let (mut response, rest) = request_in_parts(self.bus()?, api).await.map_err(bus_error)?;
         if let Some(rest) = rest {
             return Ok(crate::parts::respond(response, rest, form, &parts.headers));
@@ -229,7 +242,7 @@ impl Gateway {
         if let Some(lookup) = lookup {
             response = self.inner.lists.complete(lookup, response).await?;
         }
-        response::from_api(response, form, &parts.headers, use_etag).await
+        response::convert(response, encoding, &parts.headers, use_etag).await
     }
 }
 

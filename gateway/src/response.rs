@@ -1,6 +1,7 @@
-//! Builds HTTP responses: MessagePack from the API server becomes JSON or YAML, errors become `Status` objects, and
-//! warnings become headers.
+//! Builds HTTP responses: MessagePack from the API server becomes JSON, YAML or protobuf, errors become `Status`
+//! objects, and warnings become headers.
 
+use crate::protobuf;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -47,15 +48,36 @@ impl Format {
                 _ => {}
             }
         }
+        if protobuf::response::has_message(path) {
+            return Err(not_acceptable(&format!("{JSON}, {YAML}, {}", protobuf::response::CONTENT_TYPE)));
+        }
         if is_object(path) { Err(not_acceptable("application/json, application/yaml")) } else { Ok(Format::AsIs) }
     }
 
-    /// Returns 406 unless the format is JSON, the only one that watches support.
+    /// Returns 406 unless the format is JSON, the only one of these that watches support.
     pub fn check_watchable(self) -> Result<(), ApiError> {
         match self {
             Format::Json => Ok(()),
             Format::Yaml | Format::AsIs => Err(not_acceptable(JSON)),
         }
+    }
+}
+
+/// A [`Format`] or protobuf.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    Plain(Format),
+    /// What has no protobuf message is sent as JSON, which Go clients recognize by its content type.
+    Protobuf,
+}
+
+impl Encoding {
+    /// [`Format::negotiate`], with protobuf.
+    pub(crate) fn negotiate(accept: &str, path: &str) -> Result<Self, ApiError> {
+        if is_object(path) && protobuf::response::is_preferred(accept, path) {
+            return Ok(Self::Protobuf);
+        }
+        Format::negotiate(accept, path).map(Self::Plain)
     }
 }
 
@@ -80,6 +102,16 @@ pub async fn from_api(
     headers: &HeaderMap,
     tagged: bool,
 ) -> Result<Response<Body>, ApiError> {
+    convert(response, Encoding::Plain(format), headers, tagged).await
+}
+
+/// [`from_api`] for any encoding.
+pub(crate) async fn convert(
+    response: ApiResponse,
+    encoding: Encoding,
+    headers: &HeaderMap,
+    tagged: bool,
+) -> Result<Response<Body>, ApiError> {
     let tag = match response.code {
         200 if tagged => Some(tag(&response.body)),
         304 => HeaderValue::from_bytes(&response.body).ok(),
@@ -95,7 +127,7 @@ pub async fn from_api(
     let (warnings, gzip) = (response.warnings.clone(), accepts_gzip(headers));
     let retry_after = retry_after(&response);
     let bytes = if response.content_type.is_empty() || gzip { response.body.len() } else { 0 };
-    let encoded = run_encoder(bytes, move || encode(response, format, gzip)).await?;
+    let encoded = run_encoder(bytes, move || encode(response, encoding, gzip)).await?;
     let mut out = Response::new(full(encoded.body));
     *out.status_mut() = code;
     set_content_type(&mut out, &encoded.content_type);
@@ -151,10 +183,14 @@ struct Encoded {
     gzip: bool,
 }
 
-fn encode(response: ApiResponse, format: Format, gzip: bool) -> Result<Encoded, ApiError> {
+fn encode(response: ApiResponse, encoding: Encoding, gzip: bool) -> Result<Encoded, ApiError> {
     let (body, content_type) = if !response.content_type.is_empty() {
         (response.body, response.content_type)
-    } else if format == Format::Yaml {
+    } else if encoding == Encoding::Protobuf
+        && let Some(body) = protobuf::response::body(&response.body)
+    {
+        (body.into(), protobuf::response::CONTENT_TYPE.to_owned())
+    } else if encoding == Encoding::Plain(Format::Yaml) {
         let value: serde_json::Value = codec::decode(&response.body).map_err(|error| encoding_error(&error))?;
         (kubus_formats::yaml::to_yaml(&value).into(), YAML.to_owned())
     } else {

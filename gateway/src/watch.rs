@@ -1,10 +1,12 @@
-//! Serves watches as lines of JSON or as WebSocket messages.
+//! Serves watches as lines of JSON, protobuf frames or WebSocket messages.
 //!
 //! Nothing is buffered for a slow client. Its watch advances only when the connection accepts more data, and missed
 //! events are fetched later. The write timeout closes a connection that accepts nothing.
 
 use crate::gateway::{AUDIT_ID, api_request, bus_error, header_text};
+use crate::protobuf::response as protobuf;
 use crate::representation::Representation;
+use crate::response::{Encoding, Format};
 use crate::upgrade::events;
 use crate::upgrade::handshake::{self, UpgradeRequest};
 use crate::{Gateway, response};
@@ -39,7 +41,12 @@ pub async fn handle<B>(
     query: &str,
 ) -> Result<Response<Body>, ApiError> {
     let accept = header_text(request.headers(), header::ACCEPT);
-    response::Format::negotiate(&accept, path)?.check_watchable()?;
+    let upgrade = handshake::requested(request);
+    let is_web_socket = matches!(upgrade, Ok(Some(UpgradeRequest::WebSocket { .. })));
+    let mut is_protobuf = !is_web_socket && Encoding::negotiate(&accept, path)? == Encoding::Protobuf;
+    if !is_protobuf {
+        Format::negotiate(&accept, path)?.check_watchable()?;
+    }
     let pairs = query_pairs(query);
     let get = |name: &str| pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.as_str());
     let mut lines =
@@ -54,9 +61,10 @@ pub async fn handle<B>(
     let outgoing = match watch::open(gateway.bus()?, path, &query, asker).await {
         Ok(Opened { row, events }) => {
             lines.row = Some(row);
-            events.map(move |event| lines.next(event)).boxed()
+            events.map(move |event| if is_protobuf { lines.next_frame(event) } else { lines.next(event) }).boxed()
         }
         Err(error) if aggregated::may_serve(&error) => {
+            is_protobuf = false;
             let forwarded = ApiRequest { query, ..api_request(on_behalf, request)? };
             aggregated::open(gateway.bus()?, forwarded).await.map_err(bus_error)?
         }
@@ -64,17 +72,17 @@ pub async fn handle<B>(
         Err(WatchError::Bus(error)) => return Err(bus_error(error)),
     };
     // Other upgrades are ignored, and the watch is served over plain HTTP.
-    if let Ok(Some(UpgradeRequest::WebSocket { key, offered })) = handshake::requested(request) {
+    if let Ok(Some(UpgradeRequest::WebSocket { key, offered })) = upgrade {
         return events::handle(gateway, request, &key, &offered, outgoing);
     }
     let frames = outgoing.map(|line| Ok::<_, BoxError>(Frame::data(line)));
     let frames = frames.take_until(gateway.stopping().clone().cancelled_owned());
     let mut out = Response::new(StreamBody::new(frames).boxed_unsync());
-    response::set_content_type(&mut out, JSON);
+    response::set_content_type(&mut out, if is_protobuf { protobuf::WATCH_CONTENT_TYPE } else { JSON });
     Ok(out)
 }
 
-/// Encodes watch events as lines of JSON.
+/// Encodes watch events as lines of JSON or protobuf frames.
 struct EventEncoder {
     representation: Representation,
     row: Option<&'static KindRow>,
@@ -85,6 +93,26 @@ struct EventEncoder {
 impl EventEncoder {
     fn next(&mut self, event: Result<Raw, WatchError>) -> Bytes {
         event.and_then(|event| self.line(&event)).unwrap_or_else(|error| error_line(&error))
+    }
+
+    fn next_frame(&self, event: Result<Raw, WatchError>) -> Bytes {
+        let frame = event.and_then(|event| self.frame(&event)).unwrap_or_else(|error| {
+            let status = codec::encode(&status(&error)).unwrap_or_default();
+            protobuf::frame("ERROR", &status).unwrap_or_default()
+        });
+        frame.into()
+    }
+
+    fn frame(&self, event: &Raw) -> Result<Vec<u8>, WatchError> {
+        let object = match (self.representation, self.row) {
+            (Representation::Metadata(_), Some(row)) => {
+                let object = codec::decode(&event.object).map_err(BusError::from)?;
+                codec::encode(&self.representation.of_event(row, object, false)).map_err(BusError::from)?.into()
+            }
+            _ => event.object.clone(),
+        };
+        let error = || BusError::Api(response::encoding_error(&"the object does not fit its protobuf message"));
+        Ok(protobuf::frame(event.event.as_str(), &object).ok_or_else(error)?)
     }
 
     fn line(&mut self, event: &Raw) -> Result<Bytes, WatchError> {
@@ -108,12 +136,15 @@ impl EventEncoder {
     }
 }
 
-fn error_line(error: &WatchError) -> Bytes {
-    let status = match error {
+fn status(error: &WatchError) -> serde_json::Value {
+    match error {
         WatchError::Expired(error) | WatchError::Bus(BusError::Api(error)) => error.to_status(),
         other => ApiError::new(Reason::InternalError, other.to_string()).to_status(),
-    };
-    format!("{}\n", json!({"type": "ERROR", "object": status})).into()
+    }
+}
+
+fn error_line(error: &WatchError) -> Bytes {
+    format!("{}\n", json!({"type": "ERROR", "object": status(error)})).into()
 }
 
 #[cfg(test)]

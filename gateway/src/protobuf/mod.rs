@@ -1,8 +1,10 @@
-//! Decodes protobuf request bodies to JSON. Typed clients, including kubectl 1.32 and later, send them without a
-//! fallback.
+//! Decodes protobuf request bodies and encodes responses. Typed clients, including kubectl 1.32 and later, send
+//! protobuf without a fallback.
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#alternate-representation-of-resources>
 
+mod encode;
 mod message;
+pub(crate) mod response;
 mod wire;
 
 use kubus_proto::go_types::Table;

@@ -4,9 +4,11 @@
 
 use super::cases::{self, Mutation};
 use super::{known_differences, reference, requests, setting, stop_controllers};
+use kubus_gateway::protobuf;
+use kubus_proto::go_types::{Table, canonicalize};
 use kubus_proto::path::ResourcePath;
 use kubus_tests::Cluster;
-use kubus_tests::https::{Answer, Connection, Https, request};
+use kubus_tests::https::{Answer, Connection, request};
 use rand::SeedableRng;
 use rand::seq::SliceRandom;
 use serde_json::{Value, json};
@@ -15,6 +17,7 @@ use std::collections::BTreeSet;
 /// Cases of a short run; `KUBUS_CASES` sets another number.
 const CASES: usize = 2_000;
 pub const JSON: &str = "application/json";
+const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// Name, method and content type.
 type Operation = (&'static str, &'static str, &'static str);
 pub const OPERATIONS: [Operation; 6] = [
@@ -129,15 +132,35 @@ pub fn compare(ours: &Answer, theirs: &Answer) -> Vec<String> {
     }
 }
 
-/// Our protobuf decoder must read the reference's encoding of an object as its JSON.
-async fn compare_protobuf(reference: &Https, object: &Value) -> Vec<String> {
-    let path = path(object, name(object));
-    let encoded = reference.ask("GET", &path, &["accept: application/vnd.kubernetes.protobuf"], "").await;
-    differing(
-        "",
-        &kubus_gateway::protobuf::decode(&encoded.body).expect("it decodes"),
-        &reference.get(&path).await.json(),
-    )
+/// Both servers must choose the same format, and their protobuf must decode to their JSON. The decoder is thereby
+/// checked against the reference, and the encoder against the decoder.
+async fn compare_protobuf(servers: &mut [&mut Server; 2], object: &Value) -> Vec<String> {
+    let (one, all, mut found) = (path(object, name(object)), path(object, ""), Vec::new());
+    let metadata = |kind: &str| format!(";as={kind};g=meta.k8s.io;v=v1");
+    for (path, parameters) in [
+        (&one, String::new()),
+        (&all, String::new()),
+        (&path(object, "missing"), String::new()),
+        (&one, metadata("PartialObjectMetadata")),
+        (&all, metadata("PartialObjectMetadataList")),
+    ] {
+        for Server(connection) in servers.iter_mut() {
+            let get = |format: &str| request("GET", path, &[&format!("accept: {format}{parameters}")], "");
+            let (encoded, json) = (connection.whole(get(PROTOBUF)).await, connection.whole(get(JSON)).await);
+            assert_eq!((encoded.code, encoded.header("content-type")), (json.code, PROTOBUF), "{path}{parameters}");
+            let (mut decoded, mut json) = (protobuf::decode(&encoded.body).expect("it decodes"), json.json());
+            // Protobuf has no kinds inside a list, and no empty lists.
+            for item in json.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+                item.as_object_mut().expect("an object").retain(|key, _| key != "kind" && key != "apiVersion");
+            }
+            for object in [&mut decoded, &mut json] {
+                let [api_version, kind] = ["apiVersion", "kind"].map(|key| object[key].as_str().expect(key));
+                canonicalize(Table::whole().of_kind(api_version, kind).expect("a message"), object);
+            }
+            found.extend(differing("", &decoded, &json));
+        }
+    }
+    found
 }
 
 #[tokio::test]
@@ -188,7 +211,7 @@ async fn writes_agree_with_kube_apiserver() {
     }
     for object in &objects {
         found.extend(
-            compare_protobuf(&reference, object)
+            compare_protobuf(&mut [&mut ours, &mut theirs], object)
                 .await
                 .iter()
                 .map(|difference| format!("{} - protobuf: {difference}", cases::row(object).kind)),
