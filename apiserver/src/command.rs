@@ -191,6 +191,7 @@ async fn run() -> anyhow::Result<()> {
     let quota = Quota::set(&replica, arguments.quota);
     let store: Arc<dyn Consensus> = replica.clone();
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
+    api = api.with_metrics(!arguments.disabled.disable_metrics);
     if let Some(path) = &arguments.service_account_key {
         let pem = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
         let key =

@@ -68,7 +68,8 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = arguments
         .chain(spec.settings.if_disabled(BuiltIn::Ingress, "--disable-ingress"))
-        .chain(spec.settings.if_disabled(BuiltIn::LocalStorage, "--disable-local-storage"));
+        .chain(spec.settings.if_disabled(BuiltIn::LocalStorage, "--disable-local-storage"))
+        .chain(spec.settings.if_disabled(BuiltIn::Metrics, "--disable-metrics"));
     let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home))).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }
 }

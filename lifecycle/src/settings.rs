@@ -61,6 +61,7 @@ pub enum BuiltIn {
     LoadBalancer,
     Ingress,
     LocalStorage,
+    Metrics,
     None,
 }
 

@@ -9,7 +9,7 @@ use kubus_proto::storage::LOCAL_PROVISIONER;
 use kubus_storage::state::{Key, State};
 use serde_json::{Value, json};
 
-/// The flags that turn them off.
+/// The flags that turn built-ins off.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct Disabled {
     /// Delete the IngressClass of the built-in controller instead of creating it
@@ -18,6 +18,9 @@ pub(crate) struct Disabled {
     /// Delete the StorageClass of local volumes instead of creating it
     #[arg(long)]
     disable_local_storage: bool,
+    /// Serve metrics.k8s.io only through an APIService
+    #[arg(long)]
+    pub(crate) disable_metrics: bool,
 }
 
 /// The requests that create or delete the classes. One of the same name for another implementation stays.

@@ -21,6 +21,9 @@ impl Api {
         let state = self.state(Freshness::Newest).await?;
         call.authorize(&state)?;
         let (row, now) = (call.row(), clock::now());
+        if !self.serves(row) {
+            return Err(super::call::unknown_path());
+        }
         let mut all = if std::ptr::eq(row, &node_metrics::ROW) {
             metrics::nodes(&state, &self.usage.all(Instant::now()))
         } else if std::ptr::eq(row, &pod_metrics::ROW) {

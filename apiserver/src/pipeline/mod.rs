@@ -108,6 +108,7 @@ pub struct Api {
     join_handler: Option<Arc<JoinHandler>>,
     quota: Option<Quota>,
     usage: Arc<UsageCache>,
+    serves_metrics: bool,
     aggregation: Arc<Aggregation>,
     flow_control: Arc<FlowControl>,
     responses: Arc<OpenResponses>,
@@ -133,6 +134,7 @@ impl Api {
             join_handler: None,
             quota: None,
             usage: Arc::default(),
+            serves_metrics: true,
             aggregation: Arc::default(),
             flow_control: Arc::default(),
             responses: Arc::default(),
@@ -163,6 +165,16 @@ impl Api {
     /// Serves the metrics API from `usage`.
     pub fn with_usage(self, usage: Arc<UsageCache>) -> Self {
         Self { usage, ..self }
+    }
+
+    /// Turns the built-in metrics API on or off.
+    pub(crate) fn with_metrics(self, serves_metrics: bool) -> Self {
+        Self { serves_metrics, ..self }
+    }
+
+    /// Whether the kind is not turned off.
+    fn serves(&self, row: &kubus_proto::KindRow) -> bool {
+        self.serves_metrics || row.group != crate::aggregation::METRICS_GROUP
     }
 
     /// Sets the token signing key that all API servers of the cluster share.

@@ -94,7 +94,7 @@ impl Api {
                 self.store.barrier().await.map_err(store_error)?;
                 self.serve_crds(&path, &self.store.state()).unwrap_or_else(|| Err(unknown_path()))
             }
-            "" => response::value(200, &discovery::index(discovery::kinds(&*self.served_state().await))),
+            "" => response::value(200, &discovery::index(self.kinds(&*self.served_state().await))),
             _ => {
                 let state = self.served_state().await;
                 if let Some(response) = self.serve_crds(&path, &state) {
@@ -108,11 +108,15 @@ impl Api {
                     }
                     return Ok(ApiResponse { content_type: content_type.to_owned(), ..response::bytes(200, body) });
                 }
-                let document = discovery::document(&path, &call.accept, discovery::kinds(&state));
+                let document = discovery::document(&path, &call.accept, self.kinds(&state));
                 let document = aggregation::extend(&path, document, &self.aggregation.discovered());
                 discovery_response(document.ok_or_else(unknown_path)?)
             }
         }
+    }
+
+    fn kinds(&self, state: &State) -> impl Iterator<Item = &'static kubus_proto::KindRow> {
+        discovery::kinds(state).filter(|row| self.serves(row))
     }
 
     /// The state for discovery: the latest, or this replica's if there is no quorum, since clients can do nothing
