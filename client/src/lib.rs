@@ -59,7 +59,7 @@ pub mod internal {
     }
 
     pub mod tls {
-        pub use crate::tls::{CertificateRequest, ClientCa, ServerVerifier, certified_key};
+        pub use crate::tls::{CertificateRequest, ClientCa, ServerVerifier, certified_key, to_sec1};
     }
 }
 

@@ -6,6 +6,7 @@ use super::spec::ClusterSpec;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kubus_client::internal::tls::to_sec1;
 use kubus_formats::internal::{ADMIN, KubeconfigFile, Section};
 use serde_json::json;
 
@@ -44,14 +45,15 @@ fn url(spec: &ClusterSpec) -> Option<String> {
 
 /// Writes the cluster, admin user and context entries. User additions, such as a default namespace, are kept.
 pub fn write(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
-    let encoded = |file: &str| -> anyhow::Result<String> {
+    let read = |file: &str| {
         let path = home.pki(file);
-        Ok(STANDARD.encode(std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?))
+        std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
     };
+    let files = [read("ca.crt")?, read("admin.crt")?, to_sec1(&read("admin.key")?)].map(|file| STANDARD.encode(file));
     let server = url(spec).context("the cluster has no gateway")?;
     let mut config = KubeconfigFile::load(&home.kubeconfig())?;
     let before = config.value().clone();
-    fill(&mut config, &spec.name, &server, [&encoded("ca.crt")?, &encoded("admin.crt")?, &encoded("admin.key")?]);
+    fill(&mut config, &spec.name, &server, files.each_ref().map(String::as_str));
     if *config.value() != before {
         config.save()?;
     }

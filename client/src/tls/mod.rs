@@ -4,12 +4,14 @@
 //! certificate that rustls cannot parse is parsed here.
 
 mod clients;
+mod sec1;
 mod servers;
 pub(crate) mod signature;
 #[cfg(test)]
 mod tests;
 
 pub use clients::{CertificateRequest, ClientCa};
+pub use sec1::to_sec1;
 pub use servers::ServerVerifier;
 
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring};

@@ -92,7 +92,8 @@ pub(super) async fn run(args: &KubeconfigArgs, context: &Context) -> Result<()> 
     let namespace = context.namespace_of(row);
     context.create(row, &namespace, &binding, Query::new()).await?;
 
-    let credentials = json!({"client-certificate-data": certificate, "client-key-data": STANDARD.encode(key)});
+    let key = STANDARD.encode(kubus_client::internal::tls::to_sec1(key.as_bytes()));
+    let credentials = json!({"client-certificate-data": certificate, "client-key-data": key});
     let text = to_yaml(&kubeconfig(&cluster, user, context.namespace(), credentials));
     match &args.output_file {
         None => context.console.print(&text),
