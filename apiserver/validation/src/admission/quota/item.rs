@@ -3,8 +3,9 @@
 use super::super::{Amounts, decoded};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ServiceSpec};
 use k8s_openapi::api::core::v1::{ScopedResourceSelectorRequirement as Scope, Service};
+use kubus_proto::internal::json::{items, text};
 use kubus_proto::internal::pod::{is_finished, quantities};
-use kubus_proto::pod_resources::PodResources;
+use kubus_proto::pod_resources::{PodResources, add};
 use kubus_proto::quantity::Quantity;
 use kubus_proto::{KindRow, codec};
 use serde_json::Value;
@@ -14,6 +15,10 @@ const PLAIN_COUNTS: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
 /// Resources whose bare name means `requests.<name>`.
 pub(super) const OLD_NAMES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+/// What follows a DeviceClass in the name of its quota.
+pub(super) const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
+/// A request for all devices counts as the most that a claim can be allocated.
+const ALL_DEVICES: i64 = 32;
 
 /// An object as quotas see it.
 pub struct Item<'a> {
@@ -25,6 +30,8 @@ enum Content {
     Pod(Box<Pod>),
     Service(Box<Service>),
     Claim(Box<PersistentVolumeClaim>),
+    /// A ResourceClaim, whose type is not worth compiling for one field.
+    Devices(Value),
     /// Objects of other kinds are only counted.
     None,
 }
@@ -41,6 +48,7 @@ impl<'a> Item<'a> {
             ("", "pods") => Content::Pod(Box::new(decoded(load().as_ref()))),
             ("", "services") => Content::Service(Box::new(decoded(load().as_ref()))),
             ("", "persistentvolumeclaims") => Content::Claim(Box::new(decoded(load().as_ref()))),
+            ("resource.k8s.io", "resourceclaims") => Content::Devices(decoded(load().as_ref())),
             _ => Content::None,
         };
         Self { row, content }
@@ -65,6 +73,7 @@ impl<'a> Item<'a> {
             Content::Pod(pod) => of_pod(pod),
             Content::Service(service) => service.spec.as_ref().map(of_service).unwrap_or_default(),
             Content::Claim(claim) => of_claim(claim),
+            Content::Devices(claim) => of_devices(claim),
             Content::None => Amounts::new(),
         };
         usage.insert(count_name(self.row), whole(1));
@@ -131,6 +140,22 @@ fn of_claim(claim: &PersistentVolumeClaim) -> Amounts {
         let prefix = format!("{class}.storageclass.storage.k8s.io/");
         usage.insert(format!("{prefix}persistentvolumeclaims"), whole(1));
         usage.extend(storage.map(|storage| (format!("{prefix}requests.storage"), storage)));
+    }
+    usage
+}
+
+/// Of a request's alternatives, the largest of each class counts.
+fn of_devices(claim: &Value) -> Amounts {
+    let mut usage = Amounts::new();
+    for request in items(&claim["spec"]["devices"]["requests"]) {
+        let mut largest = Amounts::new();
+        for choice in request.get("exactly").into_iter().chain(items(&request["firstAvailable"])) {
+            let is_all = choice["allocationMode"] == "All";
+            let count = whole(if is_all { ALL_DEVICES } else { choice["count"].as_i64().unwrap_or(1) });
+            let known = largest.entry(format!("{}{DEVICES}", text(&choice["deviceClassName"]))).or_insert(count);
+            *known = if count > *known { count } else { *known };
+        }
+        add(&mut usage, &largest);
     }
     usage
 }

@@ -43,6 +43,7 @@ impl Quota {
                 ("", "persistentvolumeclaims") => {
                     name.ends_with("persistentvolumeclaims") || name.ends_with("requests.storage")
                 }
+                ("resource.k8s.io", "resourceclaims") => name.ends_with(super::item::DEVICES),
                 (group, plural) => group.is_empty() && name == plural,
             })
     }
