@@ -93,7 +93,10 @@ impl Api {
             Ok(Decision::Write(vec![put(&key, current, &pod)?]))
         })
         .await?;
-        response::value(201, &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"}))
+        response::value(
+            201,
+            &json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201}),
+        )
     }
 
     /// Serves a POST to the `bindings` collection.

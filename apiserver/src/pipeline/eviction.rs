@@ -69,7 +69,7 @@ impl Api {
             Ok(Decision::Write(ops))
         };
         self.commit(call.request_id(), &locks, decide).await?;
-        let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"});
+        let done = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
         Ok(ApiResponse { warnings, ..response::value(201, &done)? })
     }
 }

@@ -67,6 +67,10 @@ pub async fn written(servers: &mut Servers<'_>) -> Vec<String> {
                     wait_for(servers, &steps[i + 1], 422).await;
                     continue;
                 }
+                "refused" => {
+                    wait_for(servers, &steps[i + 1], 403).await;
+                    continue;
+                }
                 _ => send(servers, operation, path, body).await,
             };
             let target = path.rsplit('/').next().unwrap_or_default();

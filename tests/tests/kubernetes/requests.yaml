@@ -2,7 +2,7 @@
 # [operation, path, body], and optionally the schema of the `spec` of a kind of its own, whose collection is THINGS.
 #
 # An operation is one of `differential.rs` or an HTTP method. `schema` replaces the group's schema, and waits until both
-# servers refuse the next step.
+# servers refuse the next step. `refused` waits until both forbid the next step, since admission reads from caches.
 - name: json-patch
   steps:
   - [create, /api/v1/namespaces/default/serviceaccounts, {metadata: {name: patched, labels: {a: b}}, secrets: [{name: a}, {name: b}]}]
@@ -205,3 +205,70 @@
   - [merge-patch, "THINGS/e?dryRun=All", {spec: {free: 1}}]
   - [merge-patch, "THINGS/f?dryRun=All", {spec: {free: 1}}]
   - [merge-patch, "THINGS/g?dryRun=All", {spec: {free: 1}}]
+- name: limit-range
+  steps:
+  - [create, /api/v1/namespaces, {metadata: {name: ranged}}]
+  - [create, /api/v1/namespaces/ranged/serviceaccounts, &account {metadata: {name: default}, automountServiceAccountToken: false}]
+  - - create
+    - /api/v1/namespaces/ranged/pods
+    - &sized
+      metadata: {name: sized}
+      spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 100m, memory: 10Mi}, limits: {cpu: 200m, memory: 20Mi}}}]}
+  - - create
+    - /api/v1/namespaces/ranged/persistentvolumeclaims
+    - &claim {metadata: {name: claim}, spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 3Gi}}}}
+  - - create
+    - /api/v1/namespaces/ranged/limitranges
+    - metadata: {name: range}
+      spec:
+        limits:
+        - {type: Container, min: {cpu: 50m}, max: {cpu: 500m}, maxLimitRequestRatio: {cpu: "4"}, defaultRequest: {cpu: 200m}}
+        - {type: Pod, max: {cpu: 800m}}
+        - {type: PersistentVolumeClaim, max: {storage: 2Gi}}
+  - [refused, ""]
+  - [create, &ranged "/api/v1/namespaces/ranged/pods?dryRun=All", {metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {limits: {cpu: 501m}}}]}}]
+  - [create, *ranged, {metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {limits: {cpu: 500m}}}]}}]
+  - [create, *ranged, {metadata: {name: p}, spec: {containers: [{name: c, image: i}], initContainers: [{name: d, image: i}]}}]
+  - [create, *ranged, {metadata: {name: p}, spec: {containers: [{name: c, image: i}], initContainers: [{name: d, image: i, restartPolicy: Always}]}}]
+  - [create, *ranged, {metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {requests: {cpu: 124m}}}]}}]
+  - [strategic-patch, &resize "/api/v1/namespaces/ranged/pods/sized/resize?dryRun=All", {spec: {containers: [{name: c, resources: {limits: {cpu: 400m}}}]}}]
+  - [strategic-patch, *resize, {spec: {containers: [{name: c, resources: {limits: {cpu: 401m}}}]}}]
+  - [strategic-patch, *resize, {spec: {containers: [{name: c, resources: {requests: {cpu: 400m}, limits: {cpu: 900m}}}]}}]
+  - [strategic-patch, *resize, {spec: {containers: [{name: c, resources: {requests: {cpu: 49m}, limits: {cpu: 60m}}}]}}]
+  - [strategic-patch, "/api/v1/namespaces/ranged/pods/sized/ephemeralcontainers?dryRun=All", &debug {spec: {ephemeralContainers: [{name: e, image: i}]}}]
+  - [merge-patch, "/api/v1/namespaces/ranged/pods/sized/status?dryRun=All", &message {status: {message: m}}]
+  - [merge-patch, "/api/v1/namespaces/ranged/pods/sized?dryRun=All", &label {metadata: {labels: {a: b}}}]
+  - [merge-patch, "/api/v1/namespaces/ranged/persistentvolumeclaims/claim?dryRun=All", *label]
+  - [merge-patch, "/api/v1/namespaces/ranged/persistentvolumeclaims/claim/status?dryRun=All", {status: {phase: Lost}}]
+  - [create, "/api/v1/namespaces/ranged/pods/sized/binding?dryRun=All", &binding {metadata: {name: sized}, target: {name: node}}]
+  - [create, "/api/v1/namespaces/ranged/pods/sized/eviction?dryRun=All", &eviction {apiVersion: policy/v1, kind: Eviction, metadata: {name: sized}}]
+- name: quota
+  steps:
+  - [create, /api/v1/namespaces, {metadata: {name: capped}}]
+  - [create, /api/v1/namespaces/capped/serviceaccounts, *account]
+  - [create, /api/v1/namespaces/capped/pods, *sized]
+  - - create
+    - /api/v1/namespaces/capped/resourcequotas
+    - metadata: {name: quota}
+      spec: {hard: &hard {pods: "1", limits.cpu: 300m, services.nodeports: "1", gpu.deviceclass.resource.k8s.io/devices: "31"}}
+  # The reference has no controller that counts.
+  - - merge-patch
+    - /api/v1/namespaces/capped/resourcequotas/quota/status
+    - status: {hard: *hard, used: {pods: "1", limits.cpu: 200m, services.nodeports: "0", gpu.deviceclass.resource.k8s.io/devices: "0"}}
+  - [refused, ""]
+  - [strategic-patch, &capped "/api/v1/namespaces/capped/pods/sized/resize?dryRun=All", {spec: {containers: [{name: c, resources: {limits: {cpu: 301m}}}]}}]
+  - [strategic-patch, *capped, {spec: {containers: [{name: c, resources: {limits: {cpu: 300m}}}]}}]
+  - [strategic-patch, *capped, {spec: {containers: [{name: c, resources: {limits: {cpu: 100m}}}]}}]
+  - [strategic-patch, "/api/v1/namespaces/capped/pods/sized/ephemeralcontainers?dryRun=All", *debug]
+  - [merge-patch, "/api/v1/namespaces/capped/pods/sized/status?dryRun=All", *message]
+  - [merge-patch, "/api/v1/namespaces/capped/pods/sized?dryRun=All", *label]
+  - [create, "/api/v1/namespaces/capped/pods/sized/binding?dryRun=All", *binding]
+  - [create, "/api/v1/namespaces/capped/pods/sized/eviction?dryRun=All", *eviction]
+  - [create, "/api/v1/namespaces/capped/services?dryRun=All", {metadata: {name: s}, spec: {type: NodePort, ports: [{name: a, port: 1}, {name: b, port: 2}]}}]
+  - - create
+    - &devices /apis/resource.k8s.io/v1/namespaces/capped/resourceclaims?dryRun=All
+    - {metadata: {name: d}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, count: 31}}, {name: b, exactly: {deviceClassName: x}}]}}}
+  - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, count: 31}}, {name: b, exactly: {deviceClassName: gpu}}]}}}]
+  - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}]
+  - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, firstAvailable: [{name: a, deviceClassName: gpu, count: 31}, {name: b, deviceClassName: gpu, count: 2}]}]}}}]
+  - [create, *devices, {metadata: {name: d}, spec: {devices: {requests: [{name: a, firstAvailable: [{name: a, deviceClassName: x}, {name: b, deviceClassName: gpu, count: 32}]}]}}}]
