@@ -19,6 +19,7 @@ pub mod disruption;
 pub mod endpoints;
 pub mod executor;
 pub mod expectations;
+mod flow_schemas;
 pub mod garbage;
 pub mod informer;
 pub mod ingress_status;

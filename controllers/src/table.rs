@@ -32,6 +32,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &control_planes::CONTROLLER,
     &load_balancer::CONTROLLER,
     &service_cidrs::CONTROLLER,
+    &crate::flow_schemas::CONTROLLER,
     &ingress_status::CONTROLLER,
     &network_policies::CONTROLLER,
     &disruption::CONTROLLER,
