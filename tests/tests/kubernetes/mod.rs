@@ -3,6 +3,7 @@
 mod aggregation;
 mod cases;
 mod controllers;
+mod cron;
 mod differential;
 mod network;
 mod node;
