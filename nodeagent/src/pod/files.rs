@@ -22,7 +22,10 @@ const LOOK: Duration = Duration::from_secs(24 * 3_600);
 
 /// Whether files may show a difference between two states of a pod.
 pub fn differ(old: &Pod, new: &Pod) -> bool {
-    old.metadata.labels != new.metadata.labels || old.metadata.annotations != new.metadata.annotations
+    let resources = |pod| super::state::containers(pod).map(|(container, _)| &container.resources);
+    old.metadata.labels != new.metadata.labels
+        || old.metadata.annotations != new.metadata.annotations
+        || !resources(old).eq(resources(new))
 }
 
 /// A ConfigMap or Secret that the pod's volumes are made of.

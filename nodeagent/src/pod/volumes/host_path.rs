@@ -12,14 +12,18 @@ const OPEN: u32 = 0o777;
 /// A file type check and its name in errors.
 type Wanted = (fn(&FileType) -> bool, &'static str);
 
+/// The runtime creates a missing directory, but before Docker 23 not if either end of the mount has a colon.
+pub fn create_for_mount(path: &Path, target: &str) {
+    if (path.to_string_lossy().contains(':') || target.contains(':')) && !path.exists() {
+        _ = std::fs::create_dir_all(path);
+    }
+}
+
 /// Makes what may be made and checks that it is what it must be.
 pub fn check(path: &Path, kind: &str, open: bool) -> Result<(), Cause> {
     let wanted: Wanted = match kind {
-        // The runtime creates a missing directory, but before Docker 23 not one with a colon in its path.
         "" => {
-            if path.to_string_lossy().contains(':') && !path.exists() {
-                _ = std::fs::create_dir_all(path);
-            }
+            create_for_mount(path, "");
             return Ok(());
         }
         "DirectoryOrCreate" if !path.exists() => {

@@ -89,6 +89,9 @@ pub(crate) fn mounts_with(
         let volume = spec(pod).volumes.iter().flatten().find(|volume| volume.name == mount.name);
         let volume = volume.ok_or_else(|| MountError::NoVolume(mount.name.clone()))?;
         let root = host_directory(pod_dir, &mount.name);
+        if volume.host_path.is_some() {
+            super::host_path::create_for_mount(&root, &mount.mount_path);
+        }
         let (source, part) = match part {
             // Only the agent writes to these volumes, so it can resolve the subPath safely.
             Some(part) if has_files(volume) => (below(&root, &part).map_err(|cause| sub_path(&cause))?, PathBuf::new()),

@@ -14,6 +14,8 @@ use crate::runtime::SandboxInfo;
 use k8s_openapi::api::core::v1::{
     Container, ImageVolumeSource, NFSVolumeSource, PersistentVolume, PersistentVolumeSpec, Pod, Volume,
 };
+use kubus_proto::pod_resources::PodResources;
+use kubus_proto::quantity::Quantity;
 use kubus_proto::unsupported::{self, Effect};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -226,7 +228,8 @@ impl Setup<'_> {
 
     async fn mount_memory(&self, kind: Kind) -> Result<PathBuf, Cause> {
         let own = super::in_memory(self.pod).into_iter().find(|memory| memory.name == self.volume.name);
-        let limits = own.map(|memory| memory.size_bytes).into_iter().chain([self.context.node.memory_bytes]);
+        let of_pod = PodResources::from_spec(spec(self.pod)).ceiling("memory").map(Quantity::value);
+        let limits = own.map(|memory| memory.size_bytes).or(of_pod).into_iter().chain([self.context.node.memory_bytes]);
         let (size_bytes, group) = (limits.filter(|bytes| *bytes > 0).min(), self.group());
         let target = self.mount_point(kind)?;
         blocking(move || mounts::tmpfs(&target, size_bytes, group).map(|()| target)).await

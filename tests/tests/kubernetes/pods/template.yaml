@@ -294,8 +294,8 @@ parts:
     steps:
     # Some combinations of mounts cannot start.
     - request: GET @URL@
-      until: 'main.state.running|reason: \w*(Error|CannotRun)'
-      skip_rest_if: 'reason: \w*(Error|CannotRun)'
+      until: 'main.state.running|(waiting|terminated).reason: \w*(Error|CannotRun)'
+      skip_rest_if: '(waiting|terminated).reason: \w*(Error|CannotRun)'
     - {request: *log, until: 'run 1: observed'}
   - *environment
   - *security
@@ -348,7 +348,7 @@ parts:
         - envFrom: [{one_of: [{configMapRef: {name: absent}}, {secretRef: {name: absent}}]}]
         - volumeMounts: [{name: state, mountPath: /v, subPathExpr: {one_of: ["$(ABSENT)", "$(UP)"]}}]
           env: [{name: UP, value: ../up}]
-      steps: [{request: GET @URL@, until: 'reason: (\w*Error|Err|Invalid)', compare: failed}]
+      steps: [{request: GET @URL@, until: 'waiting.reason: (\w*Error|Err|Invalid)', compare: failed}]
     - one_of:
       - main: {command: [{one_of: [absent, /etc/passwd, /tmp]}]}
       - main: {lifecycle: {postStart: {exec: {command: [sh, -c, "until [ -s /state/ready ]; do sleep 0.1; done; exit 1"]}}}, command: [sh, -c, "trap 'exit 9' TERM; echo >/state/ready; sleep 999 & wait"]}
