@@ -52,7 +52,7 @@ impl Machine {
         let mut run = Command::new("docker");
         run.args(["run", "--detach", "--name", NAME, "--cap-add", "SYS_ADMIN", "--security-opt", "seccomp=unconfined"])
             .args(["--tmpfs", "/run", "--tmpfs", "/tmp", "--env", "container=docker", "--volume", "/usr:/usr:ro"])
-            .args(["--volume", "/sys/fs/cgroup:/sys/fs/cgroup"])
+            .args(cgroup_mounts())
             .args(["--volume", &shared(machine.folder.join("installed"), "/usr/local/bin")])
             .args(["--volume", &shared(release, "/release:ro")])
             // Of what is installed on this machine nothing else starts.
@@ -91,6 +91,18 @@ impl Drop for Machine {
     fn drop(&mut self) {
         self.remove();
     }
+}
+
+/// With cgroup v1, systemd makes the tmpfs above the hierarchies read-only, so that must not be the machine's own.
+fn cgroup_mounts() -> Vec<String> {
+    let root = Path::new("/sys/fs/cgroup");
+    let volume = |path: &Path| format!("--volume={0}:{0}", path.display());
+    if root.join("cgroup.controllers").exists() {
+        return vec![volume(root)];
+    }
+    let entries = std::fs::read_dir(root).expect("the cgroups").flatten().map(|entry| entry.path());
+    let hierarchies = entries.filter(|path| !path.is_symlink() && path.join("cgroup.procs").exists());
+    hierarchies.map(|path| volume(&path)).chain([format!("--tmpfs={}", root.display())]).collect()
 }
 
 fn ok(command: &mut Command) {
