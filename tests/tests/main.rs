@@ -10,6 +10,7 @@ mod client_patches;
 mod clients;
 mod compose;
 mod dashboard;
+mod ecosystem;
 mod extensions;
 mod failover;
 mod full_disk;
