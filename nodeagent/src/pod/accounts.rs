@@ -43,15 +43,23 @@ impl Account {
     }
 }
 
-type Lookup = Arc<OnceCell<Option<Account>>>;
+/// The result of looking up a user in an image.
+#[derive(Clone)]
+pub enum Entry {
+    Found(Account),
+    Missing,
+    /// No `/etc/passwd` could be read, so the runtime resolves the user.
+    Unknown,
+}
+
+type Lookup = Arc<OnceCell<Entry>>;
 
 /// Accounts by image id and user. Reading one costs a container that is created and removed.
 #[derive(Default)]
 pub struct Accounts(Mutex<BTreeMap<(String, String), Lookup>>);
 
 impl Accounts {
-    /// `None` if the image has no user of that name, or the runtime's images have no files.
-    pub async fn find(&self, runtime: &dyn Runtime, image: &str, user: &str) -> Result<Option<Account>, RuntimeError> {
+    pub async fn find(&self, runtime: &dyn Runtime, image: &str, user: &str) -> Result<Entry, RuntimeError> {
         let lookup = {
             let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             if cache.len() >= CACHE_LIMIT {
@@ -60,8 +68,9 @@ impl Accounts {
             cache.entry((image.to_owned(), user.to_owned())).or_default().clone()
         };
         let read = || async {
-            let files = runtime.image_accounts(image).await?;
-            Ok::<_, RuntimeError>(files.and_then(|[passwd, group]| Account::find(user, &passwd, &group)))
+            let Some([passwd, group]) = runtime.image_accounts(image).await? else { return Ok(Entry::Unknown) };
+            let otherwise = if passwd.is_empty() { Entry::Unknown } else { Entry::Missing };
+            Ok::<_, RuntimeError>(Account::find(user, &passwd, &group).map_or(otherwise, Entry::Found))
         };
         lookup.get_or_try_init(read).await.cloned()
     }

@@ -5,6 +5,7 @@ mod removal;
 pub use removal::{remove_pod, remove_sandbox};
 pub(super) use removal::{remove_pod_with, remove_sandbox_with};
 
+use super::accounts::Entry;
 use super::container::{self, Start};
 use super::context::Context;
 use super::env::{self, Needs, Sources};
@@ -317,11 +318,14 @@ async fn try_start(
     });
     let name = user::account_name(pod, container, &start.image);
     let account = managers.accounts.find(context.runtime.as_ref(), &start.image.id, &name).await;
-    // Docker reports a name that the image lacks.
-    if let Some(account) = account.map_err(|error| create(error.to_string()))? {
-        let identity = user::identity(pod, container, account);
-        user::assign(&identity, &mut spec);
-        identities.set(&container.name, identity);
+    match account.map_err(|error| create(error.to_string()))? {
+        Entry::Found(account) => {
+            let identity = user::identity(pod, container, account);
+            user::assign(&identity, &mut spec);
+            identities.set(&container.name, identity);
+        }
+        Entry::Missing => return Err(create(format!("the image's /etc/passwd has no user {name:?}; set runAsUser"))),
+        Entry::Unknown => {}
     }
     let devices = match &managers.host {
         Some(host) => host.devices.allocate(pod, container, &mut spec).await.map_err(config)?,
