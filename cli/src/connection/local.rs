@@ -1,6 +1,7 @@
 //! The cluster in the home directory: whether a kubeconfig names it, and whether NATS can stand in for HTTPS.
 
 use super::entries::{Cluster, User};
+use kubus_client::internal::tls::to_sec1;
 use kubus_lifecycle::Home;
 use kubus_lifecycle::internal::ApiAddresses;
 use kubus_proto::user::{Credential, OnBehalf};
@@ -29,7 +30,10 @@ impl LocalCluster {
 
     /// How the admin's NATS connection represents `user`; `None` if only HTTPS honours both entries.
     pub(super) fn over_nats(&self, cluster: &Cluster, user: &User) -> Option<OnBehalf> {
-        let is_file = |name: &str, content: &[u8]| std::fs::read(self.home.pki(name)).is_ok_and(|own| own == content);
+        // A kubeconfig has the key in SEC1, unless an earlier release wrote it.
+        let is_file = |name: &str, content: &[u8]| {
+            std::fs::read(self.home.pki(name)).is_ok_and(|own| own == content || to_sec1(&own) == content)
+        };
         let has_own_tls = is_file("ca.crt", &cluster.ca) && cluster.tls_server_name.is_empty() && !cluster.is_plain();
         if !self.is(cluster) || !has_own_tls || !cluster.proxy_url.is_empty() {
             return None;

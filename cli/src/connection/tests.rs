@@ -3,6 +3,8 @@
 use super::*;
 use crate::grammar;
 use crate::kubeconfig::Section;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use clap::FromArgMatches;
 use kubus_proto::user::Credential;
 use serde_json::json;
@@ -115,6 +117,18 @@ fn nats_is_used_only_for_the_same_cluster_and_identity() {
         ("clone", "--context=main", "https://127.0.0.1:7443 cert=cert token="),
     ] {
         assert_eq!(select(machine.path(), kubeconfig, flags), expected, "KUBECONFIG={kubeconfig} {flags}");
+    }
+}
+
+#[test]
+fn the_admin_key_selects_nats_in_either_encoding() {
+    let machine = machine();
+    let key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    write(&machine.path().join(".kubus/pki/admin.key"), &key);
+    for encoded in [key.as_bytes(), &kubus_client::internal::tls::to_sec1(key.as_bytes())] {
+        let admin = json!({"client-certificate-data": "Y2VydA==", "client-key-data": STANDARD.encode(encoded)});
+        write(&machine.path().join("admin"), &kubeconfig(OWN, &admin));
+        assert_eq!(select(machine.path(), "admin", ""), "NATS admin");
     }
 }
 
