@@ -5,6 +5,7 @@ use super::campaign;
 use super::clock::StoreClock;
 use super::compact;
 use super::config::LEASE_MS;
+use super::early_election::EarlyElection;
 use super::health::Reporter;
 use super::leadership::Leadership;
 use super::leadership_transfer;
@@ -80,16 +81,19 @@ impl Components {
             leadership: leadership.clone(),
             readiness: readiness.clone(),
         };
+        let early = Arc::new(EarlyElection::new(raft.clone(), log.clone()));
         let server = Arc::new(Server::new(
             reporter,
             peers.notices.clone(),
             keyring.clone(),
             leader_contact,
             vote_delay,
+            early.clone(),
             budget.clone(),
         ));
         let tasks = vec![
             spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone())),
+            spawn(early.run(id, peers.clone())),
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),
             spawn(readiness.clone().check_reads(raft.clone(), barrier.clone(), position.clone())),

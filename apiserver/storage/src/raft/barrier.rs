@@ -12,9 +12,9 @@ use openraft::errors::{ForwardToLeader, LinearizableReadError, RaftError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Maximum age of the last quorum acknowledgement for a lease read, which needs no heartbeat round. It is well below
-/// the leader lease, which leaves a wide margin for clock drift.
-const LEASE_AGE: Duration = Duration::from_millis(400);
+/// Maximum age of the last quorum acknowledgement for a lease read, which needs no heartbeat round. No member votes
+/// for another leader that soon. Members of different releases rely on the same value.
+pub(super) const LEASE_AGE: Duration = Duration::from_millis(400);
 /// How long a read may wait.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// Maximum number of readers waiting for the next request.

@@ -8,6 +8,7 @@ mod campaign;
 mod clock;
 mod compact;
 mod config;
+mod early_election;
 mod epoch;
 mod health;
 mod history_start;

@@ -1,6 +1,7 @@
 //! The server side of Raft RPCs.
 
 use super::barrier;
+use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
 use super::notices::Notices;
 use super::readiness;
@@ -12,7 +13,7 @@ use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
 use kubus_proto::subject;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use serde::Serialize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub struct Server {
     leader_contact: watch::Sender<Instant>,
     /// Vote requests are rejected until this time.
     no_votes_until: Instant,
+    early: Arc<EarlyElection>,
     reporter: Reporter,
     notices: Notices,
     budget: Arc<Budget>,
@@ -50,12 +52,14 @@ impl Server {
         keyring: Arc<Keyring>,
         leader_contact: watch::Sender<Instant>,
         vote_delay: Duration,
+        early: Arc<EarlyElection>,
         budget: Arc<Budget>,
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
             snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk, keyring),
             raft,
+            early,
             reporter,
             notices,
             budget,
@@ -102,14 +106,12 @@ impl Server {
 
     async fn handle(&self, rpc: &str, message: Message) -> Bytes {
         match rpc {
-            rpc::VOTE | rpc::PRE_VOTE if Instant::now() < self.no_votes_until => encode::<()>(Err(
-                "this replica has just restarted and does not vote until the leader lease expires".to_owned(),
-            )),
-            rpc::APPEND => encode(self.append(message).await),
-            rpc::VOTE => match message.decode() {
-                Ok(request) => encode(self.raft.vote(request).await.map_err(text)),
-                Err(error) => encode::<()>(Err(text(error))),
-            },
+            rpc::VOTE | rpc::PRE_VOTE | early_election::RPC if Instant::now() < self.no_votes_until => encode::<()>(
+                Err("this replica has just restarted and does not vote until the leader lease expires".to_owned()),
+            ),
+            rpc::APPEND => encode(self.early.acknowledging(self.append(message)).await),
+            rpc::VOTE => encode(self.vote(message).await),
+            early_election::RPC => encode(message.decode().map(|last| self.early.would_vote(last)).map_err(text)),
             rpc::PRE_VOTE => match message.decode() {
                 Ok(request) => encode(self.raft.pre_vote(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
@@ -118,8 +120,8 @@ impl Server {
                 Ok(request) => encode(self.raft.handle_transfer_leader(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            rpc::SNAPSHOT => encode(self.snapshots.whole(message).await.map_err(text)),
-            SNAPSHOT_STEP => encode(self.snapshots.step(message).await),
+            rpc::SNAPSHOT => encode(self.early.acknowledging(self.snapshots.whole(message)).await.map_err(text)),
+            SNAPSHOT_STEP => encode(self.early.acknowledging(self.snapshots.step(message)).await),
             rpc::READ => {
                 let index = barrier::read_index(&self.raft).await;
                 encode(index.inspect(|index| self.notices.release(*index)).map_err(text))
@@ -137,6 +139,14 @@ impl Server {
             },
             other => encode::<()>(Err(format!("{UNKNOWN_REQUEST} {other}"))),
         }
+    }
+
+    async fn vote(&self, message: Message) -> Result<VoteResponse<super::TypeConfig>, String> {
+        let mut request: VoteRequest<super::TypeConfig> = message.decode().map_err(text)?;
+        let waived = self.early.waive_lease();
+        // The only effect of this flag is that openraft ignores the lease.
+        request.leadership_transfer |= waived.is_some();
+        self.raft.vote(request).await.map_err(text)
     }
 
     async fn append(&self, message: Message) -> Result<AppendEntriesResponse<super::TypeConfig>, String> {
