@@ -14,14 +14,15 @@ use crate::quota::{Quota, QuotaArguments};
 use crate::server::{BusStreams, Server};
 use crate::tasks::{api_service_availability, crd_finalizer, event_ttl, node_leases, quota_status, unready_members};
 use crate::usage::{self, UsageCache};
-use crate::{bootstrap, history, monitor};
+use crate::{bootstrap, history, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::internal::panics;
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
 use kubus_storage::encryption::Keyring;
-use kubus_storage::raft::{self, RaftOptions, Safeguards};
+use kubus_storage::internal::start_with;
+use kubus_storage::raft::{RaftOptions, Safeguards};
 use kubus_storage::store::{Consensus, StoreDirs};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -93,6 +94,8 @@ struct Arguments {
     audit: AuditArguments,
     #[command(flatten)]
     oidc: OidcArguments,
+    #[command(flatten)]
+    peers: peers::PeerArguments,
     #[command(flatten)]
     safeguards: Safeguards,
     #[command(flatten)]
@@ -184,7 +187,9 @@ async fn run() -> anyhow::Result<()> {
     if let Some(file) = &arguments.encryption_provider_config {
         options.keyring = Arc::new(Keyring::load(file)?);
     }
-    let replica = raft::start(options, arguments.safeguards.clone()).await.context("cannot start the store")?;
+    let direct = arguments.peers.listen(&credentials.certificate_authority).await?;
+    let replica =
+        start_with(options, arguments.safeguards.clone(), direct.clone()).await.context("cannot start the store")?;
     // Not earlier: while the store is opened, a panic in sled means damage, which is reported with its remedy.
     panics::fatal_in_threads(&["store", "sled-io", "audit"]);
     replica.retain_history(arguments.history.into());
@@ -223,6 +228,7 @@ async fn run() -> anyhow::Result<()> {
     api = api.with_quota(quota.clone());
     tasks.spawn(quota.clone().log_warnings());
     registry.register_collector(Box::new(quota));
+    registry.register_collector(Box::new(peers::Metrics(direct.clone())));
     let auditor = arguments.audit.start(&mut registry)?;
     if let Some(auditor) = &auditor {
         api = api.with_auditor(auditor.clone());

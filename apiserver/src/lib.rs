@@ -21,6 +21,7 @@ mod history;
 mod monitor;
 mod objects;
 pub mod openapi;
+mod peers;
 pub mod pipeline;
 mod quota;
 pub mod server;

@@ -10,6 +10,7 @@ use anyhow::bail;
 use encryption::Step;
 use kubus_client::Bus;
 use kubus_proto::network::SERVICE_IPV6_RANGE;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The audit policy of a new cluster.
@@ -63,7 +64,14 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
     let age = spec.settings.history_retention_s.map(|seconds| ("--history-retention", seconds.to_string()));
     let size = spec.settings.history_bytes.map(|bytes| ("--history-size", bytes.to_string()));
     let quota = spec.settings.store_quota_bytes.map(|bytes| ("--store-quota", bytes.to_string()));
-    let arguments = arguments.into_iter().chain(age).chain(size).chain(quota);
+    let peers = spec.peer_port().into_iter().flat_map(|port| {
+        [
+            ("--peer-listen", SocketAddr::new(spec.address, port).to_string()),
+            ("--peer-certificate", text(home.pki("server.crt"))),
+            ("--peer-key", text(home.pki("server.key"))),
+        ]
+    });
+    let arguments = arguments.into_iter().chain(peers).chain(age).chain(size).chain(quota);
     let arguments = arguments.chain(ipv4).chain(initial_members).chain(restore).chain(ipv6);
     let arguments = arguments.flat_map(|(flag, value)| [flag.to_owned(), value]);
     let arguments = arguments

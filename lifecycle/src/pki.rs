@@ -197,7 +197,7 @@ fn issue_server(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     server.distinguished_name = name("kubus-bus");
     server.use_authority_key_identifier_extension = true;
     server.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    // Routes between NATS servers use mutual TLS, with the same certificate on both sides.
+    // NATS routes and connections between API servers use mutual TLS, with the same certificate on both sides.
     server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     expire_after(&mut server, spec.settings.lifetime());
     let certificate = server.signed_by(&key, &issuer)?;

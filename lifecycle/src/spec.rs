@@ -18,6 +18,8 @@ const STANDBY_REPLICAS: u8 = 2;
 const NATS_PORT: u16 = 4222;
 /// NATS route port, likewise.
 const ROUTE_PORT: u16 = 6222;
+/// Port for direct connections between the API servers of different hosts.
+const PEER_PORT: u16 = 7222;
 /// Supported numbers of API servers. An even number tolerates no more failures than the odd number below it.
 const CONTROL_PLANES: [u8; 3] = [1, 3, 5];
 /// Default time without a heartbeat after which a node is unreachable, in milliseconds.
@@ -288,6 +290,15 @@ impl ClusterSpec {
     /// The control planes of this machine.
     pub fn local(&self) -> impl Iterator<Item = &ControlPlane> {
         self.control_planes.iter().filter(|one| one.address == self.address)
+    }
+
+    /// The port on which this machine's API servers accept direct connections, if they can have peers. They announce it
+    /// to each other, so only a firewall needs a fixed one.
+    pub fn peer_port(&self) -> Option<u16> {
+        match self.is_on_one_machine() {
+            true => (self.control_planes.len() > 1).then_some(0),
+            false => self.is_control_plane().then_some(PEER_PORT),
+        }
     }
 
     /// Whether this machine needs a Docker daemon.

@@ -78,7 +78,7 @@ fn listeners(spec: &ClusterSpec, facts: &Facts) -> Check {
 
 fn firewall(spec: &ClusterSpec, facts: &Facts) -> Option<Check> {
     let ports = spec.local().flat_map(|one| [one.client, one.route]).chain(spec.gateways.iter().copied());
-    let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
+    let ports: Vec<String> = ports.chain(spec.peer_port()).map(|port| port.to_string()).collect();
     let remedy = if facts.has_firewalld {
         let tcp: String = ports.iter().map(|port| format!(" --add-port={port}/tcp")).collect();
         format!("sudo firewall-cmd --permanent --add-port=4790/udp{tcp} && sudo firewall-cmd --reload")
@@ -211,7 +211,7 @@ mod tests {
             (Facts { has_bridge_netfilter: false, ..healthy() }, Level::Error, "modprobe"),
             (Facts { has_memory_cgroup: false, ..healthy() }, Level::Warning, "cgroup_enable"),
             (Facts { taken_ports: vec![4222], ..healthy() }, Level::Error, ":4222"),
-            (Facts { has_ufw: true, ..healthy() }, Level::Warning, "ufw allow 4222,6222,6443/tcp"),
+            (Facts { has_ufw: true, ..healthy() }, Level::Warning, "ufw allow 4222,6222,6443,7222/tcp"),
             (
                 Facts { routes: vec!["10.100.0.0/24".parse().expect("a CIDR")], ..healthy() },
                 Level::Warning,

@@ -1,4 +1,4 @@
-//! The client side of Raft RPCs: requests on the NATS subject `kubus.raft.<id>.<rpc>`.
+//! The client side of Raft RPCs: requests on a direct connection, or on the NATS subject `kubus.raft.<id>.<rpc>`.
 
 use super::notices::Notices;
 use super::state_machine::SnapshotData;

@@ -1,6 +1,7 @@
 //! The server side of Raft RPCs.
 
 use super::barrier;
+use super::direct::{Direct, INTRODUCE};
 use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
 use super::notices::Notices;
@@ -70,14 +71,24 @@ impl Server {
     }
 
     /// Serves requests until the NATS connection is closed permanently.
-    pub async fn run(self: Arc<Self>, nats: async_nats::Client, mut requests: async_nats::Subscriber, epoch: u64) {
+    pub async fn run(
+        self: Arc<Self>,
+        nats: async_nats::Client,
+        mut requests: async_nats::Subscriber,
+        epoch: u64,
+        direct: Option<Arc<Direct>>,
+    ) {
         let permits = Arc::new(Semaphore::new(CONCURRENT));
         while let Some(request) = requests.next().await {
             let Some(reply) = request.reply else { continue };
             let Ok(permit) = permits.clone().acquire_owned().await else { return };
-            let (server, nats) = (self.clone(), nats.clone());
+            let (server, nats, direct) = (self.clone(), nats.clone(), direct.clone());
             tokio::spawn(async move {
                 let response = match super::epoch::split(request.subject.rsplit('.').next().unwrap_or_default()) {
+                    (INTRODUCE, theirs) if theirs == epoch => {
+                        let endpoint = direct.map(|direct| direct.listener.introduce(&request.payload));
+                        encode(endpoint.ok_or_else(|| "it accepts no direct connections".to_owned()))
+                    }
                     (rpc, theirs) if theirs == epoch => server.handle_frame(rpc, &request.payload).await,
                     (_, theirs) if theirs < epoch => encode::<()>(Err(format!(
                         "the cluster was restored (epoch {epoch}) without this member; run `kubus leave --force` and join again"

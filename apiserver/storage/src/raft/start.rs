@@ -1,12 +1,13 @@
 //! Starts a replica: `open` provides its store, and `assemble` starts its tasks.
 
 use super::assemble::Components;
+use super::direct::{Direct, DirectFirst};
 use super::epoch::InEpoch;
 use super::log::Log;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::state_machine::{StateMachine, decode_applied};
-use super::{BackupError, Replica, config, health, history_start, server, spawn};
+use super::{BackupError, Replica, Transport, config, health, history_start, server, spawn};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -124,6 +125,15 @@ pub enum StartError {
 
 /// Starts a replica like [`Replica::start`], with explicit safeguards.
 pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<Replica>, StartError> {
+    start_with(options, safeguards, None).await
+}
+
+/// Like [`start`], with direct connections to the other members.
+pub async fn start_with(
+    options: RaftOptions,
+    safeguards: Safeguards,
+    direct: Option<Arc<Direct>>,
+) -> Result<Arc<Replica>, StartError> {
     let RaftOptions { id, nats, clock, keyring, .. } = options.clone();
     let watermark = safeguards.watermark.unwrap_or_else(|| options.data_dir.join("watermark"));
     let Opened { disk, state, applied, watermark } = open::run(&options, watermark).await?;
@@ -141,7 +151,11 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
     let state_machine = StateMachine::new(state, &applied.raft, keyring.clone(), writer, outbox);
     let state_machine = state_machine.map_err(|error| refuse(error.into()))?.with_watermark(watermark.clone());
     let config = config::config().map_err(|error| StartError::Raft(error.to_string()))?;
-    let transport = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
+    let over_nats = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
+    let transport: Arc<dyn Transport> = match direct.clone() {
+        Some(direct) => Arc::new(DirectFirst { direct, nats: over_nats.clone() }),
+        None => over_nats.clone(),
+    };
     // A restored VM snapshot rolls the watermark back too, but the leader remembers.
     let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
     let known = membership.membership().voter_ids().chain(options.members.iter().copied());
@@ -157,7 +171,14 @@ pub async fn start(options: RaftOptions, safeguards: Safeguards) -> Result<Arc<R
     let requests = server::subscribe(&nats, id).await?;
     let components = Components { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock };
     let (mut replica, server) = components.assemble().await.map_err(StartError::Raft)?;
-    replica.tasks.push(spawn(server.run(nats, requests, safeguards.epoch)));
+    replica.tasks.push(spawn(server.clone().run(nats, requests, safeguards.epoch, direct.clone())));
+    if let Some(direct) = direct {
+        replica.tasks.push(spawn(direct.listener.clone().run(Arc::new(move |rpc, frame| {
+            let server = server.clone();
+            Box::pin(async move { server.handle_frame(&rpc, &frame).await })
+        }))));
+        replica.tasks.push(spawn(direct.connect(id, replica.raft.clone(), over_nats)));
+    }
     replica.tasks.push(spawn(watermark.keep_synced()));
     // A cluster with objects may be in the middle of an upgrade. A new one records from its first entry.
     replica.proposer.delay_history(!others.is_empty() && replica.state().revision() > 0);

@@ -1,0 +1,144 @@
+//! Direct connections between API servers, for Raft RPCs and for writes on their way to the leader.
+//!
+//! A member keeps introducing itself to each other member over NATS. The two exchange their TLS keys that way, and a
+//! connection is used only while the introductions succeed. This has two effects:
+//!
+//! - A certificate of the cluster's CA, which users have too, is not enough. Revoking a member's NATS key or starting a
+//!   new epoch also ends its direct connections.
+//! - A leader that loses NATS, where it must publish events, loses its quorum too.
+//!
+//! Without a connection that responds, an RPC goes over NATS.
+
+mod frames;
+mod link;
+mod listener;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+pub use listener::ForwardHandler;
+pub use tls::PeerIdentity;
+
+use super::types::Raft;
+use super::wire::rpc;
+use super::{CallError, Replica, Transport, early_election};
+use bytes::Bytes;
+use futures::future::{BoxFuture, FutureExt};
+use kubus_client::internal::panics;
+use link::Link;
+use listener::Listener;
+use openraft::async_runtime::WatchReceiver;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+
+/// The introduction. The request is the caller's key id, and the response an [`Endpoint`].
+pub(super) const INTRODUCE: &str = "introduce";
+/// Followed by the sender's identity, the name of a forwarded API request.
+const FORWARD: &str = "forward ";
+/// Only a member that is connected to NATS may win an election.
+const NATS_ONLY: [&str; 3] = [rpc::VOTE, rpc::PRE_VOTE, early_election::RPC];
+/// Timeout for opening a connection, with its TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A member's address and key id.
+type Endpoint = (SocketAddr, String);
+
+/// The direct connections of one member.
+pub struct Direct {
+    pub(super) listener: Arc<Listener>,
+    /// The outgoing connections, by member.
+    links: Mutex<BTreeMap<u64, Arc<Link>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Direct {
+    /// Listens on `address`, which the other members must be able to reach.
+    pub async fn bind(address: SocketAddr, identity: PeerIdentity) -> std::io::Result<Arc<Self>> {
+        Ok(Arc::new(Self { listener: Arc::new(Listener::bind(address, identity).await?), links: Mutex::default() }))
+    }
+
+    /// Sets the handler of the requests that other members forward.
+    pub fn handle_forwarded(&self, handler: ForwardHandler) {
+        _ = self.listener.forwarded.set(handler);
+    }
+
+    /// Sends an encoded API request of `identity` to the leader of `replica`, if there is a connection. The result is
+    /// the response of its [`ForwardHandler`].
+    pub fn forward(
+        &self,
+        replica: &Replica,
+        identity: &str,
+        request: Bytes,
+    ) -> Option<impl Future<Output = Option<Bytes>> + Send + use<>> {
+        let leader = replica.raft.server_metrics().borrow_watched().current_leader?;
+        let (link, name) = (self.link(leader)?, format!("{FORWARD}{identity}"));
+        Some(async move { link.call(&name, &request).await })
+    }
+
+    /// The number of members to which RPCs go directly.
+    pub fn connected(&self) -> usize {
+        lock(&self.links).values().filter(|link| link.is_usable()).count()
+    }
+
+    fn link(&self, target: u64) -> Option<Arc<Link>> {
+        lock(&self.links).get(&target).filter(|link| link.is_usable()).cloned()
+    }
+
+    /// Keeps a connection to every other member until the replica stops.
+    pub(super) async fn connect(self: Arc<Self>, own: u64, raft: Raft, nats: Arc<dyn Transport>) {
+        let (mut metrics, mut tasks) = (raft.server_metrics(), BTreeMap::new());
+        loop {
+            let members = metrics.borrow_watched().membership_config.clone();
+            tasks.retain(|id, _| members.membership().get_node(id).is_some());
+            for (&id, _) in members.nodes().filter(|(id, _)| **id != own) {
+                let maintain = || panics::fatal(link::maintain(self.clone(), id, nats.clone()));
+                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain())));
+            }
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// A transport that prefers direct connections.
+pub(super) struct DirectFirst {
+    pub direct: Arc<Direct>,
+    pub nats: Arc<dyn Transport>,
+}
+
+impl Transport for DirectFirst {
+    fn ask(
+        &self,
+        target: u64,
+        rpc: &str,
+        frame: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, CallError>> {
+        let Some(link) = self.direct.link(target).filter(|_| !NATS_ONLY.contains(&rpc)) else {
+            return self.nats.ask(target, rpc, frame, timeout);
+        };
+        let (nats, rpc) = (self.nats.clone(), rpc.to_owned());
+        let call = async move {
+            match link.call(&rpc, &frame).await {
+                Some(response) => Ok(response),
+                None => nats.ask(target, &rpc, frame, timeout).await,
+            }
+        };
+        tokio::time::timeout(timeout, call).map(move |result| result.unwrap_or(Err(CallError::Timeout(target)))).boxed()
+    }
+
+    fn publish(&self, subject: String, message: Bytes) -> BoxFuture<'_, Result<(), String>> {
+        self.nats.publish(subject, message)
+    }
+
+    fn max_payload(&self) -> usize {
+        self.nats.max_payload()
+    }
+}
