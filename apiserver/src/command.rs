@@ -17,7 +17,8 @@ use crate::usage::{self, UsageCache};
 use crate::{bootstrap, history, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::internal::panics;
+use futures::future::LocalBoxFuture;
+use kubus_client::internal::{ShortcutSlot, panics};
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
 use kubus_storage::encryption::Keyring;
@@ -104,6 +105,9 @@ struct Arguments {
     history: history::Limits,
     #[command(flatten)]
     quota: QuotaArguments,
+    /// Flags of kubus-gateway; with them, this process also serves the API over HTTPS
+    #[arg(last = true, value_name = "GATEWAY_FLAGS")]
+    gateway: Vec<String>,
 }
 
 /// The audit log, with the flags of kube-apiserver.
@@ -144,15 +148,30 @@ impl AuditArguments {
     }
 }
 
+/// Runs a gateway with these flags until the process is told to stop.
+pub type Gateway = fn(Vec<String>, ShortcutSlot) -> LocalBoxFuture<'static, anyhow::Result<()>>;
+
 /// Runs `kubus-apiserver` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
+    main_with(|_, _| Box::pin(async { anyhow::bail!("this binary has no gateway; run kubus-gateway beside it") }))
+}
+
+/// Like [`main`], for a binary that contains the gateway.
+pub fn main_with(gateway: Gateway) -> anyhow::Result<()> {
     if std::env::args_os().nth(1).is_some_and(|first| first == offline::COMMAND) {
         return Offline::parse_from(std::env::args_os().skip(1)).run();
     }
     if std::env::args_os().nth(1).is_some_and(|first| first == access::COMMAND) {
         return Access::parse_from(std::env::args_os().skip(1)).run();
     }
-    kubus_client::process::run_server(LOG_FILTER, Box::pin(run()))
+    let (mut arguments, shortcut) = (Arguments::parse(), ShortcutSlot::default());
+    let flags = std::mem::take(&mut arguments.gateway);
+    let both = async {
+        // While the store is loading, the gateway sends its requests to the other API servers.
+        let gateway = async { if flags.is_empty() { Ok(()) } else { gateway(flags, shortcut.clone()).await } };
+        futures::try_join!(gateway, run(arguments, shortcut.clone())).map(drop)
+    };
+    kubus_client::process::run_server(LOG_FILTER, Box::pin(both))
 }
 
 /// Wraps a task that returns at once if its flags disable it.
@@ -161,8 +180,7 @@ async fn optional(task: impl Future<Output = ()>) {
     std::future::pending().await
 }
 
-async fn run() -> anyhow::Result<()> {
-    let arguments = Arguments::parse();
+async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()> {
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(id = arguments.id, members = ?arguments.members, version = kubus_proto::VERSION, "starting");
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
@@ -268,6 +286,7 @@ async fn run() -> anyhow::Result<()> {
         async move {
             // A new member would serve reads from an empty state.
             stop.run_until_cancelled(replica.joined()).await;
+            server.open_shortcuts(&shortcut, replica, direct, stop.clone());
             server.serve(leadership, stop).await;
         }
     });

@@ -37,5 +37,6 @@ pub use compat::root::*;
 /// For the other crates of the workspace; not API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::command::{Gateway, main_with};
     pub use crate::version::set_commit;
 }

@@ -9,6 +9,7 @@ mod recent;
 mod replies;
 mod request;
 mod retry;
+pub(crate) mod shortcut;
 pub mod transport;
 mod trust;
 

@@ -45,6 +45,7 @@ pub use credentials::Credentials;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
+    pub use crate::bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
 
     pub mod docker {
         pub use crate::docker_context::{ContextError, context_socket, default_socket};

@@ -5,7 +5,8 @@ use crate::tls::serving::{ServingCertificate, ServingFiles};
 use crate::{Gateway, listen, tls};
 use anyhow::Context;
 use clap::Parser;
-use kubus_client::internal::panics;
+use futures::future::LocalBoxFuture;
+use kubus_client::internal::{ShortcutSlot, panics, use_shortcut};
 use kubus_client::{Bus, Credentials, metrics, open_files};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ Examples:
 /// Serve the Kubernetes API over HTTPS for kubectl, Helm and client libraries
 ///
 /// The gateway terminates TLS and forwards requests to the API servers over NATS. It is stateless, so a cluster can run
-/// several. `kubus up` normally starts it.
+/// several. `kubus up` normally runs one inside the API server instead.
 #[derive(Debug, Parser)]
 #[command(name = "kubus-gateway", version, after_help = EXAMPLES)]
 struct Arguments {
@@ -61,11 +62,15 @@ struct Arguments {
 
 /// Runs `kubus-gateway` with the arguments of this process.
 pub fn main() -> anyhow::Result<()> {
-    kubus_client::process::run_server("info", Box::pin(run()))
+    kubus_client::process::run_server("info", Box::pin(run(Arguments::parse(), ShortcutSlot::default())))
 }
 
-async fn run() -> anyhow::Result<()> {
-    let arguments = Arguments::parse();
+/// Runs a gateway inside an API server's process.
+pub fn embedded(flags: Vec<String>, shortcut: ShortcutSlot) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(run(Arguments::parse_from(["kubus-gateway".to_owned()].into_iter().chain(flags)), shortcut))
+}
+
+async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()> {
     let credentials = Credentials::load(&arguments.credentials)?;
     tracing::info!(identity = credentials.identity, version = kubus_proto::VERSION, "starting");
     let mut terminate = signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
@@ -101,6 +106,7 @@ async fn run() -> anyhow::Result<()> {
         let gateway = gateway.clone();
         async move {
             let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
+            use_shortcut(&bus, shortcut);
             gateway.connected(bus.clone());
             metrics::serve(bus, gateway.metrics().registry()).await;
         }

@@ -1,4 +1,4 @@
-//! The request handler: routes an HTTP request and forwards it to an API server over NATS.
+//! The request handler: routes an HTTP request and forwards it to an API server.
 
 use crate::credentials::{self, Peer};
 use crate::dashboard::{self, Isolation, Sessions};

@@ -32,3 +32,9 @@ pub use command::main;
 #[doc(hidden)]
 pub use compat::root::*;
 pub use gateway::Gateway;
+
+/// For the other crates of the workspace; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::command::embedded;
+}

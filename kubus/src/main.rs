@@ -15,8 +15,8 @@ fn main() -> anyhow::Result<()> {
     kubus_cli::internal::set_commit(COMMIT);
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     let name = called.file_name().and_then(OsStr::to_str).unwrap_or_default();
-    let component = match name {
-        "kubus-apiserver" => kubus_apiserver::main,
+    let component: fn() -> anyhow::Result<()> = match name {
+        "kubus-apiserver" => || kubus_apiserver::internal::main_with(kubus_gateway::internal::embedded),
         "kubus-controllers" => kubus_controllers::main,
         "kubus-gateway" => kubus_gateway::main,
         "kubus-ingress" => kubus_ingress::main,

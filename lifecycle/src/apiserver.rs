@@ -5,7 +5,7 @@ use super::process::{self, Process, binary_path};
 use super::progress;
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
-use super::{encryption, pki, ready};
+use super::{encryption, gateway, pki, ready};
 use anyhow::bail;
 use encryption::Step;
 use kubus_client::Bus;
@@ -78,7 +78,8 @@ pub fn process(spec: &ClusterSpec, home: &Home, id: u64) -> Process {
         .chain(spec.settings.if_disabled(BuiltIn::Ingress, "--disable-ingress"))
         .chain(spec.settings.if_disabled(BuiltIn::LocalStorage, "--disable-local-storage"))
         .chain(spec.settings.if_disabled(BuiltIn::Metrics, "--disable-metrics"));
-    let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home))).collect();
+    let arguments = arguments.chain(spec.settings.oidc.iter().flat_map(|oidc| oidc.arguments(home)));
+    let arguments = arguments.chain(gateway::embedded_arguments(spec, home, id)).collect();
     Process { name, program: binary_path("kubus-apiserver"), arguments }
 }
 

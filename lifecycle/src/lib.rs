@@ -24,6 +24,7 @@ mod compat;
 mod credentials;
 mod down;
 mod encryption;
+mod gateway;
 mod home;
 mod hosts;
 mod identity;
@@ -96,7 +97,8 @@ pub struct UpArgs {
     /// Container runtime of a new cluster [default: docker]
     #[arg(long, value_enum)]
     pub runtime: Option<Runtime>,
-    /// Number of gateways, which serve the HTTPS API to kubectl and client libraries [default: 1]
+    /// Number of separate processes that serve the HTTPS API; with 0, the API server does [default: 0, or 1 for several
+    /// control planes on one machine]
     #[arg(long, value_name = "N")]
     pub gateways: Option<u8>,
     /// Port of the first gateway; 0 picks a free port [default: 6443, or a free port if that is in use]

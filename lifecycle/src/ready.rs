@@ -191,6 +191,7 @@ async fn wait_for_gateways(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()
     let progress = step(format!("Waiting for {} gateway(s)", spec.gateways.len()));
     let deadline = Instant::now() + GATEWAY_TIMEOUT;
     for (name, port) in spec.gateway_names() {
+        let name = spec.gateway_member().map_or(name, |id| format!("apiserver-{id}"));
         loop {
             process::check(home, &name)?;
             if tokio::net::TcpStream::connect((spec.address, port)).await.is_ok() {

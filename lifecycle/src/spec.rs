@@ -103,6 +103,9 @@ pub struct ClusterSpec {
     /// Ports of this machine's gateways.
     #[serde(default)]
     pub gateways: Vec<u16>,
+    /// The API server that runs the gateway; see [`Self::gateway_member`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gateway_in: Option<u64>,
     /// Ports of this machine's Ingress controller, if it has one.
     #[serde(default)]
     pub ingress: Option<IngressPorts>,
@@ -176,6 +179,7 @@ impl ClusterSpec {
             nodes: Vec::new(),
             node_grace_ms: NODE_GRACE_MS,
             gateways: Vec::new(),
+            gateway_in: None,
             ingress: None,
             is_dual_stack: false,
             restore: None,
@@ -262,6 +266,8 @@ impl ClusterSpec {
             }
             self.learners.extend((present > 0).then_some(new.id));
             self.control_planes.push(new);
+            // The kubeconfig names one port, which must outlive any one of several API servers.
+            self.gateway_in = None;
         }
         Ok(())
     }
@@ -328,6 +334,11 @@ impl ClusterSpec {
         }
     }
 
+    /// The API server that runs this machine's only gateway; `None` if the gateways are separate processes.
+    pub fn gateway_member(&self) -> Option<u64> {
+        self.gateway_in.filter(|id| self.local().any(|one| one.id == *id))
+    }
+
     /// Names and ports of this machine's gateways.
     pub fn gateway_names(&self) -> Vec<(String, u16)> {
         let first = if self.is_on_one_machine() { 1 } else { self.local().map(|one| one.id).next().unwrap_or(1) };
@@ -347,9 +358,14 @@ impl ClusterSpec {
             );
             return Ok(());
         }
-        let wanted = args.gateways.unwrap_or(u8::try_from(self.gateways.len())?.max(1));
-        if wanted == 0 || wanted > GATEWAY_LIMIT {
-            bail!("--gateways: {wanted} is not supported; use 1 to {GATEWAY_LIMIT}");
+        let wanted = args.gateways.unwrap_or(u8::try_from(self.gateways.len())?).max(1);
+        if wanted > GATEWAY_LIMIT {
+            bail!("--gateways: {wanted} is not supported; use 0 to {GATEWAY_LIMIT}");
+        }
+        let default = (self.gateways.is_empty() && self.local().count() == 1).then_some(0);
+        if let Some(separate) = args.gateways.or(default) {
+            let first = self.local().next().map(|one| one.id);
+            self.gateway_in = first.filter(|_| separate == 0);
         }
         match (args.gateway_port, self.gateways.first()) {
             (Some(port), Some(first)) if port != 0 && port != *first => {
@@ -506,7 +522,7 @@ mod tests {
         assert_eq!(spec.gateways, [6443, 6444, 6445]);
         spec.change(&gateways(Some(2), Some(6443)), |p| p).expect("fewer");
         assert_eq!(spec.gateways, [6443, 6444]);
-        for (wrong, text) in [(gateways(Some(0), None), "--gateways"), (gateways(None, Some(7)), "--gateway-port")] {
+        for (wrong, text) in [(gateways(Some(10), None), "--gateways"), (gateways(None, Some(7)), "--gateway-port")] {
             let error = spec.change(&wrong, |p| p).expect_err("must be refused").to_string();
             assert!(error.contains(text), "{error}");
         }

@@ -5,8 +5,8 @@ use super::progress::step;
 use super::settings::BuiltIn;
 use super::spec::ClusterSpec;
 use super::{
-    Home, Runtime, UpArgs, apiserver, down, home, ingress, kubeconfig, nats, pki, preflight, purge, ready, recover,
-    revocations, supervise,
+    Home, Runtime, UpArgs, apiserver, down, gateway, home, ingress, kubeconfig, nats, pki, preflight, purge, ready,
+    recover, revocations, supervise,
 };
 use anyhow::{Context, bail};
 use kubus_client::certificate::{KEY_ID_PREFIX, REVOKED_FILE};
@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -232,18 +232,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         // The other components would query an API server that has no data yet.
         return Ok(all);
     }
-    for (name, port) in spec.gateway_names() {
-        let arguments = [
-            ("--listen", SocketAddr::new(spec.address, port).to_string()),
-            ("--name", spec.address.to_string()),
-            ("--authority", text(home.pki("ca.crt"))),
-            ("--authority-key", text(home.pki("ca.key"))),
-            ("--certificate", text(home.pki(&format!("{name}.crt")))),
-            ("--key", text(home.pki(&format!("{name}.key")))),
-        ];
-        let more = arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
-        all.push(ours(&name, "kubus-gateway", &name, more.chain(spec.network.gateway_arguments()).collect()));
-    }
+    all.extend(gateway::processes(spec, home));
     for replica in spec.replicas() {
         let name = format!("scheduler-{replica}");
         all.push(ours(&name, "kubus-scheduler", &name, spec.settings.variables.scheduler_arguments()));

@@ -319,7 +319,7 @@ async fn watches_tell_what_kubernetes_watches_tell() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_are_slow_or_never_read_harm_nobody() {
-    let cluster = cluster(&[]);
+    let cluster = cluster(&["--gateways", "1"]);
     let https = cluster.https(1);
     // Requests whose heads never end, and handshakes that never begin.
     let mut slow = Vec::new();

@@ -10,6 +10,7 @@ mod client_patches;
 mod clients;
 mod compose;
 mod dashboard;
+mod direct_paths;
 mod ecosystem;
 mod extensions;
 mod failover;

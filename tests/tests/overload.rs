@@ -97,7 +97,7 @@ async fn concurrent_large_lists_stream_in_bounded_memory_beside_writes() {
         client.create(path, &large).await;
     }
     let path = format!("{path}?labelSelector=a");
-    let memory = || cluster.memory_bytes("apiserver-1") + cluster.memory_bytes("gateway-1");
+    let memory = || cluster.memory_bytes("apiserver-1");
     let (before, begun) = (memory(), Instant::now());
     let list = async || {
         let mut connection = client.connect().await;

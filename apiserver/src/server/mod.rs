@@ -2,6 +2,7 @@
 
 mod dispatcher;
 mod in_flight;
+mod shortcut;
 
 #[doc(hidden)]
 pub use crate::compat::server::*;

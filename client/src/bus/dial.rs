@@ -5,6 +5,7 @@ use super::link::{Link, LinkEvents};
 use super::local_reads::LocalReads;
 use super::recent::Recent;
 use super::replies::Replies;
+use super::shortcut::ShortcutSlot;
 use super::transport::Transport;
 use crate::Credentials;
 use crate::watch::Bookmarks;
@@ -14,7 +15,7 @@ use kubus_proto::internal::parts::INBOX_TOKEN;
 use kubus_proto::join::JOIN_NODE;
 use kubus_proto::{rng, subject};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -54,6 +55,7 @@ pub(crate) struct Connection {
     /// When a read last timed out.
     pub(super) read_timed_out: Recent,
     pub(super) local_reads: LocalReads,
+    pub(super) shortcut: OnceLock<ShortcutSlot>,
     /// A node agent's heartbeat interval, if it is set. Otherwise zero.
     pub(super) heartbeat: Duration,
     pub(super) link: watch::Sender<Link>,
@@ -102,6 +104,7 @@ impl Connection {
             replies,
             read_timed_out: Recent::default(),
             local_reads: LocalReads::default(),
+            shortcut: OnceLock::new(),
             heartbeat: Duration::ZERO,
             link,
             bookmarks: tokio::sync::OnceCell::new(),

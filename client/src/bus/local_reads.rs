@@ -22,6 +22,10 @@ impl LocalReads {
     pub(super) fn pause(&self) {
         self.failed.record();
     }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.failed.is_within(PAUSE)
+    }
 }
 
 impl Connection {
@@ -29,7 +33,7 @@ impl Connection {
     pub(super) fn local_read_subject(&self) -> Option<Subject> {
         // Other clients share their first NATS server, so their reads would all reach one API server.
         let nats = self.nats.as_ref().filter(|_| self.identity.starts_with("gateway"))?;
-        if self.local_reads.failed.is_within(PAUSE) {
+        if self.local_reads.is_paused() {
             return None;
         }
         let losses = self.link.borrow().losses;

@@ -3,10 +3,12 @@
 use super::dial::Connection;
 use super::leader_change::LeaderChange;
 use super::replies::Reply;
+use super::shortcut::Destination;
 use super::{BusError, api_error, retry};
 use crate::metrics;
 use async_nats::Subject;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use kubus_proto::atomic::{ATOMIC_APPLY_PATH, ATOMIC_BYTES_LIMIT};
 use kubus_proto::request::{ATTEMPT_TIMEOUT_MS, OBJECT_LIMIT_BYTES};
 use kubus_proto::{ApiError, ApiRequest, ApiResponse, Reason, codec, rng};
@@ -73,12 +75,33 @@ async fn send_with_retries(
 ) -> Result<ApiResponse, BusError> {
     let payload: Bytes = codec::encode(&request)?.into();
     check_size(&request.path, request.body.len(), payload.len(), connection.transport.max_payload())?;
-    let slot = connection.replies.register();
+    let mut shortcut = take_shortcut(connection, &request, server, &payload);
+    let mut slot = None;
     let mut leader_change = LeaderChange::of(connection, request.method.is_write());
     let (mut attempt, mut pauses, mut timeouts, mut tried_leader) = (0, 0, 0, false);
     loop {
-        let failure = if wait_connected(connection, started + deadline).await {
-            let (reply, response) = slot.attempt(attempt);
+        let failure = if let Some(response) = shortcut.take() {
+            // A read stays in this process, where it cannot be lost.
+            let is_write = request.method.is_write();
+            let response = tokio::select! {
+                biased;
+                response = response => response,
+                () = attempt_timeout(connection, 0, started + deadline), if is_write => None,
+                () = leader_change.next(), if is_write => None,
+                () = tokio::time::sleep_until(started + deadline), if !is_write => None,
+            };
+            match response {
+                Some(response) if response.code < 400 => return Ok(response),
+                Some(response) => {
+                    if !is_write && response.code >= 500 {
+                        connection.local_reads.pause();
+                    }
+                    Failure::Rejected(response)
+                }
+                None => Failure::NoResponse,
+            }
+        } else if wait_connected(connection, started + deadline).await {
+            let (reply, response) = slot.get_or_insert_with(|| connection.replies.register()).attempt(attempt);
             let to_leader =
                 request.method.is_write() || (!tried_leader && connection.read_timed_out.is_within(LEADER_READS));
             let may_be_local = attempt == 0 && !to_leader && server.is_none();
@@ -154,6 +177,25 @@ async fn send_with_retries(
         metrics::BUS.retries.inc();
         attempt += 1;
     }
+}
+
+/// Starts the first attempt, if the connection has a shortcut for it.
+fn take_shortcut(
+    connection: &Connection,
+    request: &ApiRequest,
+    server: Option<&Subject>,
+    payload: &Bytes,
+) -> Option<BoxFuture<'static, Option<ApiResponse>>> {
+    let shortcut = connection.shortcut.get()?.get()?;
+    let destination = match server {
+        Some(subject) => Destination::Parts(subject),
+        None if request.method.is_write() => Destination::Leader,
+        // Over NATS, a watch's request comes after its subscription, so no event has to wait for a bookmark.
+        None if request.query.contains("watch=true") => return None,
+        None if connection.local_reads.is_paused() => return None,
+        None => Destination::Any,
+    };
+    shortcut.send(&connection.identity, destination, payload.clone())
 }
 
 /// Completes when an attempt times out. A node keeps waiting while a large response is arriving: its own response is

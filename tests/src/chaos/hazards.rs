@@ -106,7 +106,12 @@ impl Hazard {
             Kind::ClockAhead => jump(testbed, on, self.jump_s, workload).await?,
             Kind::ClockBehind => jump(testbed, on, -self.jump_s, workload).await?,
             Kind::GreedyTenant => tenant::list_greedily(testbed, on).await?,
-            Kind::SlowWatcher => tenant::watch_slowly(testbed, on).await?,
+            Kind::SlowWatcher => {
+                // Inside the API server, the gateway's memory could not be told from the change log's.
+                host.kubus(&["up", "--gateways=1"])?;
+                tenant::watch_slowly(testbed, on).await?;
+                host.kubus(&["up", "--gateways=0"])?;
+            }
         }
         wait_until_healthy(testbed, host)
     }

@@ -25,7 +25,7 @@ fn users_operate_a_cluster_from_the_browser() {
     if let Err(error) = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1") {
         assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
     }
-    let cluster = Cluster::up(&["--node-name", "one"]);
+    let cluster = Cluster::up(&["--node-name", "one", "--gateways", "1"]);
     cluster.run(&format!("apply -f {}", cluster.manifest("shop.yaml", include_str!("shop.yaml"))));
     let browser = Browser::start();
     browser.open(cluster.run("dashboard --url").trim());

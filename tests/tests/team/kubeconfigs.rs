@@ -16,7 +16,7 @@ const ROBOT: &str = "system:serviceaccount:dev:robot";
 
 #[test]
 fn a_kubeconfig_gives_exactly_its_own_permissions() {
-    let cluster = Cluster::up(&["--runtime", "sim"]);
+    let cluster = Cluster::up(&["--runtime", "sim", "--gateways", "1"]);
     let laptop = Laptop::at(cluster.home().join("laptop"));
     cluster.run("create namespace dev");
     cluster.run("create serviceaccount robot -n dev");

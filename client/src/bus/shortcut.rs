@@ -1,0 +1,38 @@
+//! Lets a client inside an API server's process send its requests without NATS.
+
+use super::Bus;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use kubus_proto::ApiResponse;
+use std::sync::{Arc, OnceLock};
+
+/// Where a request is going.
+#[derive(Clone, Copy, Debug)]
+pub enum Destination<'a> {
+    /// Any API server.
+    Any,
+    /// The leader.
+    Leader,
+    /// The API server with this subject, which has the parts of a large response.
+    Parts(&'a str),
+}
+
+/// Carries the first attempt of a request. Retries go over NATS.
+pub trait Shortcut: Send + Sync {
+    /// Sends an encoded request of `identity`, or returns `None` if it cannot reach the destination. An attempt that
+    /// ends without a response may have been applied.
+    fn send(
+        &self,
+        identity: &str,
+        to: Destination<'_>,
+        request: Bytes,
+    ) -> Option<BoxFuture<'static, Option<ApiResponse>>>;
+}
+
+/// Holds the shortcut once the API server can serve.
+pub type ShortcutSlot = Arc<OnceLock<Box<dyn Shortcut>>>;
+
+/// Makes `bus` and its clones use the shortcut in `slot`.
+pub fn use_shortcut(bus: &Bus, slot: ShortcutSlot) {
+    _ = bus.inner.shortcut.set(slot);
+}
