@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Settling time before the measurement.
 const QUIET: Duration = Duration::from_secs(15);
 /// The measured processes.
-const PROCESSES: [&str; 4] = ["controllers-1", "controllers-2", "apiserver-1", "nats-1"];
+const PROCESSES: [&str; 3] = ["controllers-1", "apiserver-1", "nats-1"];
 
 /// Measures `count` simulated nodes for `span`.
 pub async fn measure(count: u16, span: Duration) -> anyhow::Result<()> {

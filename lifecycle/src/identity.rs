@@ -13,7 +13,7 @@ pub fn identities(spec: &ClusterSpec) -> Vec<(String, Role)> {
     if !all.is_empty() {
         all.insert(0, ("admin".to_owned(), Role::Admin));
     }
-    for replica in spec.replicas() {
+    if let Some(replica) = spec.replica() {
         all.push((format!("scheduler-{replica}"), Role::Scheduler));
         all.push((format!("controllers-{replica}"), Role::Controllers));
     }

@@ -81,7 +81,7 @@ impl ClusterSpec {
 
     /// Name of this machine's Ingress controller, and its ports.
     pub fn ingress_name(&self) -> Option<(String, IngressPorts)> {
-        let replica = self.replicas().into_iter().next()?;
+        let replica = self.replica()?;
         self.ingress.map(|ports| (format!("ingress-{replica}"), ports))
     }
 }

@@ -33,6 +33,7 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     up::write_configuration(&spec, home)?;
     let all = up::processes(&spec, home)?;
     supervise::stop_background(home)?;
+    up::stop_outdated(home, &[], &all)?;
     supervise::start_background(home)?;
     let progress = step("Restarting processes");
     for process in &all {

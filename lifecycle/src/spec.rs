@@ -11,9 +11,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The format of the home directory. Format 2 added watermarks, epochs and saved settings.
 const FORMAT: u32 = 2;
-/// Scheduler and controller manager replicas of a single-machine cluster: a leader and a standby. In a multi-host
-/// cluster each control plane runs one of each.
-const STANDBY_REPLICAS: u8 = 2;
 /// NATS client port; on a single machine, that of the first server.
 const NATS_PORT: u16 = 4222;
 /// NATS route port, likewise.
@@ -326,12 +323,9 @@ impl ClusterSpec {
         self.local().next().is_some()
     }
 
-    /// Name suffixes of this machine's scheduler and controller manager replicas.
-    pub fn replicas(&self) -> Vec<String> {
-        match self.is_on_one_machine() {
-            true => (1..=STANDBY_REPLICAS).map(|i| i.to_string()).collect(),
-            false => self.local().map(|one| one.id.to_string()).collect(),
-        }
+    /// The name suffix of this machine's scheduler, controller manager and Ingress controller, if it has them.
+    pub fn replica(&self) -> Option<u64> {
+        if self.is_on_one_machine() { Some(1) } else { self.local().next().map(|one| one.id) }
     }
 
     /// The API server that runs this machine's only gateway; `None` if the gateways are separate processes.
@@ -341,7 +335,7 @@ impl ClusterSpec {
 
     /// Names and ports of this machine's gateways.
     pub fn gateway_names(&self) -> Vec<(String, u16)> {
-        let first = if self.is_on_one_machine() { 1 } else { self.local().map(|one| one.id).next().unwrap_or(1) };
+        let first = self.replica().unwrap_or(1);
         let name = |(position, port): (u64, &u16)| match position {
             _ if self.is_on_one_machine() => (format!("gateway-{}", position + 1), *port),
             0 => (format!("gateway-{first}"), *port),
@@ -503,7 +497,7 @@ mod tests {
         spec.change(&UpArgs::default(), |port| port).expect("again, with two control planes");
         spec.address = address("10.0.0.2");
         spec.joined = true;
-        assert_eq!((spec.replicas(), spec.initial_members()), (vec!["4".to_owned()], None));
+        assert_eq!((spec.replica(), spec.initial_members()), (Some(4), None));
         assert_eq!(spec.gateway_names()[0].0, "gateway-4");
         assert_eq!(spec.servers(0), ["tls://10.0.0.2:4222", "tls://10.0.0.1:4222"]);
         for wrong in [address("0.0.0.0"), address("10.0.0.1"), address("127.0.0.1")] {

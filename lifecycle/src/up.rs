@@ -128,10 +128,13 @@ fn prepare(args: &UpArgs, home: &Home) -> anyhow::Result<Vec<Process>> {
     Ok(all)
 }
 
-/// Stops the processes of `before` that are no longer `wanted`, or are wanted with other arguments.
+/// Stops the processes of `before` that are no longer `wanted`, or are wanted with other arguments. It also stops the
+/// standbys that releases up to 0.2.0 ran on one machine.
 pub fn stop_outdated(home: &Home, before: &[Process], wanted: &[Process]) -> anyhow::Result<()> {
     let outdated = before.iter().filter(|old| !wanted.contains(old)).map(|old| old.name.clone());
-    process::stop(home, &outdated.collect::<Vec<_>>(), RESTART_GRACE)
+    let is_unwanted = |name: &String| wanted.iter().all(|process| process.name != *name);
+    let standbys = ["scheduler-2", "controllers-2"].map(str::to_owned).into_iter().filter(is_unwanted);
+    process::stop(home, &outdated.chain(standbys).collect::<Vec<_>>(), RESTART_GRACE)
 }
 
 /// Starts the processes that are not running.
@@ -233,7 +236,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         return Ok(all);
     }
     all.extend(gateway::processes(spec, home));
-    for replica in spec.replicas() {
+    if let Some(replica) = spec.replica() {
         let name = format!("scheduler-{replica}");
         all.push(ours(&name, "kubus-scheduler", &name, spec.settings.variables.scheduler_arguments()));
         let name = format!("controllers-{replica}");

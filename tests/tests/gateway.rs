@@ -493,7 +493,7 @@ async fn health_metrics_and_more_than_one_gateway() {
         ("gateway-2", "kubus_gateway_connections "),
         ("apiserver-1", "apiserver_request_total{verb=\"POST\""),
         ("scheduler-1", "kubus_bus_requests_total"),
-        ("controllers-2", "kubus_bus_requests_total"),
+        ("controllers-1", "kubus_bus_requests_total"),
     ] {
         let answer = first.get(&format!("/metrics/{identity}")).await;
         assert!(answer.text().lines().any(|l| l.starts_with(line)), "{identity}: {line} is not in\n{}", answer.text());

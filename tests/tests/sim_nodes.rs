@@ -1,4 +1,4 @@
-//! Hundreds of simulated nodes in one process: pods are placed, spread, and the other replica takes over.
+//! Hundreds of simulated nodes in one process: pods are placed, spread, and a restarted scheduler takes over.
 
 use kubus_tests::Cluster;
 use kubus_tests::cluster::program;
@@ -29,6 +29,7 @@ fn hundreds_of_nodes_run_a_deployment_over_the_death_of_scheduler_and_controller
         assert!(name.starts_with(process), "{holder}");
         cluster.signal(name, Signal::SIGKILL);
     }
+    cluster.run("kubus up");
     cluster.run("kubectl scale deployment/wide --replicas=500");
     cluster.run("kubectl rollout status deployment/wide --timeout=120s");
     cluster.run("kubectl delete deployment wide");

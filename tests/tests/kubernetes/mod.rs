@@ -77,7 +77,7 @@ async fn merge_patch(client: &Https, path: &str, patch: &Value) -> Answer {
 
 /// Stops Kubus's own schedulers and controller managers.
 fn stop_controllers(cluster: &Cluster) {
-    for name in ["scheduler-1", "scheduler-2", "controllers-1", "controllers-2"] {
+    for name in ["scheduler-1", "controllers-1"] {
         cluster.signal(name, nix::sys::signal::Signal::SIGKILL);
     }
 }
