@@ -43,6 +43,17 @@ async fn nothing_is_lost_while_hosts_fail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_go_on_while_only_nats_or_only_direct_connections_are_partitioned() {
+    let (seed, testbed) = (kubus_tests::seed(), testbed(3, 0, false));
+    let all = chaos::internal::mix(seed, &schedule(seed, 3, 100));
+    let plan = ["NATS partitioned", "direct connections partitioned"]
+        .map(|name| all.iter().find(|(_, hazard)| hazard.is_some_and(|hazard| hazard.name() == name)).unwrap().clone());
+    let outcome = chaos::internal::run(&testbed, 3, seed, &plan, Duration::MAX).await;
+    let (outcome, hazards) = outcome.unwrap_or_else(|error| panic!("{error:#}\n{}", testbed.logs()));
+    assert_eq!((outcome.violations, hazards.len()), (Vec::new(), plan.len()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn control_planes_come_and_go_and_no_write_fails() {
     let testbed = testbed(3, 1, false);
     let [first, second, third, worker] = &testbed.hosts[..] else { panic!("four hosts") };

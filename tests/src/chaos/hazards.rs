@@ -1,9 +1,10 @@
-//! Faults that come with a check of their own: unusable disks, large clock jumps and misbehaving clients.
+//! Faults that come with a check of their own: unusable disks, large clock jumps, misbehaving clients and
+//! partitions of one port.
 
 use super::faults::{Fault, Step};
 use super::workload::Workload;
 use super::{RECOVERY_TIMEOUT, tenant};
-use crate::testbed::{Host, Testbed, internal};
+use crate::testbed::{Host, Link, Testbed, internal};
 use anyhow::{Context, ensure};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -19,6 +20,9 @@ const REST: Duration = Duration::from_secs(2);
 const JUMPS_S: [i32; 3] = [3 * 3_600, 30 * 86_400, 300 * 86_400];
 /// How far the date of a change may be from the time at which it was made, in seconds.
 const DATE_TOLERANCE_S: i64 = 5;
+/// The ports of NATS routes and of direct connections between API servers.
+const ROUTE_PORT: u16 = 6222;
+const PEER_PORT: u16 = 7222;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -28,6 +32,8 @@ enum Kind {
     ClockBehind,
     GreedyTenant,
     SlowWatcher,
+    NatsCut,
+    DirectCut,
 }
 
 /// A fault that runs until its check is complete.
@@ -48,7 +54,7 @@ pub fn mix(seed: u64, steps: &[Step]) -> Vec<Planned> {
     let (mut random, mut kinds, mut plan) = (StdRng::seed_from_u64(seed), Vec::new(), Vec::new());
     for steps in steps.chunks(FAULTS_PER_HAZARD) {
         if kinds.is_empty() {
-            kinds = vec![NoSpace, ReadOnly, ClockAhead, ClockBehind, GreedyTenant, SlowWatcher];
+            kinds = vec![NoSpace, ReadOnly, ClockAhead, ClockBehind, GreedyTenant, SlowWatcher, NatsCut, DirectCut];
             kinds.shuffle(&mut random);
         }
         let (hits_leader, jump_s) = (random.random_bool(2.0 / 3.0), *JUMPS_S.choose(&mut random).unwrap_or(&0));
@@ -69,13 +75,18 @@ impl Hazard {
             Kind::ClockBehind => "clock jumps back",
             Kind::GreedyTenant => "greedy tenant",
             Kind::SlowWatcher => "slow watcher",
+            Kind::NatsCut => "NATS partitioned",
+            Kind::DirectCut => "direct connections partitioned",
         }
     }
 
     /// Whether this testbed supports it. A shared disk is never made unusable.
     pub fn is_possible(&self, testbed: &Testbed, control_planes: usize) -> bool {
-        !matches!(self.kind, Kind::NoSpace | Kind::ReadOnly)
-            || testbed.hosts[..control_planes].iter().all(Host::has_disk)
+        match self.kind {
+            Kind::NoSpace | Kind::ReadOnly => testbed.hosts[..control_planes].iter().all(Host::has_disk),
+            Kind::NatsCut | Kind::DirectCut => control_planes >= 3,
+            _ => true,
+        }
     }
 
     /// Injects it on host `on`, checks the cluster, clears it, and checks that the host is healthy again.
@@ -103,6 +114,23 @@ impl Hazard {
                 set(host, false)?;
                 checked?;
             }
+            Kind::NatsCut | Kind::DirectCut => {
+                wait_for_direct_peers(testbed, on, control_planes - 1)?;
+                let during = async {
+                    internal::block_port(host, if self.kind == Kind::NatsCut { ROUTE_PORT } else { PEER_PORT })?;
+                    if self.kind == Kind::NatsCut {
+                        steps_aside(testbed, &testbed.hosts[id % control_planes], id)?;
+                    } else {
+                        wait_for_direct_peers(testbed, on, 0)?;
+                        wait_until_healthy(testbed, host)?;
+                    }
+                    workload.wait_for_writes(RECOVERY_TIMEOUT).await
+                };
+                let checked = during.await;
+                host.set_link(&Link::default())?;
+                checked?;
+                wait_for_direct_peers(testbed, on, control_planes - 1)?;
+            }
             Kind::ClockAhead => jump(testbed, on, self.jump_s, workload).await?,
             Kind::ClockBehind => jump(testbed, on, -self.jump_s, workload).await?,
             Kind::GreedyTenant => tenant::list_greedily(testbed, on).await?,
@@ -121,9 +149,17 @@ fn wait_until_healthy(testbed: &Testbed, host: &Host) -> anyhow::Result<()> {
     testbed.wait("a healthy status", || host.kubus(&["status"]).map(|_| true))
 }
 
+fn wait_for_direct_peers(testbed: &Testbed, on: usize, count: usize) -> anyhow::Result<()> {
+    let (path, line) = (format!("/metrics/apiserver-{}", on + 1), format!("kubus_raft_direct_peers {count}"));
+    // Only HTTPS serves metrics, and the last flag selects it.
+    testbed.wait(&line, || {
+        Ok(testbed.hosts[on].kubus(&["get", "--raw", &path, "--tls-server-name=kubernetes"])?.contains(&line))
+    })
+}
+
 /// Waits until `witness` shows another leader, and member `id` as unhealthy.
 fn steps_aside(testbed: &Testbed, witness: &Host, id: usize) -> anyhow::Result<()> {
-    testbed.wait("the member without a disk to be reported, and not to lead", || {
+    testbed.wait("the member to be reported, and not to lead", || {
         let members = witness.kubus(&["member", "list"])?;
         let own = members.lines().find(|line| line.starts_with(&format!("{id} "))).context("it is not listed")?;
         Ok(!own.contains("Healthy") && !own.contains("true") && members.contains("true"))
@@ -164,12 +200,12 @@ mod tests {
 
     #[test]
     fn a_plan_keeps_its_faults_and_has_every_hazard_early() {
-        let steps = crate::chaos::faults::schedule(7, 3, 6 * FAULTS_PER_HAZARD);
+        let steps = crate::chaos::faults::schedule(7, 3, 8 * FAULTS_PER_HAZARD);
         let plan = mix(7, &steps);
         assert!(plan.iter().filter(|(_, hazard)| hazard.is_none()).map(|(step, _)| step).eq(&steps));
         assert_eq!(
             plan.iter().filter_map(|(_, hazard)| Some(hazard.as_ref()?.name())).collect::<BTreeSet<_>>().len(),
-            6
+            8
         );
     }
 }

@@ -31,6 +31,11 @@ pub mod internal {
     pub use crate::poll::pause;
     use crate::{Host, disk};
 
+    /// Partitions one TCP port of the host, until [`Host::set_link`].
+    pub fn block_port(host: &Host, port: u16) -> anyhow::Result<()> {
+        crate::network::block_port(&host.name, port)
+    }
+
     /// Takes the last byte of the host's dedicated disk, or frees the space again.
     pub fn exhaust_disk(host: &Host, is_exhausted: bool) -> anyhow::Result<()> {
         host.fill_disk(is_exhausted)?;

@@ -49,9 +49,22 @@ impl Link {
 
     /// Loads the rules in a host's network namespace.
     pub(crate) fn apply(&self, namespace: &str) -> anyhow::Result<()> {
-        let net = format!("--net=/run/netns/{namespace}");
-        feed(Command::new("nsenter").args([&net, "nft", "-f", "-"]), &self.rules())
+        load(namespace, &self.rules())
     }
+}
+
+fn load(namespace: &str, rules: &str) -> anyhow::Result<()> {
+    feed(Command::new("nsenter").args([&format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"]), rules)
+}
+
+/// Drops the packets between a host and the others that have this TCP port at either end, until the next [`Link`].
+pub(crate) fn block_port(namespace: &str, port: u16) -> anyhow::Result<()> {
+    let rules = ["in iifname", "out oifname"].map(|chain| {
+        ["sport", "dport"]
+            .map(|end| format!("add rule inet kubus_testbed {chain} != lo tcp {end} {port} drop\n"))
+            .concat()
+    });
+    load(namespace, &(Link::default().rules() + &rules.concat()))
 }
 
 /// Creates the bridge that connects the hosts and the real machine.
