@@ -47,7 +47,14 @@ const WATCH_CONNECTIONS: usize = 10;
 
 /// Starts a cluster with simulated containers.
 pub fn cluster(control_planes: u8, nodes: u16) -> Cluster {
-    Cluster::up(&["--control-planes", &control_planes.to_string(), "--nodes", &nodes.to_string(), "--runtime", "sim"])
+    Cluster::up(&[
+        "--control-planes",
+        &control_planes.to_string(),
+        "--nodes",
+        &nodes.to_string(),
+        "--runtime=sim",
+        "--gateways=1",
+    ])
 }
 
 /// Runs the API benchmarks and compares them with `peer`.

@@ -127,6 +127,9 @@ enum Command {
         /// Number of API servers, and of etcd members
         #[arg(long, default_value_t = 3)]
         control_planes: u8,
+        /// Number of separate gateway processes, as for `kubus up`
+        #[arg(long, default_value_t = 0)]
+        gateways: u8,
         /// Measure only Kubus, and then the recovery times of its loaded control plane
         #[arg(long)]
         alone: bool,
@@ -163,8 +166,8 @@ fn main() -> anyhow::Result<()> {
             }
             Command::Nodes { count, seconds } => nodes::measure(count, Duration::from_secs(seconds)).await,
             Command::Scale { nodes, pods, control_planes } => scale::measure(nodes, pods, control_planes).await,
-            Command::Versus { runs, pods, control_planes, alone } => {
-                versus::compare(runs, pods, control_planes, alone).await
+            Command::Versus { runs, pods, control_planes, gateways, alone } => {
+                versus::compare(runs, pods, control_planes, gateways, alone).await
             }
             Command::Scheduler { nodes, pods, only } => scheduler::measure(nodes, pods, only).await,
             Command::Gateway { seconds, control_planes } => {

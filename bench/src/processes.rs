@@ -63,6 +63,12 @@ impl Processes {
     }
 }
 
+/// The context switches of the whole machine since it booted, including those of clients and kernel threads.
+pub fn context_switches() -> anyhow::Result<u64> {
+    let text = std::fs::read_to_string("/proc/stat")?;
+    text.lines().find_map(|line| line.strip_prefix("ctxt ")?.parse().ok()).context("malformed /proc/stat")
+}
+
 /// Formats CPU time per operation in microseconds: the total, then each process with at least 1% of it.
 pub fn cpu_per_operation(used: &CpuTimes, operations: usize) -> String {
     let total: f64 = used.values().sum();

@@ -15,25 +15,45 @@ use std::time::{Duration, Instant};
 /// A member counts as caught up within this many revisions of the most advanced one, since writes continue.
 const LAG_LIMIT: u64 = 100;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+const ROUNDS: usize = 7;
+const PAUSE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Kills the leader of `cluster`, which has at least three members, and brings it back twice.
+/// Kills the leader of `cluster`, which has at least three members, several times. Then it repairs a member.
 pub async fn measure(cluster: &Cluster, bus: &Bus) -> anyhow::Result<()> {
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        // A member that has just restarted does not vote.
+        tokio::time::sleep(PAUSE).await;
+        rounds.push(replace_leader(cluster, bus).await?);
+    }
+    for (position, name) in ["Failover: from SIGKILL to the next write", "Restart of that member"].iter().enumerate() {
+        rounds.sort_by_key(|round| round[position]);
+        let [least, median, most] = [0, ROUNDS / 2, ROUNDS - 1].map(|rank| rounds[rank][position]);
+        print_value(name, format!("{median:.1?} ({least:.1?} to {most:.1?})"));
+    }
+    let follower = if cluster.leader(bus).await == 1 { 2 } else { 1 };
+    let repair = recover(cluster, bus, &format!("kubus member repair {follower}"), follower).await?;
+    print_value("Catch-up of a member from an empty store", format!("{repair:.1?}"));
+    Ok(())
+}
+
+/// Kills the leader and restarts it. Returns the time to the next write, and the time of the restart.
+pub async fn replace_leader(cluster: &Cluster, bus: &Bus) -> anyhow::Result<[Duration; 2]> {
+    let write = || create_one(bus.clone(), "default", kubus_proto::rng::uuid().to_string());
     let leader = cluster.leader(bus).await;
+    // The worst case: the followers have just received a message.
+    write().await?;
     let killed = Instant::now();
     cluster.signal(&format!("apiserver-{leader}"), Signal::SIGKILL);
-    create_one(bus.clone(), "default", "after-failover".to_owned()).await?;
-    print_value("Failover: from SIGKILL to the next write", format!("{:.1?}", killed.elapsed()));
-    for (name, command) in [
-        ("Restart of that member", "kubus up".to_owned()),
-        ("Catch-up of that member from an empty store", format!("kubus member repair {leader}")),
-    ] {
-        let started = Instant::now();
-        cluster.run(&command);
-        wait_until_caught_up(bus, leader).await?;
-        print_value(name, format!("{:.1?}", started.elapsed()));
-    }
-    Ok(())
+    write().await?;
+    Ok([killed.elapsed(), recover(cluster, bus, "kubus up", leader).await?])
+}
+
+async fn recover(cluster: &Cluster, bus: &Bus, command: &str, id: u64) -> anyhow::Result<Duration> {
+    let started = Instant::now();
+    cluster.run(command);
+    wait_until_caught_up(bus, id).await.map(|()| started.elapsed())
 }
 
 async fn wait_until_caught_up(bus: &Bus, id: u64) -> anyhow::Result<()> {

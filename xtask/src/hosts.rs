@@ -36,16 +36,7 @@ fn unstable_root() -> anyhow::Result<PathBuf> {
     let complete = root.with_extension("complete");
     if !complete.exists() {
         anyhow::ensure!(!root.exists(), "{} is incomplete; check it for mounts and remove it", root.display());
-        tools::ensure(&[&tools::MMDEBSTRAP])?;
-        std::fs::create_dir_all(tools::folder())?;
-        // A system that uses a snapshot mirror has this option, and the new root needs it too.
-        let inherited = kubus_testbed::command::run("apt-config dump Acquire::Check-Valid-Until")?;
-        build::run(
-            Command::new("unshare")
-                .args(["--mount", "mmdebstrap", "--variant=apt", "--include", PACKAGES, "unstable"])
-                .args(inherited.lines().map(|option| format!("--aptopt={option}")))
-                .arg(&root),
-        )?;
+        tools::debian_unstable("apt", PACKAGES, &root)?;
         std::fs::write(complete, "")?;
     }
     Ok(root)

@@ -3,9 +3,9 @@
 use crate::measurement::Measurement;
 use anyhow::{Context, ensure};
 use kubus_tests::cluster::text;
-use kubus_tests::https::{Https, Lines};
+use kubus_tests::https::{Https, Lines, request};
 use kubus_tests::tools;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 const JSON: &str = "content-type: application/json";
@@ -45,6 +45,18 @@ impl Client {
         let response = self.https.ask("POST", path, &[self.headers(), vec![JSON]].concat(), object.to_string()).await;
         ensure!(response.code == 201, "POST {path}: {}", response.text());
         Ok(response.json())
+    }
+
+    /// Changes an annotation of the object at `path` until a patch fails.
+    pub async fn keep_patching(&self, path: &str, pause: Duration) -> anyhow::Result<()> {
+        let headers = [self.headers(), vec!["content-type: application/merge-patch+json"]].concat();
+        let mut connection = self.https.connect().await;
+        loop {
+            let patch = json!({"metadata": {"annotations": {"change": kubus_proto::rng::uuid()}}});
+            let response = connection.whole(request("PATCH", path, &headers, patch.to_string())).await;
+            ensure!(response.code == 200, "PATCH {path}: {}", response.text());
+            tokio::time::sleep(pause).await;
+        }
     }
 
     pub async fn watch(&self, path: &str) -> anyhow::Result<Lines> {

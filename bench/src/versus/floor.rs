@@ -14,7 +14,8 @@ const ENTRY_BYTES: usize = 1_500;
 
 /// Measures Kubus with requests that do no work, and the disk without Kubus.
 pub async fn measure(client: &Client, processes: &Processes) -> anyhow::Result<()> {
-    for (name, path) in [("Floor: TLS and HTTP/2", "/livez"), ("Floor: the same and a NATS round trip", "/version")] {
+    for (name, path) in [("Floor: TLS and HTTP/2", "/livez"), ("Floor: the same and the request pipeline", "/version")]
+    {
         let before = processes.cpu()?;
         let rate = client.load(path, REQUESTS, CLIENTS, None).await?.rate();
         print_value(

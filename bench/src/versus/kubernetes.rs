@@ -17,6 +17,15 @@ pub struct ControlPlane {
     directory: tempfile::TempDir,
 }
 
+/// Prints the versions of the peer's binaries.
+pub fn print_versions() -> anyhow::Result<()> {
+    for binary in ["kube-apiserver", "etcd-current"] {
+        let version = kubus_tests::testbed::command::output(Command::new(tools::require(binary)).arg("--version"))?;
+        println!("{}", version.lines().next().unwrap_or_default());
+    }
+    Ok(())
+}
+
 impl ControlPlane {
     /// Starts `replicas` etcd members and API servers, one scheduler and one controller manager.
     pub async fn start(replicas: u8) -> anyhow::Result<Self> {
@@ -34,7 +43,7 @@ impl ControlPlane {
         for [id, store, port] in members {
             let (peer, store) = (url(*id), url(*store));
             plane.spawn(&format!(
-                "etcd --name e{id} --data-dir e{id} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
+                "etcd-current --name e{id} --data-dir e{id} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} \
                  --listen-client-urls {store} --advertise-client-urls {store} --initial-cluster {peers}"
             ))?;
             plane.spawn(&format!(

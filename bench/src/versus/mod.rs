@@ -15,13 +15,16 @@ use kubus_tests::Cluster;
 use workload::{Figure, Unit};
 
 /// Measures each system `runs` times and prints the medians.
-pub async fn compare(runs: u8, pods: usize, replicas: u8, alone: bool) -> anyhow::Result<()> {
+pub async fn compare(runs: u8, pods: usize, replicas: u8, gateways: u8, alone: bool) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    if !alone {
+        kubernetes::print_versions()?;
+    }
     for run in 1..=runs {
         for is_kubus in if run % 2 == 1 { [true, false] } else { [false, true] } {
             if is_kubus {
                 println!("\nRun {run} of {runs}: Kubus, {replicas} replicas");
-                ours.push(kubus(pods, replicas, alone && replicas >= 3).await?);
+                ours.push(kubus(pods, replicas, gateways, alone && replicas >= 3).await?);
             } else if !alone {
                 println!("\nRun {run} of {runs}: Kubernetes, {replicas} replicas");
                 let peer = kubernetes::ControlPlane::start(replicas).await?;
@@ -36,10 +39,13 @@ pub async fn compare(runs: u8, pods: usize, replicas: u8, alone: bool) -> anyhow
     Ok(())
 }
 
-async fn kubus(pods: usize, replicas: u8, with_recovery: bool) -> anyhow::Result<Vec<Figure>> {
-    let replicas = replicas.to_string();
-    let cluster =
-        Cluster::up(&["--control-planes", &replicas, "--nodes", "0", "--runtime", "sim", "--node-grace-ms", "3600000"]);
+async fn kubus(pods: usize, replicas: u8, gateways: u8, with_recovery: bool) -> anyhow::Result<Vec<Figure>> {
+    let (planes, gateways) = (format!("--control-planes={replicas}"), format!("--gateways={gateways}"));
+    let cluster = Cluster::up(&[&planes, &gateways, "--nodes", "0", "--runtime", "sim", "--node-grace-ms", "3600000"]);
+    // Member 1 has the gateway and leads a new cluster, but most clients reach a follower.
+    if replicas > 1 {
+        recovery::replace_leader(&cluster, &cluster.bus().await).await?;
+    }
     let (admin, processes) = (Client::new(cluster.https(1), None), Processes::of(&cluster, |_| true)?);
     let figures = workload::run(&admin, &processes, pods).await?;
     floor::measure(&admin, &processes).await?;

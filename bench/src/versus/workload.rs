@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::objects;
 use crate::measurement::{Measurement, print_value};
-use crate::processes::{Processes, cpu_per_operation, memory_summary};
+use crate::processes::{self, Processes, cpu_per_operation, memory_summary};
 use anyhow::Context;
 use kubus_tests::https::Lines;
 use serde_json::{Value, json};
@@ -19,6 +19,8 @@ const WATCHERS: usize = 100;
 /// Creates that each watcher receives.
 const WATCHED: usize = 1_000;
 const DEPLOYMENT_COUNT: usize = 20;
+/// The pause between two changes of a listed object.
+const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 const REPLICAS: usize = 100;
 
 /// What a figure counts.
@@ -63,16 +65,18 @@ pub async fn run(admin: &Client, processes: &Processes, pods: usize) -> anyhow::
     let first = run.client.get(&format!("{reads}?limit=1")).await?;
     let name = first["items"][0]["metadata"]["name"].as_str().context("the list is empty")?;
     run.requests("Get, 64 clients", &format!("{reads}/{name}"), 19_200, 64, None).await?;
-    run.requests("List of 500, 8 clients", &reads, 480, 8, None).await?;
+    run.requests("Unchanged list of 500, 8 clients", &reads, 480, 8, None).await?;
     run.client.load("/api/v1/nodes", NODES, 50, Some(objects::node())).await?;
     tokio::time::sleep(SETTLE).await;
     run.pods(pods).await?;
     // The schedulers are still writing their Events.
     tokio::time::sleep(SETTLE).await;
-    run.requests("Label query over all pods", "/api/v1/pods?labelSelector=app%3Dnone", 240, 8, None).await?;
     run.deployments().await?;
     run.memory("Memory, loaded")?;
     tokio::time::sleep(SETTLE).await;
+    let (query, pod) = ("/api/v1/pods?labelSelector=app%3Dd0", format!("{NAMESPACES}/rollout/pods"));
+    run.changing_list("Label query for 100 pods, one of them changing", query, &pod).await?;
+    run.changing_list("List of 500, one of them changing", &reads, &reads).await?;
     // Kubus' gateway caches only complete lists, so it encodes each of these pages.
     run.requests("Page of 499, 8 clients", &format!("{reads}?limit=499"), 480, 8, None).await?;
     run.watches().await?;
@@ -123,11 +127,13 @@ impl Run<'_> {
         count: usize,
         work: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
+        let switches = processes::context_switches()?;
         let (before, started) = (self.processes.cpu()?, Instant::now());
         let result = work(&self.client).await?;
         let rate = count as f64 / started.elapsed().as_secs_f64();
         let cpu = cpu_per_operation(&self.processes.cpu_since(&before)?, count);
-        self.record(name, Unit::PerSecond, rate, &format!("CPU {cpu}"));
+        let switches = (processes::context_switches()? - switches) as f64 / count as f64;
+        self.record(name, Unit::PerSecond, rate, &format!("{switches:.1} context switches, CPU {cpu}"));
         Ok(result)
     }
 
@@ -142,6 +148,17 @@ impl Run<'_> {
         let measurement = self.timed(name, count, async |client| client.load(path, count, clients, body).await).await?;
         self.record_p99(name, &measurement);
         Ok(())
+    }
+
+    /// Eight clients list `path` while another keeps patching its first item, which is in `collection`.
+    async fn changing_list(&mut self, name: &str, path: &str, collection: &str) -> anyhow::Result<()> {
+        let (client, list) = (self.client.clone(), self.client.get(path).await?);
+        let first = list["items"][0]["metadata"]["name"].as_str().context("the list is empty")?;
+        let object = format!("{collection}/{first}");
+        tokio::select! {
+            listed = self.requests(name, path, 480, 8, None) => listed,
+            failed = client.keep_patching(&object, CHANGE_PAUSE) => failed,
+        }
     }
 
     async fn pods(&mut self, count: usize) -> anyhow::Result<()> {

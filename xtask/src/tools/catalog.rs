@@ -200,7 +200,12 @@ pub const INGRESS_BENCHMARK: &[&Tool] = &[
 pub const VERSUS_BENCHMARK: &[&Tool] = &[
     &debian("nghttp2-client", &["h2load"], "the client of the comparison with Kubernetes"),
     &KUBERNETES,
-    &conda("etcd", &["etcd"], "the store of Kubernetes; below 3.4.31 it slows Kubernetes' lists"),
+    &Tool {
+        name: "etcd of Debian unstable",
+        why: "the store of Kubernetes",
+        probe: Probe::Installed("etcd-current"),
+        source: Source::Other(install::current_etcd),
+    },
 ];
 
 pub const QEMU_SYSTEM: Tool = debian("qemu-system-x86", &["qemu-system-x86_64"], "runs a guest with another kernel");

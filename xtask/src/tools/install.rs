@@ -44,6 +44,29 @@ pub fn apt_binary(package: &str, path: &str) -> anyhow::Result<()> {
     build::run(Command::new("sh").args(["-c", script, "sh", package, path]).arg(folder()))
 }
 
+/// Creates a root file system of Debian unstable with a `variant` of mmdebstrap and `packages`, separated by commas.
+pub fn debian_unstable(variant: &str, packages: &str, root: &Path) -> anyhow::Result<()> {
+    super::ensure(&[&super::MMDEBSTRAP])?;
+    std::fs::create_dir_all(folder())?;
+    // A system that uses a snapshot mirror has this option, and the new root needs it too.
+    let inherited = kubus_testbed::command::run("apt-config dump Acquire::Check-Valid-Until")?;
+    build::run(
+        Command::new("unshare")
+            .args(["--mount", "mmdebstrap", "--variant", variant, "--include", packages, "unstable"])
+            .args(inherited.lines().map(|option| format!("--aptopt={option}")))
+            .arg(root),
+    )
+}
+
+/// With the etcd of conda-forge or Debian 12, kube-apiserver cannot serve consistent lists from its cache.
+pub fn current_etcd() -> anyhow::Result<()> {
+    let root = folder().join("etcd-packages");
+    _ = std::fs::remove_dir_all(&root);
+    debian_unstable("extract", "etcd-server", &root)?;
+    std::fs::rename(root.join("usr/bin/etcd"), folder().join("etcd-current"))?;
+    Ok(std::fs::remove_dir_all(root)?)
+}
+
 /// Installs conda-forge packages, separated by spaces, and links their `binaries` into the tools directory.
 pub fn conda(packages: &str, binaries: &[&str]) -> anyhow::Result<()> {
     let environment = environment_of(binaries[0]);
