@@ -38,6 +38,8 @@ const STATE_BACKLOG_BYTES: usize = 8 << 20;
 const STATE_DELAY: Duration = Duration::from_millis(500);
 /// Number of pending changes that are written without further delay.
 const STATE_BATCH_COUNT: usize = 512;
+/// A lone state write below this size does not wake a thread that is collecting them. The next log write does.
+const UNANNOUNCED_BYTES: usize = 64 << 10;
 /// Interval between free space checks while the disk is full.
 const SPACE_POLL: Duration = Duration::from_millis(200);
 /// Free space that a batch needs, as a multiple of its size. sled rewrites the pages that it changes.
@@ -162,8 +164,13 @@ impl Writer {
         };
         let permit = self.bytes.clone().acquire_many_owned(bytes.min(QUEUE_BYTES) as u32);
         queued.permit = Some(permit.await.map_err(|_| Closed)?);
+        let can_wait = matches!(queued.write, Write::Apply { .. })
+            && bytes < UNANNOUNCED_BYTES
+            && self.queue.capacity() == self.queue.max_capacity();
         self.queue.send(queued).await.map_err(|_| Closed)?;
-        self.thread.unpark();
+        if !can_wait {
+            self.thread.unpark();
+        }
         Ok(())
     }
 }
