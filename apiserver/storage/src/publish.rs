@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior};
 
 /// Maximum number of applied batches waiting to be published. Further batches are dropped.
 const QUEUE_COUNT: usize = 1_024;
@@ -177,6 +177,7 @@ impl Publisher {
         let mut scopes = Scopes::default();
         let mut bookmarks = tokio::time::interval(BOOKMARK_INTERVAL);
         let mut scope_bookmarks = tokio::time::interval(SCOPE_INTERVAL);
+        scope_bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 // Rare events come first, so that a stream of changes cannot starve them.
@@ -201,7 +202,7 @@ impl Publisher {
                     self.bookmark(&mut inbox, &mut scopes).await;
                     bookmarks.reset_after(bookmark_interval(self.shown.state.load().view("/nodes").len()));
                 }
-                _ = scope_bookmarks.tick() => self.scope_bookmarks(&mut inbox, &mut scopes).await,
+                _ = scope_bookmarks.tick(), if !scopes.recent.is_empty() => self.scope_bookmarks(&mut inbox, &mut scopes).await,
                 entries = inbox.queue.recv() => match entries {
                     Some((entries, _permit)) => self.publish(&entries, &mut scopes).await,
                     None => return,

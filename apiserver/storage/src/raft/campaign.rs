@@ -55,6 +55,7 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
             () = wait_out_election(&mut vote_write) => {}
         }
         // The timer also expires on the leader, which receives no heartbeats.
+        wait_for_peers(&raft).await;
         let campaigns = may_lead(&metrics.borrow_watched());
         if campaigns {
             tracing::info!(refusals, "no heartbeat from a leader; starting an election");
@@ -79,6 +80,15 @@ pub async fn run(raft: Raft, mut leader_contact: watch::Receiver<Instant>, log: 
             Err(_) => 0,
         };
     }
+}
+
+/// Waits while this member leads a cluster of one.
+pub(super) async fn wait_for_peers(raft: &Raft) {
+    let mut servers = raft.server_metrics();
+    // An error means that Raft has stopped.
+    _ = servers
+        .wait_until(|server| server.state != ServerState::Leader || server.membership_config.nodes().count() > 1)
+        .await;
 }
 
 /// Makes a majority persist their votes for the next term before that term starts. openraft's vote timeout is shorter

@@ -4,7 +4,7 @@
 //! leader from elections, and a leader whose process has exited does not need it.
 
 use super::barrier::LEASE_AGE;
-use super::campaign::is_voter;
+use super::campaign::{is_voter, wait_for_peers};
 use super::leadership_transfer::other_voters;
 use super::log::Log;
 use super::network::{CallError, Peers};
@@ -76,6 +76,7 @@ impl EarlyElection {
     pub async fn run(self: Arc<Self>, id: u64, peers: Peers) {
         loop {
             let Some(leader) = self.leader() else {
+                wait_for_peers(&self.raft).await;
                 tokio::time::sleep(SILENCE).await;
                 continue;
             };

@@ -39,9 +39,8 @@ impl Leadership {
     pub async fn run(self, raft: Raft, mut position: watch::Receiver<Position>) {
         let mut servers = raft.server_metrics();
         let metrics = raft.metrics();
-        let mut interval = tokio::time::interval(INTERVAL);
         loop {
-            let applying = {
+            let (applying, needs_timers) = {
                 let metrics = metrics.borrow_watched();
                 let position = *position.borrow_and_update();
                 let leads = leads(&metrics, position);
@@ -51,12 +50,16 @@ impl Leadership {
                 if changed {
                     tracing::info!(id = metrics.id, term = metrics.current_term, leads, "leadership changed");
                 }
-                metrics.state == ServerState::Leader && !leads
+                // Unlike `metrics`, this is current when it wakes the task.
+                let has_peers = servers.borrow_watched().membership_config.nodes().any(|(id, _)| *id != metrics.id);
+                (metrics.state == ServerState::Leader && !leads, has_peers || !leads)
             };
+            // openraft ticks 40 times a second, only to send heartbeats.
+            raft.runtime_config().tick(needs_timers);
             tokio::select! {
                 biased;
                 changed = servers.changed() => if changed.is_err() { return },
-                _ = interval.tick() => {}
+                _ = tokio::time::sleep(INTERVAL), if needs_timers => {}
                 // Only a leader that has yet to apply its first entry needs to wake for every applied entry.
                 changed = position.changed(), if applying => if changed.is_err() { return },
             }
