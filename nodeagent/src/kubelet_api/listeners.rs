@@ -109,10 +109,10 @@ fn bind(address: SocketAddr, filter: Option<&[SockFilter]>) -> io::Result<Socket
 
 /// Whether packets on this interface come from the machine itself or from its containers.
 fn is_local(interface: &str) -> bool {
-    let is_network_id = |id: &str| id.len() == BRIDGE.1 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_id = |id: &str| id.bytes().all(|byte| byte.is_ascii_hexdigit());
     ["lo", "docker0"].contains(&interface)
-        || interface.starts_with("kubus-")
-        || interface.strip_prefix(BRIDGE.0).is_some_and(is_network_id)
+        || interface.strip_prefix("kubus-").is_some_and(is_id)
+        || interface.strip_prefix(BRIDGE.0).is_some_and(|id| id.len() == BRIDGE.1 && is_id(id))
 }
 
 fn local_interfaces() -> io::Result<Vec<u32>> {
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn only_loopback_and_container_bridges_are_local() {
         assert!(["lo", "docker0", "kubus-1a2b", "br-0123456789ab"].into_iter().all(is_local));
-        assert!(!["eth0", "br0", "br-lan", "wg0"].into_iter().any(is_local));
+        assert!(!["eth0", "br0", "br-lan", "wg0", "kubus-vxlan"].into_iter().any(is_local));
         assert!(["tls://127.0.0.2:4222", "tls://[::1]:4222"].into_iter().all(is_loopback));
         assert!(!is_loopback("tls://10.0.0.1:4222"));
     }
