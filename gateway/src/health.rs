@@ -129,7 +129,9 @@ pub async fn handle(gateway: &Gateway, path: &str, query: &str) -> Option<Respon
     }
     let mut results = Vec::with_capacity(selected.len());
     for check in selected {
-        results.push((check, check.passes(gateway).await));
+        let has_passed = check.passes(gateway).await;
+        gateway.metrics().record_check(group.name, check.name(), has_passed);
+        results.push((check, has_passed));
     }
     let verbose = pairs.iter().any(|(key, _)| key == "verbose");
     let name = if one.is_empty() { name.to_owned() } else { format!("{name}/{one}") };

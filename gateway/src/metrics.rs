@@ -20,6 +20,12 @@ pub use crate::compat::metrics::*;
 /// `/metrics/node:n1`.
 pub const PATH: &str = "/metrics";
 
+/// Below [`PATH`], the results of the health checks, as kube-apiserver has them.
+const HEALTH: &str = "slis";
+
+/// Labels as names and values.
+type Labels<const N: usize> = [(&'static str, &'static str); N];
+
 /// Labels of the TLS handshake counter.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Handshake {
@@ -33,6 +39,9 @@ pub struct Metrics {
     pub requests: RequestMetrics,
     connections: Gauge,
     handshakes: Family<Handshake, Counter>,
+    health: Registry,
+    last_checks: Family<Labels<2>, Gauge>,
+    checks: Family<Labels<3>, Counter>,
 }
 
 impl Metrics {
@@ -44,7 +53,21 @@ impl Metrics {
         let own = registry.sub_registry_with_prefix("kubus_gateway");
         own.register("connections", "Number of open client connections", connections.clone());
         own.register("tls_handshakes", "Number of TLS handshakes, by result", handshakes.clone());
-        Self { registry: Arc::new(registry), requests, connections, handshakes }
+        let (mut health, last_checks, checks) = (Registry::default(), Family::default(), Family::default());
+        health.register(
+            "kubernetes_healthcheck",
+            "Whether a health check passed when it last ran",
+            last_checks.clone(),
+        );
+        health.register("kubernetes_healthchecks", "Number of health checks, by result", checks.clone());
+        Self { registry: Arc::new(registry), requests, connections, handshakes, health, last_checks, checks }
+    }
+
+    /// Records the result of the check `name` at the health endpoint `group`.
+    pub(crate) fn record_check(&self, group: &'static str, name: &'static str, has_passed: bool) {
+        self.last_checks.get_or_create(&[("name", name), ("type", group)]).set(has_passed.into());
+        let status = if has_passed { "success" } else { "error" };
+        self.checks.get_or_create(&[("name", name), ("status", status), ("type", group)]).inc();
     }
 
     /// Counts a TLS handshake. `result` is `ok`, `failed`, `timeout` or `displaced` (evicted by a newer connection).
@@ -87,6 +110,8 @@ pub async fn handle(gateway: &Gateway, request: ApiRequest) -> Result<Response<B
     bus.request_ok(request).await.map_err(bus_error)?;
     let text = if identity.is_empty() || identity == bus.identity() {
         metrics::text(&gateway.metrics().registry)
+    } else if identity == HEALTH {
+        metrics::text(&gateway.metrics().health)
     } else {
         metrics::of(bus, &kubus_proto::path::decode(identity)).await.map_err(bus_error)?.ok_or_else(|| {
             ApiError::new(Reason::NotFound, format!("no component with the identity {identity:?} serves metrics"))

@@ -490,6 +490,8 @@ async fn health_metrics_and_more_than_one_gateway() {
         assert!(text.lines().any(|l| l.starts_with(line)), "{line} is not in\n{text}");
     }
     for (identity, line) in [
+        ("slis", "kubernetes_healthcheck{name=\"ping\",type=\"readyz\"} 1"),
+        ("slis", "kubernetes_healthchecks_total{name=\"ping\",status=\"success\",type=\"readyz\"} "),
         ("gateway-2", "kubus_gateway_connections "),
         ("apiserver-1", "apiserver_request_total{verb=\"POST\""),
         ("scheduler-1", "kubus_bus_requests_total"),
