@@ -5,14 +5,14 @@ use super::call::{Call, decode};
 use super::{Api, RETRY_AFTER_SECONDS, internal, response};
 use crate::aggregation;
 use crate::crd::{convert, registry};
-use crate::objects::encode_for_response;
+use crate::objects::{decode_stored, encode_for_response};
 use crate::webhook::cache::{ResponseCache, Stop};
 use bytes::Bytes;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::kinds::custom_resource_definition::ROW;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb, codec};
-use kubus_storage::state::{Action, Key, Op, Require, State};
+use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use kubus_validation::custom::Custom;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -30,6 +30,21 @@ impl Call {
         };
         custom.refresh(&mut object);
         Ok(object)
+    }
+
+    /// Whether a custom resource is stored in an earlier version, or without its CRD's current defaults and pruning. An
+    /// update then stores it even if it changes nothing, which is how tools migrate objects.
+    pub(super) fn is_outdated(&self, current: &Object) -> Result<bool, ApiError> {
+        let Some(custom) = self.custom.as_ref().filter(|custom| current.revision <= custom.kind.revision) else {
+            return Ok(false);
+        };
+        let stored = decode_stored(current)?;
+        let mut refreshed = stored.clone();
+        refreshed["apiVersion"] = json!(format!("{}/{}", custom.row().group, custom.kind.storage));
+        if custom.kind.storage == custom.row().version {
+            custom.refresh(&mut refreshed);
+        }
+        Ok(refreshed != stored)
     }
 
     /// Converts an object of this request to the storage version.

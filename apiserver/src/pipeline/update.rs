@@ -124,7 +124,7 @@ impl Api {
             // 6. Commit, unless nothing changes. The store assigns the new resourceVersion.
             new["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"].clone();
             let is_finalized = graceful_deletion::is_due(row, &new);
-            if new == old && !managed.changed && !is_finalized {
+            if new == old && !managed.changed && !is_finalized && !call.is_outdated(current)? {
                 return Ok(Decision::Keep(current.clone()));
             }
             // An unchanged spec keeps its spelling, or an older controller would roll the workload during an upgrade.

@@ -181,11 +181,13 @@ async fn writes_agree_with_kube_apiserver() {
     let mut all: Vec<_> = mutations
         .flat_map(|(object, mutation)| OPERATIONS.map(|operation| (object, mutation.clone(), operation)))
         .collect();
-    all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(setting("KUBUS_SEED").unwrap_or(1)));
+    let seed = setting("KUBUS_SEED").unwrap_or(1);
+    all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(seed));
     all.truncate(setting("KUBUS_CASES").map_or(CASES, |cases| cases as usize));
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
-    found.extend(requests::written(&mut [&mut ours, &mut theirs]).await);
+    found.extend(requests::of_groups(&mut [&mut ours, &mut theirs], seed).await);
+    found.extend(requests::of_migration(&mut [&mut ours, &mut theirs]).await);
     found.extend(requests::of_rule_costs(&mut [&mut ours, &mut theirs]).await);
     found.extend(requests::of_new_objects(&mut [&mut ours, &mut theirs], &objects).await);
     // Creates first, while the names are free.

@@ -5,6 +5,7 @@ mod cases;
 mod controllers;
 mod cron;
 mod differential;
+mod generated;
 mod network;
 mod node;
 mod pods;

@@ -1,7 +1,7 @@
 //! The cases of the differential test that are not mutations of a field: written requests, and what varies by kind.
 
 use super::differential::{JSON, OPERATIONS, Server, compare, name, path};
-use super::{TIMEOUT, cases};
+use super::{TIMEOUT, cases, generated};
 use kubus_tests::https::Answer;
 use regex::Regex;
 use serde_json::{Value, json};
@@ -36,12 +36,12 @@ fn crd(group: &str, spec: &Value) -> Value {
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}})
 }
 
-/// The differences in the requests of `requests.yaml`.
-pub async fn written(servers: &mut Servers<'_>) -> Vec<String> {
+/// The differences in the requests of `requests.yaml`, and in those that `seed` generates.
+pub async fn of_groups(servers: &mut Servers<'_>, seed: u64) -> Vec<String> {
     let text = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kubernetes/requests.yaml"));
     let groups: Vec<Value> = serde_saphyr::from_str(&text.expect("the requests")).expect("valid YAML");
     let mut found = Vec::new();
-    for group in &groups {
+    for group in groups.into_iter().chain([generated::group(seed)]) {
         let title = group["name"].as_str().expect("a name");
         let api_group = format!("{title}.example.com");
         let things = format!("/apis/{api_group}/v1/namespaces/default/things");
@@ -77,6 +77,31 @@ pub async fn written(servers: &mut Servers<'_>) -> Vec<String> {
             let line = |difference: &String| format!("{title} {target} {operation} {body}: {difference}");
             found.extend(compare(&ours, &theirs).iter().map(line));
         }
+    }
+    found
+}
+
+/// The differences in which of the writes that change nothing are stored. Tools migrate custom resources with them.
+pub async fn of_migration(servers: &mut Servers<'_>) -> Vec<String> {
+    let mut definition = crd("migration.example.com", &json!({"type": "object"}));
+    let things = |version: &str| format!("/apis/migration.example.com/{version}/namespaces/default/things");
+    send(servers, "create", CRDS, &definition).await;
+    let thing = json!({"apiVersion": "migration.example.com/v1", "kind": "Thing", "metadata": {"name": "a"}});
+    wait_for(servers, &("GET", things("v1"), Value::Null), 200).await;
+    let mut last = send(servers, "create", &things("v1"), &thing).await;
+    let versions = definition["spec"]["versions"].as_array_mut().expect("versions");
+    versions.push(versions[0].clone());
+    (versions[0]["storage"], versions[1]["name"]) = (json!(false), json!("v2"));
+    send(servers, "merge-patch", &format!("{CRDS}/things.migration.example.com"), &definition).await;
+    wait_for(servers, &("GET", things("v2"), Value::Null), 200).await;
+    let mut found = Vec::new();
+    for version in ["v1", "v2", "v1"] {
+        let next = send(servers, "merge-patch", &format!("{}/a", things(version)), &json!({})).await;
+        let revision = |response: &Answer| response.json()["metadata"]["resourceVersion"].clone();
+        let [ours, theirs] =
+            [0, 1].map(|server| (next[server].code, revision(&next[server]) != revision(&last[server])));
+        found.extend((ours != theirs).then(|| format!("migration {version}: {ours:?}, expected {theirs:?}")));
+        last = next;
     }
     found
 }

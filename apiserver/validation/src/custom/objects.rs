@@ -144,6 +144,7 @@ impl Custom {
     /// Prunes and defaults a stored object, which may predate the current schema.
     pub fn refresh(&self, object: &mut Value) {
         self.version().prune(object);
+        self.canonicalize(object);
         self.default(object);
     }
 }
