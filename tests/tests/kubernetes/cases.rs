@@ -1,4 +1,4 @@
-//! Test cases from the schemas: a valid object of every kind, with one field at a time omitted, null or zero.
+//! Test cases from the schemas: a valid object of every kind, with one field at a time omitted, null, zero or unusual.
 
 use kubus_proto::go_types::{Form, Table};
 use kubus_proto::{KIND_TABLE, KindRow};
@@ -42,8 +42,24 @@ pub struct Mutation {
 impl Mutation {
     /// Every mutation of `object`: for each field that its structs have in the schema, set or not.
     pub fn all(object: &Value) -> Vec<Self> {
+        Self::with(object, |form, is_set| {
+            [Some(Value::Null)].into_iter().chain(zero(form).map(Some)).chain(is_set.then_some(None)).collect()
+        })
+    }
+
+    /// Values at or beyond the usual limits. Metadata and pod templates, which many kinds share, are changed in one.
+    pub fn unusual(object: &Value) -> Vec<Self> {
+        let mut all = Self::with(object, |form, _| unusual(form).into_iter().map(Some).collect());
+        for (part, only_in) in [("/metadata/", "Pod"), ("/template/", "Deployment")] {
+            all.retain(|mutation| !mutation.pointer.contains(part) || object["kind"] == only_in);
+        }
+        all.retain(|mutation| !mutation.pointer.starts_with("/status/"));
+        all
+    }
+
+    fn with(object: &Value, values: Values) -> Vec<Self> {
         let mut all = Vec::new();
-        collect(&Form::Message(message(object)), object, "", &mut all);
+        collect(&Form::Message(message(object)), object, "", values, &mut all);
         all.retain(|mutation| !SKIPPED.contains(&mutation.pointer.as_str()));
         all
     }
@@ -71,25 +87,40 @@ impl std::fmt::Display for Mutation {
     }
 }
 
-fn collect(form: &Form, value: &Value, pointer: &str, all: &mut Vec<Mutation>) {
+/// The values for a field, by its type and whether it is set.
+type Values = fn(&Form, bool) -> Vec<Option<Value>>;
+
+fn collect(form: &Form, value: &Value, pointer: &str, values: Values, all: &mut Vec<Mutation>) {
     match (form, value) {
         (Form::List(form), Value::Array(items)) => {
-            items.iter().enumerate().for_each(|(index, item)| collect(form, item, &format!("{pointer}/{index}"), all));
+            items
+                .iter()
+                .enumerate()
+                .for_each(|(index, item)| collect(form, item, &format!("{pointer}/{index}"), values, all));
         }
         (Form::Message(message) | Form::Inline(message), Value::Object(fields)) => {
             for field in Table::whole().fields(message) {
                 if let Form::Inline(_) = field.form {
-                    collect(&field.form, value, pointer, all);
+                    collect(&field.form, value, pointer, values, all);
                     continue;
                 }
                 let pointer = format!("{pointer}/{}", field.name);
-                let omitted = fields.contains_key(field.name).then_some(None);
-                let values = [Some(Value::Null)].into_iter().chain(zero(&field.form).map(Some)).chain(omitted);
-                all.extend(values.map(|value| Mutation { pointer: pointer.clone(), value }));
-                collect(&field.form, &value[field.name], &pointer, all);
+                let own = values(&field.form, fields.contains_key(field.name));
+                all.extend(own.into_iter().map(|value| Mutation { pointer: pointer.clone(), value }));
+                collect(&field.form, &value[field.name], &pointer, values, all);
             }
         }
         _ => {}
+    }
+}
+
+fn unusual(form: &Form) -> Vec<Value> {
+    match form {
+        Form::Text => vec![json!("A_b"), json!("a.b/c"), json!("a".repeat(64))],
+        Form::Integer => vec![json!(-1), json!(65_536), json!(i32::MAX)],
+        Form::IntOrString => vec![json!(-1), json!(65_536), json!("101%")],
+        Form::Quantity => vec![json!("-1"), json!("0.5Gi"), json!("1e3")],
+        _ => Vec::new(),
     }
 }
 

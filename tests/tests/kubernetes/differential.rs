@@ -184,6 +184,9 @@ async fn writes_agree_with_kube_apiserver() {
     let seed = setting("KUBUS_SEED").unwrap_or(1);
     all.shuffle(&mut rand::rngs::StdRng::seed_from_u64(seed));
     all.truncate(setting("KUBUS_CASES").map_or(CASES, |cases| cases as usize));
+    for object in &objects {
+        all.extend(Mutation::unusual(object).into_iter().map(|mutation| (object, mutation, OPERATIONS[0])));
+    }
 
     let (mut found, mut differing_cases) = (BTreeSet::new(), 0);
     found.extend(requests::of_groups(&mut [&mut ours, &mut theirs], seed).await);

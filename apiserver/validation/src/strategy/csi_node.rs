@@ -2,7 +2,8 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-node-v1/>
 
 use super::at::At;
-use super::names::{dns_subdomain, qualified_name};
+use super::names::qualified_name;
+use super::storage::validate_driver;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::CSINode;
 use kubus_proto::status::Cause;
@@ -21,7 +22,8 @@ fn rules(node: &Value, causes: &mut Vec<Cause>) {
     let drivers = spec.field("drivers");
     drivers.unique("name", causes);
     for driver in drivers.items() {
-        driver.field("name").require_text(|name| dns_subdomain(&name.to_lowercase()), causes);
+        let name = driver.field("name");
+        validate_driver(name.text(), &name.path, causes);
         let id = driver.field("nodeID");
         if id.require("", causes) && id.text().len() > NODE_ID_LIMIT {
             id.invalid(format!("must be {NODE_ID_LIMIT} characters or less"), causes);

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/ip-address-v1/>
 
 use super::at::{At, immutable};
-use super::names::{dns_label, dns_subdomain};
+use super::names::dns_subdomain;
 use super::{NameRule, PLAIN, Strategy, schema_of};
 use k8s_openapi::api::networking::v1::IPAddress;
 use kubus_proto::status::Cause;
@@ -41,5 +41,5 @@ fn rules(address: &Value, causes: &mut Vec<Cause>) {
     parent.field("group").follow(dns_subdomain, causes);
     parent.field("resource").require_text(segment, causes);
     parent.field("name").require_text(segment, causes);
-    parent.field("namespace").follow(dns_label, causes);
+    parent.field("namespace").follow(segment, causes);
 }

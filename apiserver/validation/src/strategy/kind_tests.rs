@@ -196,3 +196,14 @@ fn common_expressions_are_accepted() {
         assert_eq!(causes, [], "{text}");
     }
 }
+
+#[test]
+fn an_invalid_stored_object_can_lose_its_finalizer_and_nothing_else() {
+    let strategy = find("Node");
+    let mut new = object(strategy, "n", &json!({"spec": {"podCIDR": "nonsense"}}));
+    let mut old = new.clone();
+    old["metadata"]["finalizers"] = json!(["example.com/hold"]);
+    assert_eq!(strategy.validate_update(&new, &old), []);
+    new["spec"]["unschedulable"] = json!(true);
+    assert_eq!(fields(strategy.validate_update(&new, &old)), ["spec.podCIDRs[0]"]);
+}

@@ -211,7 +211,10 @@ impl Strategy {
     pub fn validate_update(&self, new: &Value, old: &Value) -> Vec<Cause> {
         let mut causes = validate_metadata_update(new, old);
         metadata::validate_finalizer_domains(self.row.kind, new, &mut causes);
-        (self.rules)(new, &mut causes);
+        // An earlier release may have stored what the rules refuse. That must not keep a finalizer from being removed.
+        if !removes_only_finalizers(new, old) {
+            (self.rules)(new, &mut causes);
+        }
         (self.update_rules)(new, old, &mut causes);
         empty_pointers::validate(self.row.kind, new, old, &mut causes);
         causes
@@ -224,6 +227,16 @@ impl Strategy {
         (self.status_rules)(new, old, &mut causes);
         causes
     }
+}
+
+fn removes_only_finalizers(new: &Value, old: &Value) -> bool {
+    let count = |object: &Value| object["metadata"]["finalizers"].as_array().map_or(0, Vec::len);
+    let rest = |object: &Value| {
+        let mut rest = object.clone();
+        (rest["metadata"]["finalizers"], rest["metadata"]["resourceVersion"]) = (Value::Null, Value::Null);
+        rest
+    };
+    count(new) < count(old) && rest(new) == rest(old)
 }
 
 /// Validates the `metadata` of a new object of any kind.

@@ -70,7 +70,8 @@ fn validate_taints(spec: &NodeSpec, causes: &mut Vec<Cause>) {
 fn validate_pod_cidrs(spec: &NodeSpec, causes: &mut Vec<Cause>) {
     let path = FieldPath::root("spec");
     let path = path.field("podCIDRs");
-    for (i, cidr) in spec.pod_cidrs.iter().flatten().enumerate() {
+    let single = spec.pod_cidr.iter().filter(|cidr| !cidr.is_empty() && spec.pod_cidrs.is_none());
+    for (i, cidr) in spec.pod_cidrs.iter().flatten().chain(single).enumerate() {
         if !is_cidr(cidr) {
             let detail = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
             causes.push(invalid(path.index(i), cidr.as_str(), detail));

@@ -4,7 +4,7 @@
 use super::metadata::check;
 use super::path::FieldPath;
 use super::pod_spec::{differences, one_of, text, validate_node_selector, volume_sources as sources};
-use super::storage::{validate_access_modes, validate_class_and_mode, validate_positive};
+use super::storage::{validate_access_modes, validate_class_and_mode, validate_driver, validate_positive};
 use super::workload::{immutable, without_empties};
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
@@ -122,7 +122,16 @@ fn validate_spec(spec: &PersistentVolumeSpec, causes: &mut Vec<Cause>) {
     if root && text(&spec.persistent_volume_reclaim_policy) == "Recycle" {
         causes.push(forbidden(policy_path, "may not be 'recycle' for a hostPath mount of '/'"));
     }
-    validate_class_and_mode(&spec.storage_class_name, &spec.volume_mode, &path, causes);
+    if let Some(csi) = spec.csi.as_ref().filter(|csi| !csi.driver.is_empty()) {
+        validate_driver(&csi.driver, &path.field("csi").field("driver"), causes);
+    }
+    validate_class_and_mode(
+        &spec.storage_class_name,
+        &spec.volume_attributes_class_name,
+        &spec.volume_mode,
+        &path,
+        causes,
+    );
 }
 
 /// Requires exactly one volume source. Only the first is validated.

@@ -77,7 +77,13 @@ pub fn validate_claim_spec(spec: &PersistentVolumeClaimSpec, path: &FieldPath<'_
         None => causes.push(required(resources.key("storage"), "")),
         Some(amount) => validate_positive(amount, &resources.key("storage"), causes),
     }
-    validate_class_and_mode(&spec.storage_class_name, &spec.volume_mode, path, causes);
+    validate_class_and_mode(
+        &spec.storage_class_name,
+        &spec.volume_attributes_class_name,
+        &spec.volume_mode,
+        path,
+        causes,
+    );
     let source = spec.data_source.as_ref().map(|s| ("dataSource", &s.name, &s.kind, &s.api_group));
     let reference = spec.data_source_ref.as_ref().map(|s| ("dataSourceRef", &s.name, &s.kind, &s.api_group));
     for (field, name, kind, group) in source.into_iter().chain(reference) {

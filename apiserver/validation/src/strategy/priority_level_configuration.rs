@@ -91,6 +91,9 @@ fn validate_limited(limited: &At<'_>, causes: &mut Vec<Cause>) {
     }
 }
 
+/// The bits of a hash that shuffle sharding may use.
+const ENTROPY_BITS: f64 = 60.0;
+
 fn validate_queuing(queuing: &At<'_>, causes: &mut Vec<Cause>) {
     let (queues, hand) = (queuing.field("queues"), queuing.field("handSize"));
     for at in [&queuing.field("queueLengthLimit"), &queues, &hand] {
@@ -101,10 +104,12 @@ fn validate_queuing(queuing: &At<'_>, causes: &mut Vec<Cause>) {
     if queues.number().is_some_and(|number| number > QUEUES_LIMIT) {
         queues.invalid(format!("must not be greater than {QUEUES_LIMIT}"), causes);
     }
-    if let (Some(queues), Some(size)) = (queues.number(), hand.number())
-        && size > queues
-    {
+    let (Some(queues), Some(size)) = (queues.number(), hand.number()) else { return };
+    if size > queues {
         hand.invalid(format!("should not be greater than queues ({queues})"), causes);
+    } else if (queues as f64).log2() * size as f64 > ENTROPY_BITS {
+        let needed = format!("required entropy bits of deckSize {queues} and handSize {size}");
+        hand.invalid(format!("{needed} should not be greater than {ENTROPY_BITS}"), causes);
     }
 }
 

@@ -4,6 +4,7 @@
 use super::at::At;
 use super::devices::limit;
 use super::names::{dns_label, dns_subdomain};
+use super::storage::validate_driver;
 use super::{PLAIN, Strategy, prepare, schema_of};
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kubus_proto::status::Cause;
@@ -32,7 +33,8 @@ const SPECIAL_DEVICES_LIMIT: usize = 64;
 
 fn rules(slice: &Value, causes: &mut Vec<Cause>) {
     let spec = At::root(slice, "spec");
-    spec.field("driver").require_text(dns_subdomain, causes);
+    let driver = spec.field("driver");
+    validate_driver(driver.text(), &driver.path, causes);
     let pool = spec.field("pool");
     let name = pool.field("name");
     if name.require("", causes) {

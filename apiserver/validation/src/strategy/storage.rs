@@ -6,9 +6,10 @@ use super::pod_spec::{one_of, problems, text};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::status::Cause;
-use kubus_schema::causes::{forbidden, invalid, not_supported, required};
+use kubus_schema::causes::{forbidden, invalid, not_supported, required, too_long};
 
 const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+const DRIVER_LIMIT: usize = 63;
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 
 /// Validates `accessModes`. `detail` is the message for an empty list.
@@ -28,14 +29,28 @@ pub fn validate_access_modes(modes: &Option<Vec<String>>, detail: &str, path: &F
 /// `storageClassName` and `volumeMode` in the spec at `path`.
 pub fn validate_class_and_mode(
     class: &Option<String>,
+    attributes_class: &Option<String>,
     mode: &Option<String>,
     path: &FieldPath<'_>,
     causes: &mut Vec<Cause>,
 ) {
-    if !text(class).is_empty() {
-        problems(&path.field("storageClassName"), text(class), dns_subdomain(text(class)), causes);
+    for (field, name) in [("storageClassName", text(class)), ("volumeAttributesClassName", text(attributes_class))] {
+        if !name.is_empty() {
+            problems(&path.field(field), name, dns_subdomain(name), causes);
+        }
     }
     one_of(&path.field("volumeMode"), mode, VOLUME_MODES, causes);
+}
+
+/// The name of a CSI or device driver.
+pub fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    if driver.is_empty() {
+        return causes.push(required(path, ""));
+    }
+    if driver.len() > DRIVER_LIMIT {
+        causes.push(too_long(path, DRIVER_LIMIT));
+    }
+    problems(path, driver, dns_subdomain(&driver.to_lowercase()), causes);
 }
 
 /// An amount above zero.

@@ -2,7 +2,8 @@
 //! <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>
 
 use super::at::At;
-use super::names::{dns_subdomain, qualified_name};
+use super::names::dns_subdomain;
+use super::storage::validate_driver;
 use super::{PLAIN, Strategy, WITH_STATUS, prepare, schema_of};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kubus_proto::status::Cause;
@@ -33,7 +34,8 @@ pub static STRATEGY: Strategy = Strategy {
 
 fn rules(attachment: &Value, causes: &mut Vec<Cause>) {
     let spec = At::root(attachment, "spec");
-    spec.field("attacher").require_text(|name| qualified_name(&name.to_lowercase()), causes);
+    let attacher = spec.field("attacher");
+    validate_driver(attacher.text(), &attacher.path, causes);
     let source = spec.field("source");
     let (inline, name) = (source.field("inlineVolumeSpec"), source.field("persistentVolumeName"));
     match (inline.is_null(), name.is_null()) {

@@ -2,7 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/storage/volume-attributes-classes/>
 
 use super::at::At;
-use super::names::dns_subdomain;
+use super::names::qualified_name;
 use super::storage_class::validate_parameters;
 use super::{PLAIN, Strategy, schema_of};
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
@@ -25,7 +25,7 @@ pub static STRATEGY: Strategy = Strategy {
 };
 
 fn rules(class: &Value, causes: &mut Vec<Cause>) {
-    At::root(class, "driverName").require_text(|name| dns_subdomain(&name.to_lowercase()), causes);
+    At::root(class, "driverName").require_text(|name| qualified_name(&name.to_lowercase()), causes);
     let parameters = At::root(class, "parameters");
     if parameters.require("must contain at least one attribute", causes) {
         validate_parameters(&parameters, causes);

@@ -68,9 +68,7 @@ pub fn validate_env_from(all: &[EnvFromSource], path: &FieldPath<'_>, causes: &m
         let config_map = source.config_map_ref.as_ref().map(|s| ("configMapRef", &s.name));
         let secret = source.secret_ref.as_ref().map(|s| ("secretRef", &s.name));
         for (field, name) in config_map.into_iter().chain(secret) {
-            if name.is_empty() {
-                causes.push(required(item.field(field).field("name"), ""));
-            }
+            references::validate_name(name, &item.field(field), causes);
         }
         match (config_map, secret) {
             (None, None) => causes.push(invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")),

@@ -1,8 +1,8 @@
 //! Validation of references from a pod into itself (downward API) and to keys of ConfigMaps and Secrets.
 
 use super::qos::same_amount;
-use super::text;
-use crate::strategy::names::{config_key, qualified_name};
+use super::{problems, text};
+use crate::strategy::names::{config_key, dns_subdomain, qualified_name};
 use crate::strategy::path::FieldPath;
 use k8s_openapi::api::core::v1::{ObjectFieldSelector, ResourceFieldSelector};
 use kubus_proto::quantity::Quantity;
@@ -139,12 +139,18 @@ pub fn validate_resource_field(
 
 /// A `configMapKeyRef` or `secretKeyRef`.
 pub fn validate_key(name: &str, key: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
-    if name.is_empty() {
-        causes.push(required(path.field("name"), ""));
-    }
+    validate_name(name, path, causes);
     if key.is_empty() {
         causes.push(required(path.field("key"), ""));
     } else {
         causes.extend(config_key(key).iter().map(|problem| invalid(path.field("key"), key, problem)));
+    }
+}
+
+/// The `name` of the ConfigMap or Secret that variables come from.
+pub fn validate_name(name: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
+    match name {
+        "" => causes.push(required(path.field("name"), "")),
+        name => problems(&path.field("name"), name, dns_subdomain(name), causes),
     }
 }

@@ -1,12 +1,12 @@
 //! Validation of network volume sources, one function per source.
 //! <https://kubernetes.io/docs/concepts/storage/volumes/>
 
-use super::problems;
 use super::volume_sources::must_have;
 use crate::strategy::labels::{validate_annotations, validate_labels};
 use crate::strategy::names::range;
 use crate::strategy::path::FieldPath;
 use crate::strategy::persistent_volume_claim::validate_claim_spec;
+use crate::strategy::storage::validate_driver;
 use k8s_openapi::api::core::v1::{
     AWSElasticBlockStoreVolumeSource, CSIVolumeSource, CephFSVolumeSource, EphemeralVolumeSource, FCVolumeSource,
     FlockerVolumeSource, GCEPersistentDiskVolumeSource, GitRepoVolumeSource, ISCSIVolumeSource, RBDVolumeSource,
@@ -16,7 +16,6 @@ use kubus_schema::causes::{forbidden, invalid, required};
 
 /// Maximum partition number or LUN.
 const NUMBER_LIMIT: i32 = 255;
-const DRIVER_LIMIT: usize = 63;
 
 fn validate_number(number: Option<i32>, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
     if let Some(number) = number.filter(|number| !(0..=NUMBER_LIMIT).contains(number)) {
@@ -123,19 +122,6 @@ pub fn csi(source: &CSIVolumeSource, path: &FieldPath<'_>, causes: &mut Vec<Caus
     validate_driver(&source.driver, &path.field("driver"), causes);
     if source.node_publish_secret_ref.as_ref().is_some_and(|secret| secret.name.is_empty()) {
         causes.push(required(path.field("nodePublishSecretRef").field("name"), ""));
-    }
-}
-
-fn validate_driver(driver: &str, path: &FieldPath<'_>, causes: &mut Vec<Cause>) {
-    if driver.is_empty() {
-        causes.push(required(path, ""));
-    }
-    if driver.len() > DRIVER_LIMIT {
-        causes.push(kubus_schema::causes::too_long(path, DRIVER_LIMIT));
-    }
-    if !driver.is_empty() {
-        let errors = crate::strategy::names::dns_subdomain(&driver.to_lowercase());
-        problems(path, driver, errors, causes);
     }
 }
 

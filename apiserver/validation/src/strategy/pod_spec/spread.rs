@@ -20,9 +20,8 @@ pub fn validate_spread(spec: &PodSpec, path: &FieldPath<'_>, causes: &mut Vec<Ca
         if constraint.max_skew <= 0 {
             causes.push(invalid(path.field("maxSkew"), constraint.max_skew, "must be greater than zero"));
         }
-        match constraint.topology_key.as_str() {
-            "" => causes.push(required(path.field("topologyKey"), "can not be empty")),
-            key => validate_label_name(key, &path.field("topologyKey"), causes),
+        if constraint.topology_key.is_empty() {
+            causes.push(required(path.field("topologyKey"), "can not be empty"));
         }
         let action = constraint.when_unsatisfiable.as_str();
         required_one_of(&path.field("whenUnsatisfiable"), &Some(action.to_owned()), ACTIONS, causes);
