@@ -27,12 +27,17 @@ route add default via 192.0.2.1
 END
 sysctl -qw net.ipv4.ip_forward=1
 
-# The kubelet and containerd have fixed paths below these directories, and the kubelet would change the machine's
-# overcommit and panic settings. KubeletInUserNamespace makes it go on when it cannot.
+# The kubelet and containerd have fixed paths below these directories.
 mkdir -p /run/containerd /run/reference/upper /run/reference/work
 mount -t overlay -o lowerdir=/var/lib,upperdir=/run/reference/upper,workdir=/run/reference/work overlay /var/lib
 for path in /dev/shm /run/containerd /run/netns /var/log; do mount -t tmpfs tmpfs $path; done
 for path in /proc/sys/vm /proc/sys/kernel; do mount --bind -o ro $path $path; done
+# The kubelet exits unless it can change these settings of the whole machine, so it gets copies.
+for setting in vm/overcommit_memory vm/panic_on_oom kernel/panic kernel/panic_on_oops \
+    kernel/keys/root_maxkeys kernel/keys/root_maxbytes; do
+    cat "/proc/sys/$setting" >"/run/reference/${setting##*/}"
+    mount --bind "/run/reference/${setting##*/}" "/proc/sys/$setting"
+done
 mount --make-rshared /
 cgroup=$KUBUS_CGROUP_ROOT/reference
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
