@@ -191,7 +191,7 @@ fn condemn(state: &mut PodState, verdict: Verdict, grace_s: i64, now: Timestamp,
 fn sandbox_removed(state: &mut PodState, out: &mut Out) {
     state.sandbox = Sandbox::None;
     state.sandbox_attempt += 1;
-    if restart::wants(state).finished {
+    if state.intent != Intent::Run || restart::wants(state).finished {
         return;
     }
     for index in 0..state.containers.len() {

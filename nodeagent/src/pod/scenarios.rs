@@ -424,6 +424,8 @@ fn a_pod_past_its_deadline_fails() {
     assert_eq!(brief(&story.at(60, Event::Tick)), ["DeadlineExceeded!", "Killing!", "SIGTERM c-0", "wake 90"]);
     story.ended("c", 0, 143);
     assert_eq!((story.phase(), story.status.reason.as_deref()), ("Failed", Some("DeadlineExceeded")));
+    story.hear(Event::SandboxRemoved(Ok(())));
+    assert_eq!(story.container()["restartCount"], 0);
 }
 
 #[test]
