@@ -6,6 +6,7 @@ use super::workload::Workload;
 use super::{RECOVERY_TIMEOUT, tenant};
 use crate::testbed::{Host, Link, Testbed, internal};
 use anyhow::{Context, ensure};
+use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
@@ -166,12 +167,25 @@ fn steps_aside(testbed: &Testbed, witness: &Host, id: usize) -> anyhow::Result<(
     })
 }
 
+/// Only the supervisor's children have the host's clock. This restarts an API server that a command has started.
+fn follow_clock(testbed: &Testbed, on: usize) -> anyhow::Result<()> {
+    let (host, name) = (&testbed.hosts[on], format!("apiserver-{}", on + 1));
+    wait_until_healthy(testbed, host)?;
+    if !std::fs::read_to_string(format!("/proc/{}/maps", host.process(&name)?))?.contains("libfaketime") {
+        eprintln!("          restarting {name}, which has the real clock");
+        host.signal(&name, Signal::SIGKILL)?;
+        wait_until_healthy(testbed, host)?;
+    }
+    Ok(())
+}
+
 /// Checks that the status names the clock, that an earlier deletion can be undone afterwards, and that no date is wrong.
 async fn jump(testbed: &Testbed, on: usize, ahead_s: i32, workload: &Workload) -> anyhow::Result<()> {
     let (host, began) = (&testbed.hosts[on], jiff::Timestamp::now().as_second());
     let name = format!("clock-{}", workload.elapsed().as_millis());
     super::kubus(testbed, &["create", "configmap", &name])?;
     super::kubus(testbed, &["delete", "configmap", &name])?;
+    follow_clock(testbed, on)?;
     host.set_clock(ahead_s)?;
     let named = format!("the clock of member {} is", on + 1);
     let is_named = || Ok(host.kubus(&["status"]).is_err_and(|error| error.to_string().contains(&named)));
