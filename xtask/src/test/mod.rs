@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 /// How long the steps of the full suite take on 2 cores; see `docs/benchmarks.md`.
-const FIRST_BUILD: &str = "the first build takes about 14 minutes on 2 cores";
-const ALL_TESTS: &str = "all of them take about 35 minutes on 2 cores";
+const FIRST_BUILD: &str = "the first build takes up to 15 minutes on 2 cores";
+const ALL_TESTS: &str = "all of them take 20 to 40 minutes on 2 cores";
 
 /// Runs the checks and the tests that `arguments` select.
 pub fn run(arguments: &[String]) -> anyhow::Result<()> {
