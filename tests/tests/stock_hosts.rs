@@ -131,6 +131,20 @@ fn node_recreates_its_pruned_network_and_pause_image() {
     cluster
         .wait("DNS and a Service", TIMEOUT, || text(&cluster.kubus(&request).stdout).contains("nginx").then_some(()));
     assert!(cluster.run("kubus get events").contains("PodNetworkRemoved"));
+
+    let sandbox = cluster.containers(false, &["kubus.ipv4=10.244.0.32"]);
+    assert_eq!(sandbox.len(), 1, "the agent attaches the pod, with the first address after Docker's range");
+    let addresses = cluster.run("kubus exec web -- busybox ip address show eth0");
+    assert!(!addresses.contains("inet6"), "no NetworkPolicy covers a link-local address: {addresses}");
+    let prune = || run("docker network prune --force").expect("pruned").contains("kubus-");
+    assert!(!prune(), "a network with pods stays");
+    let holder = run("docker ps --quiet --filter name=kubus_network_").expect("a list");
+    run(&format!("docker rm --force {holder}")).expect("the holder is removed");
+    assert!(prune());
+    cluster.wait("the pod on a new bridge", TIMEOUT, || {
+        text(&cluster.kubus(&request).stdout).contains("nginx").then_some(())
+    });
+    assert_eq!(cluster.containers(false, &["kubus.ipv4"]), sandbox);
 }
 
 #[test]

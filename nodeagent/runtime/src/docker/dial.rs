@@ -106,13 +106,22 @@ impl DockerRuntime {
         open: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let Some(id) = &self.settings.node_sandbox else { return open() };
-        let closed = || io::Error::other("cannot enter the network namespace that holds the node's address");
-        let namespace = network(&self.docker, id).await?.ok_or_else(closed)?;
-        inside(namespace, open).await.map_err(|failure| match failure {
-            Inside::Closed => closed(),
-            Inside::Refused(error) => error,
-        })
+        in_network_of(&self.docker, id, open).await
     }
+}
+
+/// Runs `work` on a thread in the network namespace of a container.
+pub(super) async fn in_network_of<T: Send + 'static>(
+    docker: &Docker,
+    id: &str,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let closed = || io::Error::other(format!("cannot enter the network namespace of container {id:.12}"));
+    let namespace = network(docker, id).await?.ok_or_else(closed)?;
+    inside(namespace, work).await.map_err(|failure| match failure {
+        Inside::Closed => closed(),
+        Inside::Refused(error) => error,
+    })
 }
 
 fn connect_blocking(addresses: &[SocketAddr]) -> io::Result<TcpStream> {

@@ -1,6 +1,6 @@
 //! Creates, starts, signals and removes containers with as few requests as possible.
 
-use super::{DockerRuntime, body, cgroup_files, failure, listing, network, node_sandbox, sub_path, volumes};
+use super::{DockerRuntime, body, cgroup_files, failure, listing, network, resolver, sub_path, volumes};
 use crate::{
     ContainerSpec, Devices, Limits, Listed, Observed, RunState, RuntimeError, SANDBOX, SandboxInfo, SandboxSpec,
     StartError, label,
@@ -49,20 +49,20 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
     let name = body::name(&spec.owner, SANDBOX, spec.attempt);
     let mut wanted = body::sandbox(spec, &runtime.cluster, &runtime.node, runtime.oom_floor);
     runtime.complete_sandbox(spec, &mut wanted);
-    wanted.networking_config = runtime.addresses.assign(runtime, spec).await?;
-    node_sandbox::write_resolver(runtime, spec).await?;
+    let veth = runtime.addresses.assign(runtime, spec, &mut wanted).await?;
+    resolver::prepare(runtime, spec, veth.is_some()).await?;
     let id = match create(docker, &name, &wanted).await {
         Ok(Creation::New(id)) => id,
         Ok(Creation::Old(old)) => match old.state {
-            RunState::Running { .. } => {
+            RunState::Running { .. } if veth.is_none() || old.ip.parse().is_ok_and(network::veth::is_taken) => {
                 // The agent that started it may have crashed before this step.
-                network::write_name_servers(docker, &old.id, spec).await?;
+                resolver::overwrite(runtime, &old.id, spec).await?;
                 return Ok(SandboxInfo { id: old.id, ip: old.ip, ipv6: old.ipv6 });
             }
-            // An exited sandbox is useless and holds the name.
-            RunState::Exited(_) | RunState::Created => {
+            // One that has exited or has no interface is useless.
+            _ => {
                 remove(docker, &old.id).await?;
-                return Err(RuntimeError::Refused(format!("removed the exited sandbox {name}, which held the name")));
+                return Err(RuntimeError::Refused(format!("removed the unusable sandbox {name}, which held the name")));
             }
         },
         // The pause image may have been removed after the agent started.
@@ -75,13 +75,16 @@ pub(super) async fn start_sandbox(runtime: &DockerRuntime, spec: &SandboxSpec) -
         }
         Err(error) => return Err(error),
     };
-    if let Err(error) = docker.start_container(&id, None).await {
-        let error = failure(&id, error);
+    let started = match (docker.start_container(&id, None).await, veth) {
+        (Ok(()), Some(veth)) => veth.attach(runtime, &id).await,
+        (started, _) => started.map_err(|error| failure(&id, error)),
+    };
+    if let Err(error) = started {
         // Free its host ports and its name.
         remove(docker, &id).await?;
         return Err(error);
     }
-    network::write_name_servers(docker, &id, spec).await?;
+    resolver::overwrite(runtime, &id, spec).await?;
     let observed = listing::inspect(docker, &id).await?;
     Ok(SandboxInfo { id, ip: observed.ip, ipv6: observed.ipv6 })
 }

@@ -1,5 +1,6 @@
 //! Lists and inspects containers.
 
+use super::network::veth::{IPV4_LABEL, IPV6_LABEL};
 use super::{DockerRuntime, failure};
 use crate::{Exit, ImageInfo, Listed, Observed, Owner, RunState, RuntimeError, label};
 use bollard::Docker;
@@ -54,6 +55,10 @@ pub(super) fn text(labels: &HashMap<String, String>, key: &str) -> String {
     labels.get(key).cloned().unwrap_or_default()
 }
 
+pub(super) fn is_sandbox(labels: &HashMap<String, String>) -> bool {
+    labels.get(label::CONTAINER_NAME).is_some_and(|name| name == crate::SANDBOX)
+}
+
 pub(super) fn owner(labels: &HashMap<String, String>) -> Owner {
     Owner {
         namespace: text(labels, label::POD_NAMESPACE),
@@ -104,14 +109,17 @@ pub(super) fn observed(details: ContainerInspectResponse) -> Observed {
         stop_signal: config.stop_signal.unwrap_or_default(),
         ..ImageInfo::default()
     };
+    let state = state(details.state.unwrap_or_default(), timestamp(details.created.as_ref()));
+    let has_address = is_sandbox(&labels) && matches!(state, RunState::Running { .. });
+    let labelled = |key| if has_address { text(&labels, key) } else { String::new() };
     Observed {
         id: details.id.unwrap_or_default(),
         owner: owner(&labels),
         name: text(&labels, label::CONTAINER_NAME),
         attempt: text(&labels, label::RESTART_COUNT).parse().unwrap_or(0),
-        state: state(details.state.unwrap_or_default(), timestamp(details.created.as_ref())),
-        ip: ip.unwrap_or_default(),
-        ipv6: ipv6.unwrap_or_default(),
+        state,
+        ip: ip.unwrap_or_else(|| labelled(IPV4_LABEL)),
+        ipv6: ipv6.unwrap_or_else(|| labelled(IPV6_LABEL)),
         image,
         hash: text(&labels, label::HASH),
     }

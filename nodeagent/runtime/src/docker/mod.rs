@@ -36,6 +36,7 @@ mod process;
 mod pull;
 mod pull_progress;
 mod purge;
+mod resolver;
 mod session;
 mod settings;
 mod statistics;

@@ -1,15 +1,18 @@
 //! The Docker network of a node's pods: a bridge with the node's pod CIDRs.
 
+mod bridge;
 mod rotation;
 pub(super) mod shared;
+pub(super) mod veth;
 
 pub(super) use rotation::Rotation;
 
 use super::{DockerRuntime, failure, is_missing};
-use crate::{NetworkSpec, PodNetwork, RuntimeError, SandboxSpec, label};
+use crate::{NetworkSpec, PodNetwork, RuntimeError, label};
 use bollard::Docker;
-use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, NetworkInspect};
+use bollard::models::{Ipam, NetworkCreateRequest, NetworkInspect};
 use bollard::query_parameters::ListNetworksOptions;
+use bridge::Bridge;
 use ipnet::IpNet;
 use std::collections::HashMap;
 
@@ -19,13 +22,19 @@ const BRIDGE: (&str, usize) = ("br-", 12);
 const GUARDED_SINCE: u32 = 28;
 /// The option for a network's MTU.
 const MTU: &str = "com.docker.network.driver.mtu";
+/// The option for the name of its bridge.
+const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
 /// Finds or creates the network with these CIDRs, and removes the node's earlier networks. Without CIDRs, it is the
 /// network that the cluster's nodes share.
 pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Result<PodNetwork, RuntimeError> {
-    if spec.ranges.is_empty() {
-        return shared::ensure(runtime).await;
-    }
+    let network =
+        if spec.ranges.is_empty() { shared::ensure(runtime).await? } else { ensure_own(runtime, spec).await? };
+    veth::repair(runtime, &network.name).await?;
+    Ok(network)
+}
+
+async fn ensure_own(runtime: &DockerRuntime, spec: &NetworkSpec) -> Result<PodNetwork, RuntimeError> {
     let docker = &runtime.docker;
     let ranges: String = spec.ranges.iter().map(|range| format!("-{range}").replace(['/', ':'], "-")).collect();
     let name = format!("kubus-{}-{}{ranges}", runtime.cluster, runtime.node);
@@ -35,7 +44,10 @@ pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Resul
     for (id, known) in list(docker, own).await? {
         if known == name {
             found = Some(id);
-        } else if let Err(error) = remove_one(docker, &id).await {
+            continue;
+        }
+        veth::release(runtime, &known).await?;
+        if let Err(error) = remove_one(docker, &id).await {
             // The agent's next start removes it, once its last pod is gone.
             tracing::info!(%error, network = known, "a previous pod network is still in use");
         }
@@ -44,7 +56,11 @@ pub(super) async fn ensure(runtime: &DockerRuntime, spec: &NetworkSpec) -> Resul
         Some(id) => id,
         None => create(docker, &name, spec, labels).await?,
     };
-    Ok(PodNetwork { name, bridge: format!("{}{}", BRIDGE.0, id.get(..BRIDGE.1).unwrap_or_default()) })
+    Ok(PodNetwork { name, bridge: default_device(&id) })
+}
+
+fn default_device(network_id: &str) -> String {
+    format!("{}{}", BRIDGE.0, network_id.get(..BRIDGE.1).unwrap_or_default())
 }
 
 async fn create(
@@ -64,12 +80,11 @@ async fn create(
             options.insert(format!("com.docker.network.bridge.gateway_mode_{family}"), "nat-unprotected".to_owned());
         }
     }
-    let subnet = |range: &IpNet| IpamConfig { subnet: Some(range.to_string()), ..IpamConfig::default() };
     let request = NetworkCreateRequest {
         name: name.to_owned(),
         driver: Some("bridge".to_owned()),
         enable_ipv6: Some(spec.ranges.iter().any(|range| matches!(range, IpNet::V6(_)))),
-        ipam: Some(Ipam { config: Some(spec.ranges.iter().map(subnet).collect()), ..Ipam::default() }),
+        ipam: Some(Ipam { config: Some(spec.ranges.iter().map(Bridge::ipam).collect()), ..Ipam::default() }),
         options: Some(options),
         labels: Some(labels.into_iter().map(|(key, value)| (key.to_owned(), value.clone())).collect()),
         ..NetworkCreateRequest::default()
@@ -99,56 +114,4 @@ pub(super) async fn remove(docker: &Docker, labels: Vec<String>) -> Result<(), R
         remove_one(docker, &id).await?;
     }
     Ok(())
-}
-
-/// Overwrites the sandbox's `resolv.conf`. Docker fills empty lists with the host's settings, and on a user-defined network
-/// points the file at its embedded DNS server. Kubernetes' Docker integrations do the same.
-pub(super) async fn write_name_servers(docker: &Docker, id: &str, spec: &SandboxSpec) -> Result<(), RuntimeError> {
-    if spec.dns_servers.is_empty() {
-        return Ok(());
-    }
-    let details = docker.inspect_container(id, None).await.map_err(|e| failure(id, e))?;
-    // A sandbox in the node's container has that container's file; see `node_sandbox::write_resolver`.
-    if details.host_config.and_then(|host| host.network_mode).is_some_and(|mode| mode.starts_with("container:")) {
-        return Ok(());
-    }
-    let path = details.resolv_conf_path.unwrap_or_default();
-    // Write in place: containers have this inode mounted.
-    if let Err(error) = tokio::fs::write(&path, name_servers(spec)).await {
-        tracing::warn!(%error, path, "cannot write the pod's resolv.conf; it keeps the one that Docker wrote");
-    }
-    Ok(())
-}
-
-/// The contents of `/etc/resolv.conf`.
-pub(super) fn name_servers(spec: &SandboxSpec) -> String {
-    let mut text = String::new();
-    if !spec.dns_search.is_empty() {
-        text.push_str(&format!("search {}\n", spec.dns_search.join(" ")));
-    }
-    spec.dns_servers.iter().for_each(|server| text.push_str(&format!("nameserver {server}\n")));
-    if !spec.dns_options.is_empty() {
-        text.push_str(&format!("options {}\n", spec.dns_options.join(" ")));
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn name_servers_are_written_as_resolvers_read_them() {
-        let texts = |all: &[&str]| all.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
-        let spec = SandboxSpec {
-            dns_servers: texts(&["10.96.0.10", "192.0.2.1"]),
-            dns_search: texts(&["a.svc.cluster.local", "cluster.local"]),
-            dns_options: texts(&["ndots:5"]),
-            ..SandboxSpec::default()
-        };
-        let expected =
-            "search a.svc.cluster.local cluster.local\nnameserver 10.96.0.10\nnameserver 192.0.2.1\noptions ndots:5\n";
-        assert_eq!(name_servers(&spec), expected);
-        assert_eq!(name_servers(&SandboxSpec::default()), "");
-    }
 }

@@ -1,12 +1,15 @@
 //! What the node's flags and the daemon's own configuration add to every container.
 
 use super::cgroups::{Cgroup, Hierarchy};
-use super::{DockerRuntime, binds, failure, node_sandbox};
+use super::{DockerRuntime, binds, failure, node_sandbox, resolver};
 use crate::host::can_mount;
 use crate::{ContainerSpec, Devices, Limits, RuntimeError, SandboxSpec};
 use bollard::models::{ContainerCreateBody, DeviceMapping, DeviceRequest, HostConfigLogConfig};
 use std::net::Ipv4Addr;
 use std::time::Duration;
+
+/// Runtimes whose containers use the host's kernel, and so see an interface that is added later.
+const PLAIN_RUNTIMES: [&str; 4] = ["runc", "io.containerd.runc.v2", "crun", "nvidia"];
 
 /// The node's flags that concern the Docker runtime.
 #[derive(Clone, Debug)]
@@ -33,6 +36,8 @@ pub struct Settings {
     /// It labels them for SELinux.
     pub has_se_linux: bool,
     pub(super) has_recursive_read_only: bool,
+    /// The agent may create the interfaces of pods; see `network/veth.rs`.
+    pub(super) attaches_pods: bool,
     /// The address of a node that has its own.
     pub node_address: Option<Ipv4Addr>,
     /// The id of the container that holds that address.
@@ -50,6 +55,7 @@ impl Default for Settings {
             has_app_armor: false,
             has_se_linux: false,
             has_recursive_read_only: false,
+            attaches_pods: false,
             node_address: None,
             node_sandbox: None,
             cgroups: None,
@@ -74,6 +80,8 @@ impl DockerRuntime {
                 self.docker.client_version(),
                 info.kernel_version.as_deref().unwrap_or_default(),
             ),
+            attaches_pods: can_mount()
+                && info.default_runtime.as_deref().is_some_and(|name| PLAIN_RUNTIMES.contains(&name)),
             cgroups: Hierarchy::of(&info, &config.cgroup_root),
             log_rotation: logs_to_files.then_some((config.log_max_bytes, config.log_max_files)),
             pull_progress_deadline: config.pull_progress_deadline,
@@ -134,7 +142,7 @@ impl DockerRuntime {
         });
         let Settings { has_se_linux, has_recursive_read_only, .. } = self.settings;
         binds::Daemon { has_se_linux, has_recursive_read_only, data_dir: &self.data_dir }.complete(spec, host);
-        let resolver = node_sandbox::resolver_bind(self, spec);
+        let resolver = resolver::bind(self, spec);
         host.binds.get_or_insert_default().extend(resolver.map(|bind| if has_se_linux { bind + ",z" } else { bind }));
         let mapping = |node: &crate::DeviceNode| DeviceMapping {
             path_on_host: Some(node.host_path.clone()),

@@ -2,9 +2,9 @@
 //! except that Docker lets the agents choose addresses in it.
 
 use super::super::{DockerRuntime, failure, is_missing};
-use super::{MTU, remove_one, subnets};
+use super::{BRIDGE_NAME, Bridge, MTU, remove_one, subnets};
 use crate::{PodNetwork, RuntimeError, label};
-use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
+use bollard::models::{Ipam, NetworkCreateRequest};
 use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -70,10 +70,9 @@ async fn create(runtime: &DockerRuntime) -> Result<(), RuntimeError> {
     remove_one(docker, &probe).await?;
     // The daemon's `mtu` applies only to its default bridge.
     let default = docker.inspect_network("bridge", None).await.ok().and_then(|network| network.options);
-    let mut options = HashMap::from([("com.docker.network.bridge.name".to_owned(), bridge)]);
+    let mut options = HashMap::from([(BRIDGE_NAME.to_owned(), bridge)]);
     options.extend(default.and_then(|mut default| default.remove_entry(MTU)));
-    let config = free.iter().map(|subnet| IpamConfig { subnet: Some(subnet.to_string()), ..IpamConfig::default() });
-    let ipam = Some(Ipam { config: Some(config.collect()), ..Ipam::default() });
+    let ipam = Some(Ipam { config: Some(free.iter().map(Bridge::ipam).collect()), ..Ipam::default() });
     docker
         .create_network(NetworkCreateRequest { ipam, options: Some(options), ..request(&name) })
         .await
