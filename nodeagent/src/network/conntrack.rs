@@ -1,12 +1,11 @@
 //! Deletes stale UDP conntrack entries. A client that keeps sending from one port would otherwise keep reaching a
 //! removed backend. Connections of other protocols close by themselves.
-//! <https://www.kernel.org/doc/html/latest/userspace-api/netlink/intro.html>
 
-use socket2::{Domain, Protocol, Socket, Type};
+use super::netlink::{self, HEADER, REQUEST, attributes, message, next_message};
+use socket2::Socket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::Duration;
 
 /// The valid backends of each UDP destination, all of one IP family. An unspecified address stands for any of the
 /// node's addresses in a destination, and for any address at all in a backend.
@@ -14,11 +13,8 @@ pub type Backends = BTreeMap<SocketAddr, BTreeSet<SocketAddr>>;
 
 /// Constants of `linux/netlink.h`, `linux/netfilter/nfnetlink.h` and `nfnetlink_conntrack.h`.
 mod number {
-    pub const FAMILY: i32 = 16;
-    pub const NETFILTER: i32 = 12;
     pub const LIST: u16 = 0x101;
     pub const DELETE: u16 = 0x102;
-    pub const REQUEST: u16 = 0x1;
     pub const ACKNOWLEDGE: u16 = 0x4;
     pub const DUMP: u16 = 0x300;
     pub const ERROR: u16 = 2;
@@ -30,12 +26,8 @@ mod number {
     pub const IPV6: u8 = 10;
 }
 
-/// Sizes of the netlink header and of the netfilter header after it.
-const HEADER: (usize, usize) = (16, 4);
 /// Longest batch of messages that the kernel sends.
 const BUFFER: usize = 1 << 16;
-/// Timeout for the kernel's response.
-const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A UDP conntrack entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,13 +46,12 @@ pub fn delete_stale(wanted: &Backends, own_address: Option<Ipv4Addr>) -> io::Res
     let interfaces =
         nix::ifaddrs::getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
     let local: BTreeSet<IpAddr> = interfaces.chain(own_address).map(IpAddr::from).collect();
-    let mut socket = Socket::new(Domain::from(number::FAMILY), Type::RAW, Some(Protocol::from(number::NETFILTER)))?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
+    let mut socket = netlink::open()?;
     let family = if wanted.keys().any(SocketAddr::is_ipv6) { number::IPV6 } else { number::IPV4 };
     let stale: Vec<Flow> =
         list(&mut socket, family)?.into_iter().filter(|flow| is_stale(flow, wanted, &local)).collect();
     for flow in &stale {
-        socket.write_all(&message(number::DELETE, number::REQUEST | number::ACKNOWLEDGE, family, &flow.name))?;
+        socket.write_all(&message(number::DELETE, REQUEST | number::ACKNOWLEDGE, family, &flow.name))?;
         // Ignore the result: the entry may have expired.
         let _ = socket.read(&mut [0; 1_024])?;
     }
@@ -75,7 +66,7 @@ fn is_stale(flow: &Flow, wanted: &Backends, local: &BTreeSet<IpAddr>) -> bool {
 }
 
 fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
-    socket.write_all(&message(number::LIST, number::REQUEST | number::DUMP, family, &[]))?;
+    socket.write_all(&message(number::LIST, REQUEST | number::DUMP, family, &[]))?;
     let (mut buffer, mut flows) = (vec![0; BUFFER], Vec::new());
     loop {
         let length = socket.read(&mut buffer)?;
@@ -89,41 +80,6 @@ fn list(socket: &mut Socket, family: u8) -> io::Result<Vec<Flow>> {
             rest = after;
         }
     }
-}
-
-fn message(kind: u16, flags: u16, family: u8, content: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(HEADER.0 + HEADER.1 + content.len()).unwrap_or(u32::MAX);
-    let mut all = length.to_ne_bytes().to_vec();
-    all.extend(kind.to_ne_bytes());
-    all.extend(flags.to_ne_bytes());
-    all.extend([0; 8]);
-    all.extend([family, 0, 0, 0]);
-    all.extend(content);
-    all
-}
-
-fn aligned(length: usize) -> usize {
-    length.next_multiple_of(4)
-}
-
-/// Kind and content of the first message, and what follows it.
-fn next_message(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
-    let length = usize::try_from(u32::from_ne_bytes(bytes.get(..4)?.try_into().ok()?)).ok()?;
-    let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
-    Some((kind, bytes.get(HEADER.0..length)?, bytes.get(aligned(length)..).unwrap_or_default()))
-}
-
-/// The attributes in `bytes`, by their numbers.
-fn attributes(mut bytes: &[u8]) -> BTreeMap<u16, &[u8]> {
-    let mut found = BTreeMap::new();
-    while let [a, b, c, d, ..] = bytes {
-        let length = usize::from(u16::from_ne_bytes([*a, *b]));
-        let Some(value) = bytes.get(4..length) else { break };
-        // The two highest bits are encoding flags.
-        found.insert(u16::from_ne_bytes([*c, *d]) & 0x3fff, value);
-        bytes = bytes.get(aligned(length)..).unwrap_or_default();
-    }
-    found
 }
 
 /// Parses a conntrack entry's attributes; `None` unless it is UDP.
@@ -167,7 +123,7 @@ mod tests {
         let mut all = u16::try_from(value.len() + 4).expect("short").to_ne_bytes().to_vec();
         all.extend(number.to_ne_bytes());
         all.extend(value);
-        all.resize(aligned(all.len()), 0);
+        all.resize(netlink::aligned(all.len()), 0);
         all
     }
 

@@ -7,6 +7,7 @@ use super::dns::DnsState;
 use super::draining::Drains;
 use super::host::{self, CHECK, DOCKER_BRIDGE, enable_hairpin};
 use super::own_address::OwnAddress;
+use super::ruleset::Ruleset;
 use super::service_sync::ServiceSync;
 use super::status::{Fault, Status};
 use super::subnet::{Layout, pod_cidrs};
@@ -99,7 +100,7 @@ pub(super) async fn run(
     controller.table.set(Part::Dns, &rules::dns(options.cluster_dns, dns_port));
     let mut synced = Synced::default();
     let (mut due, mut sync_deadline) = (None, std::pin::pin!(tokio::time::sleep(SYNC_TIMEOUT)));
-    let mut check = tokio::time::interval(CHECK);
+    let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let is_synced =
@@ -158,7 +159,7 @@ pub(super) async fn run(
             }
             _ = check.tick(), if controller.is_loaded => {
                 let matters = controller.service_sync.poll_host_ports();
-                if !controller.has_table().await || matters {
+                if (ruleset.has_changed() && !controller.has_table().await) || matters {
                     due = Some(Instant::now());
                 }
             }

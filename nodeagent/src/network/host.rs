@@ -3,6 +3,7 @@
 use super::firewall::{self, Openings};
 use super::kernel::{self, KernelError};
 use super::protocol::Protocol;
+use super::ruleset::{self, Ruleset};
 use super::status::{Fault, Status};
 use super::{rules, subnet, tunnel};
 use kubus_client::host::BRIDGE_NETFILTER;
@@ -91,10 +92,13 @@ pub async fn prepare(table: &str) -> Result<(), HostError> {
 
 /// Keeps the host prepared and its firewall open, until `openings` is closed. They are `None` until the pod bridge is known.
 pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option<Openings>>, status: Status) {
+    let (mut ruleset, mut applied) = (Ruleset::default(), None);
     loop {
         let wanted = openings.borrow_and_update().clone();
-        if wanted.is_some() {
-            status.report(Fault::FirewallSetupFailed, &firewall::apply(&table, wanted.as_ref()).await);
+        if wanted.is_some() && (ruleset.has_changed() || wanted != applied || ruleset::has_legacy_tables()) {
+            let result = firewall::apply(&table, wanted.as_ref()).await;
+            status.report(Fault::FirewallSetupFailed, &result);
+            applied = wanted.filter(|_| result.is_ok());
         }
         if let Ok(Err(_)) = tokio::time::timeout(CHECK, openings.changed()).await {
             return;
@@ -105,12 +109,16 @@ pub(super) async fn maintain(table: String, mut openings: watch::Receiver<Option
 
 /// Enables hairpin mode on every port of a bridge, so that a pod can reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) -> Result<(), KernelError> {
-    let ports = kernel::output("ip", &["-o", "link", "show", "master", bridge]).await?;
+    let ports = kernel::output("ip", &["-o", "-details", "link", "show", "master", bridge]).await?;
     let script: String = ports
         .lines()
+        .filter(|line| !line.contains(" hairpin on "))
         .filter_map(port)
         .map(|port| format!("link set dev {port} type bridge_slave hairpin on\n"))
         .collect();
+    if script.is_empty() {
+        return Ok(());
+    }
     // `-force` continues past ports that have disappeared.
     kernel::run("ip", &["-force", "-batch", "-"], &script).await
 }

@@ -66,10 +66,9 @@ pub async fn run(context: Arc<Context>, pods: Pods, sources: Sources, changes: m
                 Some(change) => reconciler.observe(change).into_iter().collect(),
                 None => return,
             },
-            _ = interval.tick() => {
-                if wanted.has_changed().unwrap_or(false) {
-                    reconciler.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
-                }
+            _ = interval.tick(), if !reconciler.is_empty() => reconciler.settle(|uid| pods.get(uid).is_some()),
+            Ok(()) = wanted.changed() => {
+                reconciler.want(wanted.borrow_and_update().as_deref().unwrap_or_default());
                 reconciler.settle(|uid| pods.get(uid).is_some())
             }
             pause = pending(&mut acting) => {

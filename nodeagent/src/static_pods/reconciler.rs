@@ -50,6 +50,11 @@ impl Reconciler {
         self.wanted = pods.iter().rev().map(|pod| (name(pod), Arc::new(pod.clone()))).collect();
     }
 
+    /// Whether there are no static pods or mirrors, and so nothing to retry or wait for.
+    pub(super) fn is_empty(&self) -> bool {
+        self.wanted.is_empty() && self.running.is_empty() && self.ending.is_empty() && self.mirrors.is_empty()
+    }
+
     /// The changes to pass to the agent. `lives` says whether it still has a task for a uid.
     pub fn settle(&mut self, lives: impl Fn(&str) -> bool) -> Vec<Change<Pod>> {
         let mut changes = Vec::new();

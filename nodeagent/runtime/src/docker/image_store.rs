@@ -1,9 +1,15 @@
 //! Finds the directory of images and writable layers. With the containerd image store that is below containerd's root,
 //! which Docker does not report.
 
+use super::failure;
+use crate::RuntimeError;
+use bollard::Docker;
 use bollard::models::SystemInfo;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tokio::net::UnixStream;
+use tokio::sync::Mutex;
 
 /// The prefix of a snapshotter's directory, and the driver type that Docker reports for the containerd image store.
 const SNAPSHOTTER: &str = "io.containerd.snapshotter.v1";
@@ -14,8 +20,27 @@ const SYSTEM_SOCKET: &str = "/run/containerd/containerd.sock";
 const SYSTEM_CONFIG: &str = "/etc/containerd/config.toml";
 const SYSTEM_ROOT: &str = "/var/lib/containerd";
 
+/// How long the directories are cached. Docker runs several binaries for each `info`.
+const CACHE_TIME: Duration = Duration::from_secs(300);
+
+/// The cached result of [`directories`]. Clones share it.
+#[derive(Clone, Default)]
+pub(super) struct Directories(Arc<Mutex<(Vec<PathBuf>, Option<Instant>)>>);
+
+impl Directories {
+    /// The directories on the image disk. The last is Docker's root directory.
+    pub async fn get(&self, docker: &Docker) -> Result<Vec<PathBuf>, RuntimeError> {
+        let (known, read_at) = &mut *self.0.lock().await;
+        if read_at.is_none_or(|at| at.elapsed() > CACHE_TIME) {
+            *known = directories(&docker.info().await.map_err(|error| failure("daemon", error))?).await;
+            *read_at = Some(Instant::now());
+        }
+        Ok(known.clone())
+    }
+}
+
 /// Directories on the image disk, the most exact first. An agent without root cannot reach all of them.
-pub(super) async fn directories(info: &SystemInfo) -> Vec<PathBuf> {
+async fn directories(info: &SystemInfo) -> Vec<PathBuf> {
     let mut found = Vec::new();
     if info.driver_status.iter().flatten().flatten().any(|value| value == SNAPSHOTTER) {
         let socket = info.containerd.as_ref().and_then(|containerd| containerd.address.as_deref());

@@ -65,6 +65,7 @@ pub struct DockerRuntime {
     /// The daemon's socket, if it is a Unix socket.
     socket: Option<PathBuf>,
     settings: Settings,
+    directories: image_store::Directories,
 }
 
 /// Whether the daemon lacks the subject of a request, or something that it needs.
@@ -118,6 +119,7 @@ impl DockerRuntime {
             addresses: network::Rotation::default(),
             socket: kubus_client::host::docker_socket(),
             settings: Settings::default(),
+            directories: image_store::Directories::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Resource usage of containers and their host.
 
-use super::{DockerRuntime, cgroup_files, failure, image_store, listing};
+use super::{DockerRuntime, cgroup_files, failure, listing};
 use crate::disk_usage;
 use crate::{Counters, HostCounters, Layer, RuntimeError, label};
 use bollard::Docker;
@@ -62,7 +62,7 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
     let filters = Some(listing::filters(runtime, None));
     let options = ListContainersOptions { all: true, size: true, filters, ..ListContainersOptions::default() };
     let all = runtime.docker.list_containers(Some(options)).await.map_err(|e| failure("containers", e))?;
-    let root = runtime.docker.info().await.map_err(|e| failure("daemon", e))?.docker_root_dir.unwrap_or_default();
+    let root = runtime.directories.get(&runtime.docker).await?.pop().unwrap_or_default();
     let measure = move || {
         let layers = all.into_iter().filter_map(|container| {
             let (id, labels) = (container.id?, container.labels.unwrap_or_default());
@@ -70,7 +70,7 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
             Some(Layer {
                 uid: listing::text(&labels, label::POD_UID),
                 container: listing::text(&labels, label::CONTAINER_NAME),
-                bytes: own + disk_usage(&Path::new(&root).join("containers").join(id)),
+                bytes: own + disk_usage(&root.join("containers").join(id)),
             })
         });
         layers.collect()
@@ -80,8 +80,7 @@ pub(super) async fn written(runtime: &DockerRuntime) -> Result<Vec<Layer>, Runti
 
 /// Usage of the host, which the agent and the daemon share, and of the disks for pod files and images.
 pub(super) async fn host(runtime: &DockerRuntime) -> Result<HostCounters, RuntimeError> {
-    let info = runtime.docker.info().await.map_err(|e| failure("daemon", e))?;
-    let images = image_store::directories(&info).await;
+    let images = runtime.directories.get(&runtime.docker).await?;
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let (memory_bytes, memory_available_bytes) = memory(&read("/proc/meminfo"));
     let own = disk(&runtime.data_dir).unwrap_or_default();

@@ -9,6 +9,7 @@ use super::cache::{Joined, Key, follow};
 use super::controller::delete_stale_flows;
 use super::host::{CHECK, HostError, allow_ipv6, has_table, table};
 use super::policy::{self, PolicyChains};
+use super::ruleset::Ruleset;
 use super::services::is_proxied;
 use super::status::Fault;
 use super::subnet::Layout;
@@ -184,7 +185,7 @@ async fn run(
     let mut synced = [false; 4];
     let (mut loaded, mut due) = (String::new(), None);
     let mut datagrams = UdpBackends::default();
-    let mut check = tokio::time::interval(CHECK);
+    let (mut check, mut ruleset) = (tokio::time::interval(CHECK), Ruleset::default());
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     loop {
         tokio::select! {
@@ -214,7 +215,7 @@ async fn run(
                 synced[3] = true;
             }
             _ = check.tick(), if !loaded.is_empty() => {
-                if has_table("ip6", &table).await.unwrap_or(false) {
+                if !ruleset.has_changed() || has_table("ip6", &table).await.unwrap_or(false) {
                     continue;
                 }
                 loaded.clear();
