@@ -33,8 +33,9 @@ type Followed = (Key, watch::Receiver<Known>);
 
 /// Updates a pod's files until dropped. `made` receives the pod once its volumes exist, and again when it changes.
 pub async fn keep(context: Arc<Context>, mut made: watch::Receiver<Option<Arc<Pod>>>) {
-    let Ok(Some(mut pod)) = made.wait_for(Option::is_some).await.map(|pod| pod.clone()) else { return pending().await };
+    let Ok(Some(pod)) = made.wait_for(Option::is_some).await.map(|pod| pod.clone()) else { return pending().await };
     if !spec(&pod).volumes.iter().flatten().any(has_files) {
+        drop(pod);
         return pending().await;
     }
     let needs = volumes::needs(&pod);
@@ -44,16 +45,20 @@ pub async fn keep(context: Arc<Context>, mut made: watch::Receiver<Option<Arc<Po
     let keys = maps.chain(needs.secrets.into_iter().map(|name| key(true, name)));
     let mut followed: Vec<Followed> = keys.map(|key| (key.clone(), context.configs.follow(&key))).collect();
     let mut known = BTreeMap::new();
+    drop(pod);
     loop {
-        let next = tokens::renew(&context, &pod, &mut known).await;
-        if let Some(sources) = sources(&mut followed, &known) {
-            write(&context, &pod, sources).await;
-        }
+        // Boxed, so that a pod at rest holds neither this state nor an old version of its object.
+        let update = async {
+            let Some(pod) = made.borrow().clone() else { return LOOK };
+            let next = tokens::renew(&context, &pod, &mut known).await;
+            if let Some(sources) = sources(&mut followed, &known) {
+                write(&context, &pod, sources).await;
+            }
+            next
+        };
+        let next = update.boxed().await;
         tokio::select! {
-            changed = made.changed() => match changed {
-                Ok(()) => if let Some(new) = made.borrow().clone() { pod = new },
-                Err(_) => return pending().await,
-            },
+            changed = made.changed() => if changed.is_err() { return pending().await },
             () = any(&mut followed) => {}
             () = tokio::time::sleep(next.min(LOOK)) => {}
         }

@@ -133,9 +133,11 @@ pub(crate) fn spawn_with(
         silent: reception == Reception::Orphan,
         drained: Arc::default(),
     };
+    // Each future that wraps this one would otherwise reserve room for its own copy of the task.
+    let run = Box::new(task).run(pod, observed, reception).boxed();
     tokio::spawn(async move {
         // One pod must not end the agent of every node that it is sent to. Its containers are left as they are.
-        let Some(()) = kubus_client::internal::panics::contain(task.run(pod, observed, reception)).await else {
+        let Some(()) = kubus_client::internal::panics::contain(run).await else {
             return;
         };
         // There is no receiver once the agent stops.
@@ -187,10 +189,10 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, pod: Arc<Pod>, observed: Vec<Observed>, reception: Reception) {
+    async fn run(mut self: Box<Self>, pod: Arc<Pod>, observed: Vec<Observed>, reception: Reception) {
         let reception = match reception {
             Reception::Taken if observed.is_empty() => {
-                placement::refusal(&self.context, &pod).await.map_or(Reception::Taken, Reception::Refused)
+                placement::refusal(&self.context, &pod).boxed().await.map_or(Reception::Taken, Reception::Refused)
             }
             other => other,
         };
@@ -203,7 +205,7 @@ impl Task {
         };
         let mut found = Vec::new();
         for observed in observed {
-            found.push(perform::found(&self.context, &self.state.pod, observed).await);
+            found.push(perform::found(&self.context, &self.state.pod, observed).boxed().await);
         }
         over |= self.step(Event::Adopted(found));
         let mut files = match self.silent {
@@ -299,9 +301,8 @@ impl Task {
         if self.state.volumes == Volumes::Ready || runs {
             self.made.send_if_modified(|known| {
                 let news = known.as_ref().is_none_or(|known| files::differ(known, &self.state.pod));
-                if news {
-                    *known = Some(self.state.pod.clone());
-                }
+                // Also without a difference, so that the earlier version is freed.
+                *known = Some(self.state.pod.clone());
                 news
             });
         }
