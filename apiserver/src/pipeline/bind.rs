@@ -6,18 +6,21 @@ use super::call::{Call, PathCall, decode};
 use super::commit::Decision;
 use super::metadata::{self, timestamp};
 use super::{Api, response, store_error};
-use crate::objects::{decode_stored, encode_for_response, encode_for_store};
+use crate::objects::{POD_BULK, decode_except, encode_for_response, encode_with};
 use jiff::Timestamp;
 use kubus_proto::binding::{BATCH_LIMIT, BindingBatch, BindingResults, PodBinding};
 use kubus_proto::kinds::pod;
 use kubus_proto::{ApiError, ApiResponse, Reason, clock};
 use kubus_schema::causes;
+use kubus_storage::internal::Verbatim;
 use kubus_storage::state::{Action, Key, Object, Op, Outcome, RequestId, Require, State, Transaction};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// How often a binding is attempted if its pod changes concurrently.
 const ROUNDS: usize = 8;
+/// A larger batch would block one of the runtime's worker threads for too long.
+const INLINE_BINDINGS: usize = 32;
 
 /// Returns the pod bound to `node`, with the Binding's annotations `extra`.
 fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Value, ApiError> {
@@ -54,8 +57,8 @@ fn bound(mut pod: Value, node: &str, extra: &Value, now: Timestamp) -> Result<Va
     Ok(pod)
 }
 
-fn put(key: &Key, current: &Object, pod: &Value) -> Result<Op, ApiError> {
-    let draft = encode_for_store(&pod::ROW, pod)?;
+fn put(key: &Key, current: &Object, pod: &Value, skipped: &Verbatim<'_>) -> Result<Op, ApiError> {
+    let draft = encode_with(&pod::ROW, pod, skipped)?;
     Ok(Op { key: key.clone(), require: Require::revision(current.revision), action: Action::Put(draft) })
 }
 
@@ -84,13 +87,13 @@ impl Api {
             return Err(ApiError::new(Reason::BadRequest, "name in URL does not match name in Binding object"));
         }
         let key = call.key();
-        self.commit_update(call, |_, current, old| {
+        self.commit_update(call, POD_BULK, |_, current, old, skipped| {
             metadata::preconditions(call.row(), &call.path.name, &uid, &version, old)?;
             let pod = bound(old.clone(), &node, &body["metadata"]["annotations"], clock::now())?;
             if dry {
                 return Ok(Decision::DryRun(encode_for_response(&pod)?));
             }
-            Ok(Decision::Write(vec![put(&key, current, &pod)?]))
+            Ok(Decision::Write(vec![put(&key, current, &pod, skipped)?]))
         })
         .await?;
         response::value(
@@ -125,9 +128,10 @@ impl Api {
         let mut newest = false;
         for _ in 0..ROUNDS {
             let (state, all, id) = (self.store.state(), bindings.clone(), call.id);
-            // A large batch would block the runtime's worker threads.
-            let round = run_blocking("a batch of bindings failed", move || decide_all(&state, id, &all, left));
-            let Round { proposed, transactions, refused } = round.await?;
+            let is_large = left.len() > INLINE_BINDINGS;
+            let decide = move || decide_all(&state, id, &all, left);
+            let Round { proposed, transactions, refused } =
+                if is_large { run_blocking("a batch of bindings failed", decide).await? } else { decide() };
             let outcomes = self.propose(transactions).await?;
             left = proposed
                 .into_iter()
@@ -190,6 +194,7 @@ fn decide(state: &State, id: &RequestId, binding: &PodBinding, now: Timestamp) -
     if current.scope == binding.node && !binding.node.is_empty() {
         return Ok(None);
     }
-    let pod = bound(decode_stored(current)?, &binding.node, &Value::Null, now)?;
-    Ok(Some(put(&key, current, &pod)?))
+    let (pod, skipped) = decode_except(current, POD_BULK)?;
+    let pod = bound(pod, &binding.node, &Value::Null, now)?;
+    Ok(Some(put(&key, current, &pod, &skipped)?))
 }

@@ -5,7 +5,8 @@ use super::field_manager::New;
 use super::strategy::Part;
 use super::update::UpdateOptions;
 use super::{Api, response};
-use kubus_proto::kinds::custom;
+use crate::objects::POD_BULK;
+use kubus_proto::kinds::{custom, pod};
 use kubus_proto::{ApiError, ApiResponse, Reason};
 use kubus_schema::managed_fields;
 use kubus_schema::patch::PatchKind;
@@ -53,7 +54,15 @@ impl Api {
             PatchType::Apply => return self.apply(call, part, patch).await,
             PatchType::Patch(kind) => kind,
         };
-        let options = UpdateOptions::parse(call, part, false)?;
+        let mut options = UpdateOptions::parse(call, part, false)?;
+        // A JSON patch can read the spec.
+        if part == Part::Status
+            && std::ptr::eq(call.row(), &pod::ROW)
+            && kind != PatchKind::Json
+            && patch.get("spec").is_none()
+        {
+            options.untouched = &POD_BULK[1..];
+        }
         let needs_managed_fields = touches_managed_fields(kind, &patch);
         let make = |old: &Value, stored: &Value| {
             let patched = |old: &Value| apply_patch(kind, call.row(), &call.path.shown(old), &patch);

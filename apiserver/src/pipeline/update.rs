@@ -9,11 +9,12 @@ use super::strategy::{Complete, Part, StorageStrategy};
 use super::{Api, graceful_deletion, metadata, response};
 use crate::admission;
 use crate::admission::dynamic::Operation;
-use crate::objects::{decode_stored, encode_for_response, encode_for_store};
+use crate::objects::{decode_except, encode_for_response, encode_for_store, encode_with};
 use crate::webhook::cache::Stop;
 use bytes::Bytes;
 use kubus_proto::{ApiError, ApiResponse, Reason, Verb};
 use kubus_schema::{causes, managed_fields};
+use kubus_storage::internal::Verbatim;
 use kubus_storage::state::{Action, Key, Object, Op, Require, State};
 use kubus_validation::strategy::FieldValidation;
 use serde_json::Value;
@@ -29,6 +30,8 @@ pub struct UpdateOptions {
     dry_run: bool,
     /// The field manager that will own what changes.
     pub ownership: Ownership,
+    /// Fields that no built-in step of this update reads or changes.
+    pub untouched: &'static [[&'static str; 2]],
 }
 
 impl UpdateOptions {
@@ -37,7 +40,7 @@ impl UpdateOptions {
         let validation =
             if part == Part::Finalizers { FieldValidation::Ignore } else { call.query.field_validation()? };
         let dry_run = call.query.dry_run(call.options_kind())?;
-        Ok(Self { part, validation, dry_run, ownership: call.ownership(part, is_apply)? })
+        Ok(Self { part, validation, dry_run, ownership: call.ownership(part, is_apply)?, untouched: &[] })
     }
 }
 
@@ -76,7 +79,8 @@ impl Api {
         let mut warnings = Vec::new();
 
         // 1. Authorize, in `commit_update`. All steps start over after a webhook call or a conflict.
-        let written = self.commit_update(call, |state, current, as_stored| {
+        let untouched = if dry_run { &[] } else { options.untouched };
+        let written = self.commit_update(call, untouched, |state, current, as_stored, skipped| {
             let old_managed = managed_fields::take(as_stored);
             let New { object: mut new, owners } = build(as_stored, &old_managed)?;
             // Release 0.1.0 stored empty values as they were sent.
@@ -138,7 +142,7 @@ impl Api {
             let action = if is_finalized {
                 Action::Delete
             } else {
-                Action::Put(encode_for_store(row, &*call.to_storage_version(&new)?)?)
+                Action::Put(encode_with(row, &*call.to_storage_version(&new)?, skipped)?)
             };
             Ok(Decision::Write(vec![Op { key: call.key(), require: Require::revision(current.revision), action }]))
         });
@@ -149,10 +153,12 @@ impl Api {
 
     /// Authorizes the request, reads its object, and commits what `decide` makes of it, after the kind's completion and
     /// the commit phase of admission. `decide` gets the stored object, and the same decoded in the request's version.
+    /// The `untouched` fields come separately, unless a webhook or policy may read them.
     pub(super) async fn commit_update(
         &self,
         call: &Call,
-        mut decide: impl FnMut(&State, &Arc<Object>, &mut Value) -> Result<Decision, Stop> + Send,
+        untouched: &[[&str; 2]],
+        mut decide: impl FnMut(&State, &Arc<Object>, &mut Value, &Verbatim<'_>) -> Result<Decision, Stop> + Send,
     ) -> Result<(Bytes, Vec<String>), ApiError> {
         let (key, storage) = (call.key(), StorageStrategy::of(call.row()));
         let own_lock = storage.shared_lock(call.row()).unwrap_or_else(|| key.clone());
@@ -162,8 +168,10 @@ impl Api {
         let written = self.commit(call.request_id(), &locks, |state| {
             call.authorize(state)?;
             let current = state.get(&key).ok_or_else(|| call.not_found())?;
-            let mut old = call.to_request_version(decode_stored(current)?)?;
-            let mut decision = decide(state, current, &mut old)?;
+            let (old, skipped) =
+                decode_except(current, if admission::has_dynamic_plugin(state) { &[] } else { untouched })?;
+            let mut old = call.to_request_version(old)?;
+            let mut decision = decide(state, current, &mut old, &skipped)?;
             if let Some(complete) = storage.complete
                 && (storage.completes_unchanged || !matches!(decision, Decision::Keep(_)))
             {

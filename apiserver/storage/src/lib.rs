@@ -24,4 +24,5 @@ pub mod internal {
     pub use crate::raft::start::start_with;
     pub use crate::raft::transfer::SNAPSHOT_STEP;
     pub use crate::raft::usage::memory_limit;
+    pub use crate::state::verbatim::Verbatim;
 }

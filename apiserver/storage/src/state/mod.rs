@@ -14,6 +14,7 @@ mod object;
 mod objects;
 mod snapshot;
 mod stored;
+pub(crate) mod verbatim;
 mod view;
 
 #[cfg(test)]

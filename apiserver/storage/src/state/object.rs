@@ -3,6 +3,7 @@
 //! The API server encodes an object once. Log, state and events share those bytes.
 
 use super::claims::{self, Claims};
+use super::verbatim::Verbatim;
 use bytes::Bytes;
 use kubus_proto::codec::{self, CodecError};
 use kubus_proto::event::Selectable;
@@ -16,6 +17,8 @@ const EMPTY_STRING: u8 = 0xa0;
 const FIXSTR_LENGTH_MASK: u8 = 0x1f;
 /// What an object counts for besides its encoding and its labels, in bytes: its key, and its nodes in the maps.
 const OBJECT_BYTES: usize = 256;
+/// Initial size of the buffer that an object is encoded into.
+const TYPICAL_BYTES: usize = 4 << 10;
 
 /// An object cannot be stored.
 #[derive(Debug, thiserror::Error)]
@@ -67,31 +70,45 @@ pub struct Draft {
 impl Draft {
     /// Encodes a complete object of `row`'s kind, dropping its resourceVersion.
     pub fn encode(row: &KindRow, object: &Value) -> Result<Draft, DraftError> {
+        Self::encode_with(row, object, &Verbatim::default())
+    }
+
+    pub(super) fn encode_with(row: &KindRow, object: &Value, verbatim: &Verbatim<'_>) -> Result<Draft, DraftError> {
         let top = object.as_object().ok_or(DraftError::NoMetadata)?;
         let metadata = object["metadata"].as_object().ok_or(DraftError::NoMetadata)?;
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(TYPICAL_BYTES);
         let mut hole = 0;
         write_map_length(&mut out, top.len())?;
-        for (key, value) in top {
-            write(&mut out, key)?;
-            if key != "metadata" {
+        for (section, value) in top {
+            write(&mut out, section)?;
+            let (is_metadata, copied) = (section == "metadata", || verbatim.within(section));
+            let Some(fields) = value.as_object().filter(|_| is_metadata || copied().next().is_some()) else {
                 write(&mut out, value)?;
                 continue;
+            };
+            let is_replaced =
+                |key: &str| (is_metadata && key == "resourceVersion") || copied().any(|(own, _)| own == key);
+            let decoded = fields.iter().filter(|(key, _)| !is_replaced(key));
+            let mut fields: Vec<_> = decoded.map(|(key, value)| (key.as_str(), Field::Decoded(value))).collect();
+            fields.extend(copied().map(|(key, bytes)| (key, Field::Encoded(bytes))));
+            fields.sort_by_key(|(key, _)| *key);
+            write_map_length(&mut out, fields.len() + usize::from(is_metadata))?;
+            if is_metadata {
+                write(&mut out, "resourceVersion")?;
+                hole = out.len();
+                out.push(EMPTY_STRING);
             }
-            let others = metadata.iter().filter(|(key, _)| *key != "resourceVersion");
-            write_map_length(&mut out, others.clone().count() + 1)?;
-            write(&mut out, "resourceVersion")?;
-            hole = out.len();
-            out.push(EMPTY_STRING);
-            for (key, value) in others {
+            for (key, field) in fields {
                 write(&mut out, key)?;
-                write(&mut out, value)?;
+                match field {
+                    Field::Decoded(value) => write(&mut out, value)?,
+                    Field::Encoded(bytes) => out.extend_from_slice(bytes),
+                }
             }
         }
-        // Excess capacity would stay with the object for as long as it lives in the Raft log's cache.
-        out.shrink_to_fit();
         Ok(Draft {
-            bytes: out.into(),
+            // Excess capacity would stay with the object for as long as it lives in the Raft log's cache.
+            bytes: Bytes::copy_from_slice(&out),
             hole: u32::try_from(hole).map_err(|_| DraftError::TooLarge)?,
             uid: metadata.get("uid").and_then(Value::as_str).unwrap_or_default().to_owned(),
             selectable: PackedSelectable::encode(&row.selectable(object))?,
@@ -117,6 +134,11 @@ impl Draft {
             claims: self.claims,
         }
     }
+}
+
+enum Field<'a> {
+    Decoded(&'a Value),
+    Encoded(&'a [u8]),
 }
 
 fn write<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), DraftError> {
