@@ -121,9 +121,12 @@ impl Api {
 
     /// Revokes the keys of removed nodes and members while this API server leads.
     pub(crate) async fn revoke_removed(self) {
+        let mut settled = 0;
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            self.changed_since(std::mem::take(&mut settled), INTERVAL).await;
+            let revision = self.revision();
             if !self.store.is_leader() || stored(&self.current()).is_ok_and(|(_, revision)| revision.is_none()) {
+                settled = revision;
                 continue;
             }
             let reconcile = |registry: &mut Registry, state: &State| {

@@ -207,6 +207,13 @@ impl Api {
         self.store.state()
     }
 
+    /// Waits until the state is past `revision` or leadership changes, and at least for `pause`.
+    pub(crate) async fn changed_since(&self, revision: u64, pause: std::time::Duration) {
+        let earliest = tokio::time::Instant::now() + pause;
+        self.store.changed_since(revision).await;
+        tokio::time::sleep_until(earliest).await;
+    }
+
     /// Serves a request from `identity`, which NATS has authenticated. Every failure becomes a `Status`.
     pub async fn handle(&self, identity: &str, request: ApiRequest) -> ApiResponse {
         self.joined(self.handle_in_parts(identity, request).await).await

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often APIServices are polled for changes. A poll only compares revisions.
+/// The shortest time between two checks for changed APIServices.
 const POLL_INTERVAL_MS: u64 = 250;
 /// Interval between checks while all servers are available.
 const AVAILABLE_INTERVAL_MS: u64 = 10_000;
@@ -54,7 +54,9 @@ pub async fn run(api: Api, leadership: watch::Receiver<bool>) {
             let interval = sync(&api, &state, leads).await;
             (seen, next) = (Some(revision), interval.map(|interval| Instant::now() + interval));
         }
-        tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+        let settled = if next.is_none() { state.revision() } else { 0 };
+        drop(state);
+        api.changed_since(settled, Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often CRDs are polled for changes. A poll only compares revisions.
+/// The shortest time between two checks for changed CRDs.
 const POLL_INTERVAL_MS: u64 = 200;
 /// Delay before a delete is repeated for objects that have not changed.
 const RETRY_INTERVAL_MS: u64 = 5_000;
@@ -30,7 +30,9 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
             if seen != Some(revision) && sync(&api, &state, &mut attempts).await {
                 seen = Some(revision);
             }
-            tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
+            let settled = if seen == Some(revision) { state.revision() } else { 0 };
+            drop(state);
+            api.changed_since(settled, Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
     }
 }

@@ -24,7 +24,7 @@ pub async fn run(api: Api, mut leadership: watch::Receiver<bool>) {
     let mut counted_at = 0;
     while leadership.wait_for(|leads| *leads).await.is_ok() {
         counted_at = count(&api, counted_at).await;
-        tokio::time::sleep(Duration::from_millis(COUNT_INTERVAL_MS)).await;
+        api.changed_since(counted_at, Duration::from_millis(COUNT_INTERVAL_MS)).await;
     }
 }
 

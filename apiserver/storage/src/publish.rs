@@ -24,6 +24,8 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node receives them, so the interval is that much longer for each this many nodes, up to [`INTERVALS_LIMIT`].
 const NODES_PER_INTERVAL: usize = 1_000;
 const INTERVALS_LIMIT: usize = 5;
+/// Interval between bookmarks of an unchanged state, each of which wakes every component.
+const IDLE_BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of bookmarks sent for a scope after its last change, at 1, 2, 4 … seconds.
 const SCOPE_BOOKMARKS: u32 = 6;
 /// Interval between checks for due scope bookmarks.
@@ -178,6 +180,7 @@ impl Publisher {
         let mut bookmarks = tokio::time::interval(BOOKMARK_INTERVAL);
         let mut scope_bookmarks = tokio::time::interval(SCOPE_INTERVAL);
         scope_bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut bookmarked: Option<(u64, Instant)> = None;
         loop {
             tokio::select! {
                 // Rare events come first, so that a stream of changes cannot starve them.
@@ -186,7 +189,7 @@ impl Publisher {
                     if changed.is_err() {
                         return;
                     }
-                    scopes = Scopes::default();
+                    (scopes, bookmarked) = (Scopes::default(), None);
                     if self.leads() {
                         let state = self.shown.state.load_full();
                         let now_ms = state.now_ms();
@@ -199,7 +202,11 @@ impl Publisher {
                     }
                 }
                 _ = bookmarks.tick() => {
-                    self.bookmark(&mut inbox, &mut scopes).await;
+                    let revision = self.shown.state.load().revision();
+                    if bookmarked.is_none_or(|(last, at)| last != revision || at.elapsed() >= IDLE_BOOKMARK_INTERVAL) {
+                        bookmarked = Some((revision, Instant::now()));
+                        self.bookmark(&mut inbox, &mut scopes).await;
+                    }
                     bookmarks.reset_after(bookmark_interval(self.shown.state.load().view("/nodes").len()));
                 }
                 _ = scope_bookmarks.tick(), if !scopes.recent.is_empty() => self.scope_bookmarks(&mut inbox, &mut scopes).await,

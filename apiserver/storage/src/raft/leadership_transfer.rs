@@ -52,9 +52,9 @@ pub(super) async fn run(
     peers: Peers,
     leadership: watch::Receiver<bool>,
 ) {
-    let mut interval = tokio::time::interval(INTERVAL);
     loop {
-        interval.tick().await;
+        super::campaign::wait_for_peers(&raft).await;
+        tokio::time::sleep(INTERVAL).await;
         let leads = *leadership.borrow();
         let Some(reason) = readiness.store_problem().filter(|_| leads) else { continue };
         let other_voters = other_voters(&raft, own);

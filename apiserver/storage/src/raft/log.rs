@@ -18,7 +18,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 /// Size of the entry cache, in bytes. Entries that are not yet durable are kept even beyond it, up to the size of
@@ -42,6 +42,7 @@ struct Shared {
     keyring: Arc<Keyring>,
     cache: Mutex<Cache>,
     vote_write: watch::Sender<VoteWrite>,
+    written: Notify,
 }
 
 /// The state of the last write of Raft's vote, which records a granted vote, a new leader or a new term.
@@ -126,7 +127,7 @@ impl Log {
         // Writes from before this start say nothing about the disk's current latency.
         let (vote_write, _) = watch::channel(VoteWrite::Finished { at: Instant::now(), took: Duration::ZERO });
         Ok(Self {
-            shared: Arc::new(Shared { disk, keyring, cache: Mutex::new(cache), vote_write }),
+            shared: Arc::new(Shared { disk, keyring, cache: Mutex::new(cache), vote_write, written: Notify::new() }),
             writer,
             watermark: None,
         })
@@ -151,6 +152,11 @@ impl Log {
     /// Changes when a write of the vote starts and when it finishes. openraft itself reports only the end.
     pub fn vote_write(&self) -> watch::Receiver<VoteWrite> {
         self.shared.vote_write.subscribe()
+    }
+
+    /// Waits until a write of the log or the vote has begun since the last call.
+    pub(super) async fn written(&self) {
+        self.shared.written.notified().await;
     }
 
     /// Size of the log's rows, in bytes.
@@ -278,6 +284,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let rows = vec![(layout::meta_key(layout::VOTE), Some(encode(vote)?))];
         let started = Instant::now();
         self.shared.vote_write.send_replace(VoteWrite::InProgress);
+        self.shared.written.notify_one();
         let written = self.write(|done| Write::Rows { rows, done }).await;
         self.shared.vote_write.send_replace(VoteWrite::Finished { at: Instant::now(), took: started.elapsed() });
         written?;
@@ -303,6 +310,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             cache.bytes += size(&entry);
             cache.entries.push_back(entry);
         }
+        self.shared.written.notify_one();
         let (shared, last) = (self.shared.clone(), self.last());
         let watermark = self.watermark.clone().filter(|_| !rows.is_empty());
         let done: Done = Box::new(move |result| {

@@ -118,15 +118,11 @@ impl Replica {
 
     /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.
     pub async fn failed(&self) -> String {
-        let mut metrics = self.raft.metrics();
-        loop {
-            if let Err(fatal) = &metrics.borrow_watched().running_state {
-                return fatal.to_string();
-            }
-            if metrics.changed().await.is_err() {
-                return "stopped".to_owned();
-            }
-        }
+        // Unlike the full metrics, these do not change with every write. Their channel closes when Raft ends.
+        let mut servers = self.raft.server_metrics();
+        while servers.changed().await.is_ok() {}
+        let state = self.raft.metrics().borrow_watched().running_state.clone();
+        state.map_or_else(|fatal| fatal.to_string(), |()| "stopped".to_owned())
     }
 
     /// Returns once this replica is a voter.
@@ -173,6 +169,18 @@ impl Drop for Replica {
 impl Consensus for Replica {
     fn state(&self) -> Arc<State> {
         self.shared.state.load_full()
+    }
+
+    fn changed_since(&self, revision: u64) -> BoxFuture<'_, ()> {
+        let (mut position, mut leadership) = (self.shared.position.subscribe(), self.leadership.clone());
+        leadership.mark_unchanged();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = position.wait_for(|_| self.shared.state.load().revision() > revision) => {}
+                _ = leadership.changed() => {}
+            }
+        })
     }
 
     fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>> {

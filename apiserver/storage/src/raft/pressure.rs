@@ -16,6 +16,8 @@ use tokio::sync::watch;
 
 /// Interval between rounds of requests, and their timeout.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The interval of an only member that has space and stores nothing. Each write measures the disk too.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps `budget` informed until the replica stops.
 pub(super) async fn run(
@@ -28,6 +30,7 @@ pub(super) async fn run(
 ) {
     // A member that is down keeps its place, so that the change log stays limited meanwhile.
     let mut upgraded = BTreeSet::from([own]);
+    let mut position = shared.position.subscribe();
     loop {
         let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
         let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
@@ -48,7 +51,11 @@ pub(super) async fn run(
         }
         let can_shorten = !members.is_empty() && members.iter().all(|id| upgraded.contains(id));
         budget.report(of_quorum(&voters), can_shorten, *leadership.borrow(), &shared.state.load());
-        tokio::time::sleep(INTERVAL).await;
+        let due = tokio::time::Instant::now() + INTERVAL;
+        if members == [own] && of_quorum(&voters) == Pressure::None {
+            _ = tokio::time::timeout(IDLE_INTERVAL, position.changed()).await;
+        }
+        tokio::time::sleep_until(due).await;
     }
 }
 

@@ -68,7 +68,10 @@ impl Readiness {
             let leader = raft.metrics().borrow_watched().current_leader;
             if let Some(leader) = leader.filter(|_| has_read) {
                 *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), leader));
-                tokio::time::sleep(INTERVAL).await;
+                let due = Instant::now() + INTERVAL;
+                // An only member cannot lose its quorum.
+                _ = tokio::time::timeout(READ_GRACE / 2, campaign::wait_for_peers(&raft)).await;
+                tokio::time::sleep_until(due).await;
             } else if let Ok(Err(_)) = tokio::time::timeout(INTERVAL, position.changed()).await {
                 // A new leader's first entry ends the wait early. An error means that Raft has stopped.
                 return;
@@ -80,6 +83,9 @@ impl Readiness {
     pub async fn check_writes(self: Arc<Self>, log: Log) {
         let (mut before, mut checks, mut vote) = (None, 0, log.vote_write());
         loop {
+            if checks == 0 && before.is_none() && !matches!(*vote.borrow(), VoteWrite::InProgress) {
+                log.written().await;
+            }
             tokio::time::sleep(INTERVAL).await;
             let is_voting = !vote.has_changed().unwrap_or(true) && matches!(*vote.borrow(), VoteWrite::InProgress);
             vote.mark_unchanged();

@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// Size of the record with its checksum. Less than a sector, so a write is atomic.
 const RECORD_BYTES: usize = 128;
@@ -67,6 +68,7 @@ impl Mark {
 pub(super) struct Watermark {
     file: File,
     mark: Mutex<Mark>,
+    changed: Notify,
 }
 
 impl Watermark {
@@ -77,7 +79,8 @@ impl Watermark {
             kubus_client::credentials::write_private(path, &mark.encode()?)?;
             File::open(path.with_file_name("."))?.sync_all()?;
         }
-        let watermark = Self { file: File::options().write(true).open(path)?, mark: Mutex::new(mark) };
+        let watermark =
+            Self { file: File::options().write(true).open(path)?, mark: Mutex::new(mark), changed: Notify::new() };
         watermark.update(|_| ())?;
         Ok(Arc::new(watermark))
     }
@@ -89,6 +92,7 @@ impl Watermark {
     fn update(&self, change: impl FnOnce(&mut Mark)) -> io::Result<()> {
         let mut mark = self.mark();
         change(&mut mark);
+        self.changed.notify_one();
         self.file.write_all_at(&mark.encode()?, 0)
     }
 
@@ -112,6 +116,9 @@ impl Watermark {
     pub async fn keep_synced(self: Arc<Self>) {
         let mut synced = Mark::default();
         loop {
+            if *self.mark() == synced {
+                self.changed.notified().await;
+            }
             tokio::time::sleep(SYNC_INTERVAL).await;
             let (mark, watermark) = (*self.mark(), self.clone());
             if mark != synced {

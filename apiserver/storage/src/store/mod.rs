@@ -148,6 +148,12 @@ pub trait Consensus: Send + Sync + 'static {
         Box::pin(std::future::ready(vec![(self.status().id, kubus_proto::clock::now().as_millisecond())]))
     }
 
+    /// Waits until the state is past `revision`. It may return earlier, as the default does, so callers pause in between.
+    #[doc(hidden)]
+    fn changed_since(&self, _revision: u64) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Whether this replica is the leader and accepts writes.
     fn is_leader(&self) -> bool {
         *self.leadership().borrow()

@@ -441,9 +441,12 @@ impl Thread {
 
     /// Blocks until there is space for `bytes`, because sled fails permanently after one failed write.
     fn wait_for_space(&self, bytes: usize) {
-        let is_short = || self.disk.room().is_some_and(|room| room.available_bytes() < SPACE_FACTOR * bytes as u64);
+        let is_short = || match self.disk.room() {
+            Some(room) => room.is_exhausted() || room.available_bytes() < SPACE_FACTOR * bytes as u64,
+            None => self.disk.exhausted(),
+        };
         let mut logged = false;
-        while (self.disk.exhausted() || is_short()) && !self.stop.load(Ordering::Relaxed) {
+        while is_short() && !self.stop.load(Ordering::Relaxed) {
             if !logged {
                 tracing::error!(
                     reason = self.disk.full(),
