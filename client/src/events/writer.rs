@@ -1,13 +1,18 @@
-//! Writes queued events one at a time.
+//! Writes queued events in batches. The requests of a batch are concurrent, so they share writes to the socket and Raft entries.
 
 use super::{Correlator, Limits, Series};
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
 use kubus_proto::clock;
+use std::collections::HashSet;
 use std::hash::Hash;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// The delay after an attempt that found the API unavailable.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The most events in a batch.
+const BATCH_COUNT: usize = 32;
 
 /// Writing an event failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -55,35 +60,63 @@ pub trait Sink: Send + Sync {
 
 /// Writes the events of `queue` until all its senders are dropped. An event that cannot be written is logged and dropped.
 pub async fn write_all<S: Sink>(sink: S, mut queue: mpsc::Receiver<S::Draft>) {
-    let mut correlator = Correlator::new(S::LIMITS);
-    while let Some(draft) = queue.recv().await {
+    let mut writer = Writer { sink, correlator: Correlator::new(S::LIMITS), last: Timestamp::MIN };
+    let mut waiting = Vec::new();
+    while !waiting.is_empty() || queue.recv_many(&mut waiting, BATCH_COUNT).await > 0 {
+        // A repeat patches what its predecessor creates, so it starts the next batch.
+        let mut keys = HashSet::new();
+        let distinct = waiting.iter().take_while(|draft| keys.insert(S::identify(draft).0)).count();
+        let mut batch: Vec<_> = waiting.drain(..distinct).collect();
         for _ in 0..S::ATTEMPTS {
-            match write(&sink, &mut correlator, &draft).await {
-                Err(WriteError::Unavailable(_)) => tokio::time::sleep(RETRY_DELAY).await,
-                _ => break,
+            batch = writer.write(batch).await;
+            if batch.is_empty() {
+                break;
             }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
-async fn write<S: Sink>(sink: &S, correlator: &mut Correlator<S::Key>, draft: &S::Draft) -> Result<(), WriteError> {
-    let ((key, object), now) = (S::identify(draft), clock::now());
-    while let Some(series) = correlator.observe(&key, object, now) {
-        match sink.write(draft, &series).await {
-            Ok(()) => break,
-            // The Event object has expired: start a new series.
-            Err(WriteError::NotFound) if series.is_repeat() => correlator.forget(&key),
-            Err(error) => {
+struct Writer<S: Sink> {
+    sink: S,
+    correlator: Correlator<S::Key>,
+    /// The time of the last event.
+    last: Timestamp,
+}
+
+impl<S: Sink> Writer<S> {
+    /// Writes events of different series, and returns those that found the API unavailable.
+    async fn write(&mut self, mut batch: Vec<S::Draft>) -> Vec<S::Draft> {
+        let mut unwritten = Vec::new();
+        while !batch.is_empty() {
+            let writes: Vec<_> = batch.drain(..).filter_map(|draft| Some((self.observe(&draft)?, draft))).collect();
+            let results = join_all(writes.iter().map(|(series, draft)| self.sink.write(draft, series))).await;
+            for ((series, draft), result) in writes.into_iter().zip(results) {
+                let Err(error) = result else { continue };
+                let (key, _) = S::identify(&draft);
+                let has_expired = matches!(error, WriteError::NotFound) && series.is_repeat();
                 match S::ON_FAILURE {
-                    OnFailure::Forget => correlator.forget(&key),
-                    OnFailure::Uncount => correlator.uncount(&key),
+                    OnFailure::Uncount if !has_expired => self.correlator.uncount(&key),
+                    OnFailure::Uncount | OnFailure::Forget => self.correlator.forget(&key),
                 }
                 tracing::debug!(event = series.name, %error, "failed to write an event");
-                return Err(error);
+                if has_expired {
+                    batch.push(draft);
+                } else if matches!(error, WriteError::Unavailable(_)) {
+                    unwritten.push(draft);
+                }
             }
         }
+        unwritten
     }
-    Ok(())
+
+    fn observe(&mut self, draft: &S::Draft) -> Option<Series> {
+        let ((key, object), now) = (S::identify(draft), clock::now());
+        // The time makes an Event's name unique, and a coarse clock may not have advanced.
+        let is_same_tick = now <= self.last && now.as_millisecond() == self.last.as_millisecond();
+        self.last = if is_same_tick { self.last + SignedDuration::from_nanos(1) } else { now };
+        self.correlator.observe(&key, object, self.last)
+    }
 }
 
 #[cfg(test)]
@@ -144,5 +177,39 @@ mod tests {
         let down = || Err(WriteError::Unavailable("timeout".to_owned()));
         assert_eq!(counts::<false>(&[Ok(()), down()]).await, [1, 2, 2, 3]);
         assert_eq!(counts::<false>(&[down(), down()]).await, [1, 1, 1, 2]);
+    }
+
+    /// Takes a second for each write, and records when it began.
+    struct Slow(mpsc::UnboundedSender<(char, i32, tokio::time::Instant)>);
+
+    impl Sink for Slow {
+        type Draft = char;
+        type Key = char;
+
+        const LIMITS: Limits = Limits { window_seconds: None, rate_limit: None };
+        const ATTEMPTS: u32 = 1;
+        const ON_FAILURE: OnFailure = OnFailure::Forget;
+
+        fn identify(draft: &char) -> (char, &str) {
+            (*draft, "web")
+        }
+
+        async fn write(&self, draft: &char, series: &Series) -> Result<(), WriteError> {
+            self.0.send((*draft, series.count, tokio::time::Instant::now())).expect("a receiver");
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_repeat_waits_for_earlier_events() {
+        let ((sender, queue), (sink, mut writes)) = (mpsc::channel(4), mpsc::unbounded_channel());
+        "abac".chars().for_each(|draft| sender.try_send(draft).expect("capacity"));
+        drop(sender);
+        let start = tokio::time::Instant::now();
+        write_all(Slow(sink), queue).await;
+        let writes = std::iter::from_fn(|| writes.try_recv().ok());
+        let writes: Vec<_> = writes.map(|(draft, count, at)| (draft, count, (at - start).as_secs())).collect();
+        assert_eq!(writes, [('a', 1, 0), ('b', 1, 0), ('a', 2, 1), ('c', 1, 1)]);
     }
 }
