@@ -3,11 +3,11 @@
 use crate::api::ApiServer;
 use crate::object::timestamp;
 use crate::plan::{Action, EventDraft, Severity, Target};
-use kubus_client::events::{self, Limits, OnFailure, SERIES_WINDOW_SECONDS, Series, Sink, WriteError};
-use kubus_proto::Reason;
+use kubus_client::events::{self, Limits, OnFailure, RateLimit, SERIES_WINDOW_SECONDS, Series, Sink, WriteError};
 use kubus_proto::kinds::event;
+use kubus_proto::{Reason, clock};
 use serde_json::json;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc;
 
 #[doc(hidden)]
@@ -16,22 +16,33 @@ pub use crate::compat::recorder::*;
 /// The capacity of the queue. Further events are dropped, because a controller must not block on them.
 const QUEUE_LIMIT: usize = 4_096;
 pub(crate) const LIMITS: Limits = Limits { window_seconds: Some(SERIES_WINDOW_SECONDS), rate_limit: None };
+/// Events that a workload gets for each of its pods, with a different message each time.
+const PER_POD: [&str; 2] = ["SuccessfulCreate", "SuccessfulDelete"];
+/// How many of each one workload gets.
+const PER_POD_LIMITS: Limits = Limits { rate_limit: Some(RateLimit { burst: 25, refill_seconds: 60 }), ..LIMITS };
 
 /// Queues events. Clones share the queue.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     queue: mpsc::Sender<EventDraft>,
+    per_pod: Arc<Mutex<events::Correlator<(String, &'static str)>>>,
 }
 
 impl Recorder {
     /// Returns a recorder and the receiver to pass to [`write_events`].
     pub fn new() -> (Self, mpsc::Receiver<EventDraft>) {
         let (queue, receiver) = mpsc::channel(QUEUE_LIMIT);
-        (Self { queue }, receiver)
+        (Self { queue, per_pod: Arc::new(Mutex::new(events::Correlator::new(PER_POD_LIMITS))) }, receiver)
     }
 
     /// Queues `event` without blocking.
     pub fn record(&self, event: EventDraft) {
+        if PER_POD.contains(&event.reason) {
+            let mut per_pod = self.per_pod.lock().unwrap_or_else(PoisonError::into_inner);
+            if per_pod.observe(&(event.uid.clone(), event.reason), &event.name, clock::now()).is_none() {
+                return;
+            }
+        }
         if let Err(error) = self.queue.try_send(event) {
             tracing::debug!(%error, "dropped an event");
         }
@@ -150,5 +161,16 @@ mod tests {
         assert!(matches!(correlator.decide(at(661), &draft("a")), Action::Create { .. }), "too late");
         correlator.forget(&draft("a"));
         assert!(matches!(correlator.decide(at(662), &draft("a")), Action::Create { .. }), "forgotten");
+    }
+
+    #[test]
+    fn large_workload_gets_25_creation_events_and_all_others() {
+        let (recorder, queue) = Recorder::new();
+        (0..100).for_each(|pod| recorder.record(draft(&format!("Created pod: web-{pod}"))));
+        assert_eq!(queue.len(), 25);
+        recorder.record(EventDraft { uid: "other".into(), ..draft("") });
+        recorder.record(EventDraft { reason: "SuccessfulDelete", ..draft("") });
+        (0..30).for_each(|_| recorder.record(EventDraft { reason: "FailedCreate", ..draft("") }));
+        assert_eq!(queue.len(), 57);
     }
 }
