@@ -1,6 +1,7 @@
 //! Leader election with a Lease: <https://kubernetes.io/docs/concepts/architecture/leases/#leader-election>.
 
 mod decision;
+pub(crate) mod role;
 
 use crate::Bus;
 use crate::watch::Progress;
@@ -12,6 +13,7 @@ use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 use kubus_proto::request::FencingToken;
 use kubus_proto::{clock, rng};
+use role::Role;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,6 +26,9 @@ pub const LEASE_MS: u64 = 4_000;
 pub const LEASE_LOST: &str = "LeaseLost";
 /// The default renewal interval in milliseconds.
 pub const RENEW_MS: u64 = 1_000;
+/// The shortest lease of a sole replica. It ends within the default node grace period, so that a controller manager does
+/// not take its own outage for one of the nodes.
+const SOLE_LEASE: Duration = Duration::from_secs(10);
 /// Namespace of the Leases.
 const NAMESPACE: &str = "kube-system";
 /// How long a new leader waits for its watches to catch up. One resource that cannot be watched must not block it.
@@ -120,8 +125,17 @@ pub fn start(bus: &Bus, config: ElectionConfig) -> Election {
 
 /// Like [`start`], but competes only after `ready`, so that a replica that cannot work does not hold the Lease.
 pub fn start_after(bus: &Bus, config: ElectionConfig, ready: impl Future<Output = ()> + Send + 'static) -> Election {
+    start_as(Role::OneOfSeveral, bus, config, ready)
+}
+
+fn start_as(
+    role: Role,
+    bus: &Bus,
+    config: ElectionConfig,
+    ready: impl Future<Output = ()> + Send + 'static,
+) -> Election {
     let (sender, leads) = watch::channel(false);
-    let candidate = Candidate::new(bus, config, sender);
+    let candidate = Candidate::new(role, bus, config, sender);
     let since = candidate.since.clone();
     let holding = FencingToken { lease: candidate.config.lease.clone(), holder: candidate.me.clone() };
     let task = tokio::spawn(crate::panics::fatal(async move {
@@ -146,6 +160,10 @@ struct Candidate {
     leases: Api<Lease>,
     config: ElectionConfig,
     me: String,
+    /// Whether it may take the Lease from an earlier process of this replica. It does so only once.
+    succeeds: bool,
+    shortest: Duration,
+    renew: Duration,
     lease: Duration,
     observed: Observed,
     /// The Lease as it was last read or written.
@@ -157,8 +175,11 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn new(bus: &Bus, config: ElectionConfig, leads: watch::Sender<bool>) -> Self {
-        let lease = Duration::from_millis(config.lease_ms);
+    fn new(role: Role, bus: &Bus, config: ElectionConfig, leads: watch::Sender<bool>) -> Self {
+        let [lease, renew] = match role {
+            Role::Sole => [SOLE_LEASE, SOLE_LEASE / 2],
+            Role::OneOfSeveral => [config.lease_ms, config.renew_ms].map(Duration::from_millis),
+        };
         Self {
             // A request that outlives the lease is useless.
             leases: Api::namespaced(
@@ -166,6 +187,9 @@ impl Candidate {
                 NAMESPACE,
             ),
             me: format!("{}_{}", config.holder, rng::uuid().simple()),
+            succeeds: role == Role::Sole,
+            shortest: lease,
+            renew,
             lease,
             config,
             observed: Observed::default(),
@@ -193,7 +217,7 @@ impl Candidate {
                 None => self.step().await,
             };
             if self.config.lease_ms == LEASE_MS && before.or(self.valid_until).is_some() {
-                let shortest = if self.valid_until == before { self.lease } else { Duration::from_millis(LEASE_MS) };
+                let shortest = if self.valid_until == before { self.lease } else { self.shortest };
                 self.lease = next_lease(shortest, self.lease, self.now() - began);
             }
             self.publish_state();
@@ -226,14 +250,14 @@ impl Candidate {
 
     /// Acquires or renews the Lease if possible, and returns the delay until the next step.
     async fn step(&mut self) -> Duration {
-        let renew = Duration::from_millis(self.config.renew_ms);
+        let retry = Duration::from_millis(self.config.renew_ms);
         // The holder renews its own last write without reading it again.
         if self.valid_until.is_none() || self.object.is_none() {
             match self.leases.get_opt(&self.config.lease).await {
                 Ok(object) => self.remember(object),
                 Err(error) => {
                     tracing::debug!(lease = %self.config.lease, %error, "failed to read the Lease");
-                    return jittered(renew);
+                    return jittered(retry);
                 }
             }
         }
@@ -241,7 +265,7 @@ impl Candidate {
         if let Action::Wait(left) = action {
             // Another replica may hold it early, for example after the Lease was deleted.
             self.valid_until = None;
-            return jittered(renew).min(left);
+            return jittered(retry).min(left);
         }
         let sent = self.now();
         match self.write(action).await {
@@ -253,20 +277,25 @@ impl Candidate {
                     self.since.store(revision, Ordering::Relaxed);
                 }
                 self.remember(Some(object));
+                self.succeeds = false;
                 self.valid_until = Some(valid_until(sent, self.lease));
-                (sent + renew).saturating_sub(self.now())
+                (sent + self.renew).saturating_sub(self.now())
             }
             Err(error) => {
                 // Either another replica won or the response was lost; the next read tells which.
                 tracing::debug!(lease = %self.config.lease, ?action, %error, "failed to write the Lease");
                 self.object = None;
-                jittered(renew / 4)
+                jittered(retry / 4)
             }
         }
     }
 
     /// How long the current holder's lease lasts.
     fn holders_lease(&self) -> Duration {
+        let replica = self.observed.record().and_then(|record| record.holder.rsplit_once('_'));
+        if self.succeeds && replica.is_some_and(|(replica, _)| replica == self.config.holder) {
+            return Duration::ZERO;
+        }
         let stated = self.object.as_ref().and_then(|lease| lease.spec.as_ref()?.lease_duration_seconds);
         let stated = stated.filter(|_| self.config.lease_ms == LEASE_MS).unwrap_or(0).unsigned_abs();
         Duration::from_secs(stated.into()).min(MAX_LEASE).max(Duration::from_millis(self.config.lease_ms))

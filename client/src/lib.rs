@@ -51,6 +51,10 @@ pub mod internal {
         pub use crate::docker_context::{ContextError, context_socket, default_socket};
     }
 
+    pub mod election {
+        pub use crate::election::role::{Role, elected, standing_by};
+    }
+
     pub mod panics {
         pub use crate::panics::{contain, fatal, fatal_in_threads};
     }

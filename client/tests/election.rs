@@ -4,6 +4,7 @@
 use crate::support::apiserver::Apiserver;
 use crate::support::{Nats, eventually, soon};
 use kubus_client::election::{self, ElectionConfig};
+use kubus_client::internal::election::{Role, elected};
 use std::time::{Duration, Instant};
 
 fn config(holder: &str) -> ElectionConfig {
@@ -75,4 +76,19 @@ async fn a_candidate_competes_only_once_it_is_ready() {
     assert!(!*early.leads().borrow());
     ready.send(()).unwrap();
     eventually("the early candidate leads", || *early.leads().borrow()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sole_replica_takes_a_live_lease_only_from_its_own_earlier_process() {
+    let nats = Nats::start();
+    let server = Apiserver::start(nats.port).await;
+    let bus = nats.connect("scheduler-1").await;
+    let start = |holder| Role::Sole.start(&bus, ElectionConfig::new("kube-scheduler", holder), async {});
+    let earlier = start("scheduler-1");
+    assert!(soon("the first process leads", elected(&earlier)).await);
+    let (other, restarted) = (start("scheduler-2"), start("scheduler-1"));
+    assert!(soon("its successor leads", elected(&restarted)).await);
+    soon("the first process stops", earlier.leads().wait_for(|leads| !*leads)).await.unwrap();
+    assert!(!*other.leads().borrow());
+    assert_eq!(server.objects("leases")[0]["spec"]["leaseTransitions"], 1);
 }

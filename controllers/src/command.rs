@@ -3,12 +3,13 @@
 use crate::certificates::signer::Signer;
 use crate::load_balancer;
 use crate::node_ipam::PodCidrs;
-use crate::replica::{self, LEASE};
+use crate::replica::{LEASE, Replica};
 use crate::settings::Settings;
 use crate::table::CONTROLLERS;
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::{ElectionConfig, LEASE_MS, RENEW_MS};
+use kubus_client::internal::election::Role;
 use kubus_client::{Bus, Credentials};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -99,6 +100,9 @@ struct Arguments {
     /// Renewal interval of the leader election Lease, in milliseconds
     #[arg(long, default_value_t = RENEW_MS)]
     renew_ms: u64,
+    /// Renew the Lease less often and take it back at once after a restart, in a cluster without other replicas
+    #[arg(long, conflicts_with_all = ["lease_ms", "renew_ms"])]
+    sole_replica: bool,
 }
 
 impl Arguments {
@@ -159,7 +163,11 @@ async fn run() -> anyhow::Result<()> {
         controllers.retain(|controller| controller.name != load_balancer::CONTROLLER.name);
         controllers.push(&load_balancer::DISABLED);
     }
-    Ok(replica::run_with(&controllers, &bus, config, settings, !arguments.node_silence_only, stopped()).await?)
+    let role = if arguments.sole_replica { Role::Sole } else { Role::OneOfSeveral };
+    let uses_disconnects = !arguments.node_silence_only;
+    Ok(Replica { controllers: &controllers, role, bus: &bus, settings, uses_disconnects }
+        .run(config, stopped())
+        .await?)
 }
 
 /// Resolves on SIGINT or SIGTERM.

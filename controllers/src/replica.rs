@@ -8,7 +8,9 @@ use crate::recorder::{Recorder, write_events};
 use crate::run::{READY_CHECK, Runtime};
 use crate::settings::Settings;
 use crate::table::CONTROLLERS;
-use kubus_client::election::{self, ElectionConfig};
+use futures::FutureExt;
+use kubus_client::election::{Election, ElectionConfig};
+use kubus_client::internal::election::{Role, elected, standing_by};
 use kubus_client::{Bus, BusError, heartbeat};
 use std::sync::Arc;
 use tokio::sync::watch::channel;
@@ -38,49 +40,78 @@ pub async fn run(
     uses_disconnects: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<(), ReplicaError> {
-    run_with(CONTROLLERS, bus, election, settings, uses_disconnects, stop).await
+    Replica { controllers: CONTROLLERS, role: Role::OneOfSeveral, bus, settings, uses_disconnects }
+        .run(election, stop)
+        .await
 }
 
-/// Like [`run`], with these controllers.
-pub(crate) async fn run_with(
-    controllers: &[&'static Controller],
-    bus: &Bus,
-    election: ElectionConfig,
-    settings: Settings,
-    uses_disconnects: bool,
-    stop: impl Future<Output = ()>,
-) -> Result<(), ReplicaError> {
-    let started = Instant::now();
-    // Subscribe before the election, so that a standby knows the nodes when it takes over.
-    let heartbeats = heartbeat::subscribe(bus).await?;
-    let disconnects = if uses_disconnects { Some(heartbeat::disconnects(bus).await?) } else { None };
-    let caches = Arc::new(Caches::default());
-    let election = election::start_after(bus, election, synced(caches.clone()));
-    let (recorder, events) = Recorder::new();
-    let clock = Arc::new(move || started.elapsed());
-    let api = BusApi::new(bus.with_fencing_token(election.fencing_token()));
-    let (informed, leading) = channel(false);
-    let executor = Executor::new(api, leading.clone(), recorder, clock);
-    let runtime = Runtime::of(controllers, caches.clone(), executor, leading, settings);
-    let mut tasks = JoinSet::new();
-    tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
-    let progress = watch::spawn_all(&mut tasks, bus, &caches, &runtime);
-    tasks.spawn(election.inform(progress, informed));
-    tasks.spawn(runtime.clone().receive_heartbeats(heartbeats));
-    if let Some(disconnects) = disconnects {
-        tasks.spawn(runtime.clone().receive_disconnects(disconnects));
+/// The configuration of a replica.
+pub(crate) struct Replica<'a> {
+    pub controllers: &'a [&'static Controller],
+    pub role: Role,
+    pub bus: &'a Bus,
+    pub settings: Settings,
+    pub uses_disconnects: bool,
+}
+
+impl Replica<'_> {
+    /// See [`run`].
+    pub async fn run(&self, election: ElectionConfig, stop: impl Future<Output = ()>) -> Result<(), ReplicaError> {
+        // A replica that cannot list every kind must not lead, so it fills its caches once before it competes.
+        let caches = Arc::new(Caches::default());
+        let election = self.role.start(self.bus, election, synced(caches.clone()));
+        let mut tasks = JoinSet::new();
+        let terms = async {
+            self.serve(&election, caches, &mut tasks, async { true }).await?;
+            loop {
+                tasks.shutdown().await;
+                tracing::info!("standing by without caches");
+                self.serve(&election, Arc::default(), &mut tasks, elected(&election)).await?;
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            ended = terms => ended,
+            () = stop => Ok(()),
+        };
+        // Stop all work, then release the Lease so that a standby need not wait for it to expire.
+        tasks.shutdown().await;
+        election.resign().await;
+        ended
     }
-    tracing::info!(identity = bus.identity(), "started the controller manager");
-    let ended = tokio::select! {
-        biased;
-        () = runtime.run() => Err(ReplicaError::ElectionEnded),
-        () = stop => Ok(()),
-        _ = tasks.join_next() => Err(ReplicaError::ElectionEnded),
-    };
-    // Stop all work, then release the Lease so that a standby need not wait for it to expire.
-    tasks.shutdown().await;
-    election.resign().await;
-    ended
+
+    /// Follows the nodes and, after `start`, fills `caches` and runs the controllers. Returns when this replica is a standby.
+    async fn serve(
+        &self,
+        election: &Election,
+        caches: Arc<Caches>,
+        tasks: &mut JoinSet<()>,
+        start: impl Future<Output = bool>,
+    ) -> Result<(), ReplicaError> {
+        let (bus, started) = (self.bus, Instant::now());
+        let ((recorder, events), (informed, leading)) = (Recorder::new(), channel(false));
+        let api = BusApi::new(bus.with_fencing_token(election.fencing_token()));
+        let executor = Executor::new(api, leading.clone(), recorder, Arc::new(move || started.elapsed()));
+        let runtime = Runtime::of(self.controllers, caches.clone(), executor, leading, self.settings.clone());
+        // No list shows which nodes are alive, so a standby must know that when it takes over.
+        tasks.spawn(runtime.clone().receive_heartbeats(heartbeat::subscribe(bus).await?));
+        if self.uses_disconnects {
+            tasks.spawn(runtime.clone().receive_disconnects(heartbeat::disconnects(bus).await?));
+        }
+        if !start.await {
+            return Err(ReplicaError::ElectionEnded);
+        }
+        tasks.spawn(write_events(Arc::new(BusApi::new(bus.clone())), events));
+        let inform = election.inform(watch::spawn_all(tasks, bus, &caches, &runtime), informed);
+        tasks.spawn(synced(caches.clone()).then(|()| inform));
+        tracing::info!(identity = bus.identity(), "started the controller manager");
+        tokio::select! {
+            biased;
+            () = runtime.run() => Err(ReplicaError::ElectionEnded),
+            _ = tasks.join_next() => Err(ReplicaError::ElectionEnded),
+            () = synced(caches).then(|()| standing_by(election)), if self.role != Role::Sole => Ok(()),
+        }
+    }
 }
 
 async fn synced(caches: Arc<Caches>) {

@@ -5,6 +5,7 @@ use crate::replica::{self, LEASE};
 use anyhow::Context;
 use clap::Parser;
 use kubus_client::election::ElectionConfig;
+use kubus_client::internal::election::Role;
 use kubus_client::{Bus, Credentials};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -28,6 +29,9 @@ struct Arguments {
     /// KubeSchedulerConfiguration file with scheduling profiles; without it, only `default-scheduler` is served
     #[arg(long, value_name = "FILE", env = "KUBUS_SCHEDULER_CONFIG")]
     config: Option<PathBuf>,
+    /// Renew the Lease less often and take it back at once after a restart, in a cluster without other replicas
+    #[arg(long)]
+    sole_replica: bool,
 }
 
 /// Runs `kubus-scheduler` with the arguments of this process.
@@ -54,5 +58,6 @@ async fn run() -> anyhow::Result<()> {
     tracing::info!(identity = bus.identity(), version = kubus_proto::VERSION, "connected to NATS");
     kubus_client::metrics::spawn_server(&bus);
     let election = ElectionConfig::new(LEASE, bus.identity());
-    replica::run(&bus, election, profiles, shutdown).await.context("the scheduler failed")
+    let role = if arguments.sole_replica { Role::Sole } else { Role::OneOfSeveral };
+    replica::run_as(role, &bus, election, profiles, shutdown).await.context("the scheduler failed")
 }
