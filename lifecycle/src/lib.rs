@@ -24,6 +24,7 @@ mod compat;
 mod credentials;
 mod down;
 mod encryption;
+mod exits;
 mod gateway;
 mod home;
 mod hosts;
@@ -110,7 +111,8 @@ pub struct UpArgs {
     /// HTTPS port of the Ingress controller; 0 picks a free port [default: 443, or the first free port from 8443]
     #[arg(long, value_name = "PORT")]
     pub ingress_https_port: Option<u16>,
-    /// Time without a heartbeat after which a node is considered unreachable, in milliseconds [default: 10000]
+    /// Time without a heartbeat after which a node is considered unreachable, in milliseconds [default: 10000, or 50000
+    /// with more than 1000 --nodes]
     #[arg(long, value_name = "MS")]
     pub node_grace_ms: Option<u64>,
     /// IP address at which other hosts reach this one; they join with `kubus token create`. Without it the cluster

@@ -3,7 +3,7 @@
 
 use super::process::{self, Process};
 use super::spec::ClusterSpec;
-use super::{Home, down, maintenance, up};
+use super::{Home, down, exits, maintenance, up};
 use anyhow::{Context, bail};
 use kubus_client::internal::subprocess;
 use nix::fcntl::{Flock, FlockArg};
@@ -21,7 +21,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Process name of the background supervisor.
 pub const BACKGROUND: &str = "supervisor";
-/// Interval between checks of the processes.
+/// Interval between checks while all processes run. An exit ends it early.
+const REST: Duration = Duration::from_secs(5);
+/// Interval between checks while one does not.
 const POLL: Duration = Duration::from_millis(100);
 /// Initial restart backoff, which doubles with each restart.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -201,7 +203,7 @@ pub async fn run(home: &Home, mut supervisor: Supervisor) -> anyhow::Result<()> 
             _ = supervisor.terminate.recv() => break,
             _ = supervisor.interrupt.recv() => break,
             _ = supervisor.reexec.recv() => eprintln!("Cannot execute the new binary; continuing with the old one: {}", reexec(home)),
-            () = tokio::time::sleep(POLL) => {}
+            () = restarter.wait(POLL) => {}
         }
         reap();
         if let Some(_unpaused) = process::try_lock(&pause_file(home)) {
@@ -244,7 +246,7 @@ pub async fn run_background(home: &Home) {
                 restarter = Restarter::default();
             }
         }
-        tokio::time::sleep(5 * POLL).await;
+        restarter.wait(5 * POLL).await;
         reap();
     }
 }
@@ -264,12 +266,23 @@ struct Restarter {
     /// The last error that was printed.
     printed: String,
     backoffs: HashMap<String, Backoff>,
+    /// The ids of all processes, if the last step found them running.
+    alive: Option<Vec<i32>>,
 }
 
 impl Restarter {
+    /// Waits for the next step, at least for `pause`.
+    async fn wait(&mut self, pause: Duration) {
+        let earliest = tokio::time::Instant::now() + pause;
+        if let Some(alive) = self.alive.take() {
+            _ = tokio::time::timeout(REST, exits::any(&alive)).await;
+        }
+        tokio::time::sleep_until(earliest).await;
+    }
+
     /// Starts the processes whose backoff is over. `always` overrides `--auto-restart=false`.
     fn step(&mut self, home: &Home, always: bool) {
-        let Self { wanted, printed, backoffs } = self;
+        let Self { wanted, printed, backoffs, alive } = self;
         if let Err(error) = wanted.refresh(home) {
             let text = format!("Cannot reload cluster.json; keeping the previous configuration: {error:#}");
             if text != *printed {
@@ -282,8 +295,9 @@ impl Restarter {
         }
         backoffs.retain(|name, _| wanted.processes.iter().any(|process| process.name == *name));
         let now = Instant::now();
-        for process in &wanted.processes {
-            let is_alive = process::running(home, &process.name).is_some();
+        let ids: Vec<_> = wanted.processes.iter().map(|process| process::running(home, &process.name)).collect();
+        *alive = ids.iter().copied().collect();
+        for (process, is_alive) in wanted.processes.iter().zip(ids.iter().map(Option::is_some)) {
             // The command that just added this process is about to start it.
             let fresh = || Backoff { started: now, pause: INITIAL_BACKOFF, ended: (!is_alive).then_some(now) };
             let backoff = backoffs.entry(process.name.clone()).or_insert_with(fresh);
