@@ -20,6 +20,12 @@ const PING_MAX: u8 = 2;
 /// The limit on one machine or with simulated nodes, where missed pings mean overload and reconnecting adds to it.
 const BUSY_PING_MAX: u8 = 20;
 
+/// The variables that a NATS server gets unless the user has set them. Its heap is mostly the long-lived state of
+/// connections, which Go would let double between collections.
+pub(crate) fn environment() -> impl Iterator<Item = (&'static str, &'static str)> {
+    [("GOGC", "30")].into_iter().filter(|(name, _)| std::env::var_os(name).is_none())
+}
+
 /// Renders the configuration of one NATS server, which accepts the users that the operator in `trust` has signed.
 pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust) -> String {
     let quoted = |path: PathBuf| format!("{:?}", path.display().to_string());
@@ -35,7 +41,7 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
          listen: \"{listen}\"\n\
          tls {{\n  {tls}\n}}\n\
          # On a slow link, a ping waits behind everything else that is queued for the client.\n\
-         ping_interval: \"6s\"\n\
+         ping_interval: \"{ping_s}s\"\n\
          ping_max: 5\n\
          write_deadline: \"30s\"\n\
          max_payload: 4MB\n\
@@ -43,6 +49,8 @@ pub fn render(spec: &ClusterSpec, home: &Home, own: &ControlPlane, trust: &Trust
          logtime: true\n\n",
         name = spec.name,
         id = own.id,
+        // On loopback, the kernel closes the connections of a client that has died.
+        ping_s = if spec.is_on_one_machine() { 60 } else { 6 },
         listen = SocketAddr::new(own.address, own.client),
     );
     // In a multi-host cluster, even a single NATS server accepts routes, since others may join at any time.

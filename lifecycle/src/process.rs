@@ -193,6 +193,7 @@ fn launch(home: &Home, process: &Process) -> anyhow::Result<()> {
         .args(&process.arguments)
         // A fatal error must be the end of the log, not be followed by a backtrace. Panics keep their backtraces.
         .env("RUST_LIB_BACKTRACE", "0")
+        .envs(process.name.starts_with("nats-").then(super::nats::environment).into_iter().flatten())
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

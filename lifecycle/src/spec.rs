@@ -21,6 +21,9 @@ const PEER_PORT: u16 = 7222;
 const CONTROL_PLANES: [u8; 3] = [1, 3, 5];
 /// Default time without a heartbeat after which a node is unreachable, in milliseconds.
 const NODE_GRACE_MS: u64 = 10_000;
+/// With more nodes than this, a cluster gets slower heartbeats and the longer grace period that they need.
+const LARGE_NODE_COUNT: usize = 1_000;
+const LARGE_NODE_GRACE_MS: u64 = 50_000;
 /// Default port of the first gateway, as in Kubernetes.
 const GATEWAY_PORT: u16 = 6443;
 /// Maximum number of gateways on one machine.
@@ -223,6 +226,10 @@ impl ClusterSpec {
         if usize::from(nodes) < self.nodes.len() {
             bail!("--nodes: this cluster has {}; remove one with: kubus node delete NAME", self.nodes.len());
         }
+        let becomes_large = self.nodes.len() <= LARGE_NODE_COUNT && usize::from(nodes) > LARGE_NODE_COUNT;
+        if becomes_large && args.node_grace_ms.is_none() && self.node_grace_ms == NODE_GRACE_MS {
+            self.node_grace_ms = LARGE_NODE_GRACE_MS;
+        }
         for name in self.free_node_names().take(usize::from(nodes) - self.nodes.len()) {
             self.add_named_node(&name)?;
         }
@@ -288,6 +295,16 @@ impl ClusterSpec {
     /// Whether the whole cluster is on loopback, where no other host can join.
     pub fn is_on_one_machine(&self) -> bool {
         self.address.is_loopback()
+    }
+
+    /// Whether the scheduler and the controller manager have no standbys, and the grace period allows their longer Leases.
+    pub(crate) fn has_sole_replicas(&self) -> bool {
+        self.is_on_one_machine() && self.node_grace_ms >= NODE_GRACE_MS
+    }
+
+    /// Whether this machine has so many nodes that they should send fewer heartbeats, and the grace period allows it.
+    pub(crate) fn has_slow_heartbeats(&self) -> bool {
+        self.nodes.len() > LARGE_NODE_COUNT && self.node_grace_ms >= LARGE_NODE_GRACE_MS
     }
 
     /// The control planes of this machine.

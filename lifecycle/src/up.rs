@@ -237,8 +237,10 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
     }
     all.extend(gateway::processes(spec, home));
     if let Some(replica) = spec.replica() {
+        let sole = || spec.has_sole_replicas().then(|| "--sole-replica".to_owned());
         let name = format!("scheduler-{replica}");
-        all.push(ours(&name, "kubus-scheduler", &name, spec.settings.variables.scheduler_arguments()));
+        let more = spec.settings.variables.scheduler_arguments().into_iter().chain(sole());
+        all.push(ours(&name, "kubus-scheduler", &name, more.collect()));
         let name = format!("controllers-{replica}");
         let more = [
             ("--node-grace-ms", spec.node_grace_ms.to_string()),
@@ -257,6 +259,7 @@ pub fn processes(spec: &ClusterSpec, home: &Home) -> anyhow::Result<Vec<Process>
         let more = more
             .chain(ranges)
             .chain(silence)
+            .chain(sole())
             .chain(ingress)
             .chain(gateway)
             .chain(spec.settings.if_disabled(BuiltIn::LoadBalancer, "--disable-load-balancer"))
@@ -320,6 +323,7 @@ fn sim_process(spec: &ClusterSpec, home: &Home) -> Process {
     let arguments = arguments
         .into_iter()
         .flat_map(|(flag, value)| [flag.to_owned(), value])
+        .chain(spec.has_slow_heartbeats().then(|| "--heartbeat-interval=10s".to_owned()))
         .chain(spec.settings.variables.node_arguments())
         .collect();
     Process { name: SIM_PROCESS.to_owned(), program: binary_path("kubus-nodeagent"), arguments }
@@ -371,5 +375,20 @@ mod tests {
         let error = prepare(&args, &home).expect_err("there is no such file").to_string();
         assert_eq!(error, format!("--restore: cannot read {}", missing.display()));
         assert!(!home.spec().exists(), "the next start would begin without the backup");
+    }
+
+    #[test]
+    fn large_cluster_gets_slow_heartbeats_unless_its_grace_period_is_short() {
+        for (nodes, node_grace_ms, expected) in
+            [(1_000, None, (10_000, false)), (1_001, None, (50_000, true)), (1_001, Some(10_000), (10_000, false))]
+        {
+            let mut spec = ClusterSpec::new("c".to_owned());
+            let args = UpArgs { runtime: Some(Runtime::Sim), nodes: Some(nodes), node_grace_ms, ..UpArgs::default() };
+            spec.change(&args, |port| port).expect("a valid size");
+            spec.change(&UpArgs::default(), |port| port).expect("no change");
+            let is_slow =
+                sim_process(&spec, &Home::at("/home".into())).arguments.join(" ").contains("--heartbeat-interval=10s");
+            assert_eq!((spec.node_grace_ms, is_slow), expected);
+        }
     }
 }

@@ -28,6 +28,8 @@ const REFUSAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// timer, so each must arrive within three intervals. Including a reconnect, that is still less than the node grace
 /// period.
 const SLOW_PING_INTERVAL_MS: u64 = 1_500;
+/// Ping interval where the only server is on this machine, so that there is no other to move to.
+const IDLE_PING_INTERVAL_MS: u64 = 30_000;
 /// Connection timeout per server, in milliseconds.
 const SERVER_TIMEOUT_MS: u64 = 2_000;
 /// Connection timeout for a daemon with no other host to try. On an overloaded host, restarting handshakes only adds
@@ -232,7 +234,13 @@ fn options(credentials: &Credentials, file: Option<&Path>, min_ping: Duration) -
     let may_be_slow = is_local_daemon
         || subject::node_of(identity).is_some()
         || [RENEWER, JOIN_NODE].iter().any(|prefix| identity.starts_with(prefix));
-    let ping = Duration::from_millis(if may_be_slow { SLOW_PING_INTERVAL_MS } else { PING_INTERVAL_MS });
+    let ping = Duration::from_millis(if is_local_daemon && credentials.servers.len() == 1 {
+        IDLE_PING_INTERVAL_MS
+    } else if may_be_slow {
+        SLOW_PING_INTERVAL_MS
+    } else {
+        PING_INTERVAL_MS
+    });
     let mut options = authentication(credentials, file)?
         .name(&credentials.identity)
         .custom_inbox_prefix(subject::inbox(&credentials.identity))
