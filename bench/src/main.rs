@@ -94,6 +94,15 @@ enum Command {
         #[arg(long, default_value_t = 5_000)]
         services: usize,
     },
+    /// One machine with real containers, compared with a kubelet: idle CPU and memory, and pod starts (needs root)
+    Node {
+        /// Number of runs on each system, in alternating order
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+        runs: u8,
+        /// Measure only Kubus
+        #[arg(long)]
+        alone: bool,
+    },
     /// Control plane CPU usage and write rate with many idle simulated nodes
     Nodes {
         /// Number of nodes
@@ -103,8 +112,8 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         seconds: u64,
     },
-    /// A large cluster of simulated nodes and Running pods: memory, CPU per pod, API latency during a rollout, and
-    /// recovery times
+    /// A large cluster of simulated nodes and Running pods: peak memory, CPU per pod, a burst, API latency during a
+    /// rollout, a backup, and recovery times
     Scale {
         /// Number of simulated nodes
         #[arg(long, default_value_t = 5_000)]
@@ -164,6 +173,7 @@ fn main() -> anyhow::Result<()> {
             Command::Memory { seconds, control_planes, object_bytes } => {
                 memory::measure(Duration::from_secs(seconds), control_planes, object_bytes).await
             }
+            Command::Node { runs, alone } => versus::node::compare(runs, alone).await,
             Command::Nodes { count, seconds } => nodes::measure(count, Duration::from_secs(seconds)).await,
             Command::Scale { nodes, pods, control_planes } => scale::measure(nodes, pods, control_planes).await,
             Command::Versus { runs, pods, control_planes, gateways, alone } => {

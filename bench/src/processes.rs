@@ -21,10 +21,22 @@ impl Processes {
         for entry in std::fs::read_dir(cluster.home().join("run"))? {
             let file = entry?.file_name().to_string_lossy().into_owned();
             if let Some(name) = file.strip_suffix(".pid").filter(|name| wanted(name)) {
-                all.insert(name.to_owned(), cluster.pid(name));
+                let id = std::fs::read_to_string(cluster.home().join("run").join(&file))?;
+                all.insert(name.to_owned(), id.trim().parse()?);
             }
         }
         Ok(Self(all))
+    }
+
+    /// All processes of this PID namespace, each named after its command and id.
+    pub fn all() -> anyhow::Result<Self> {
+        let ids = std::fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
+        let named = |id| {
+            // A zombie has no binary.
+            std::fs::read_link(format!("/proc/{id}/exe")).ok()?;
+            Some((format!("{}[{id}]", std::fs::read_to_string(format!("/proc/{id}/comm")).ok()?.trim()), id))
+        };
+        Ok(Self(ids.filter_map(named).collect()))
     }
 
     /// The resident memory of each, in bytes.
@@ -38,10 +50,10 @@ impl Processes {
         Ok(self.read("smaps_rollup", kilobytes)?.values().sum::<u64>() * 1_024)
     }
 
-    /// The user and system time of each.
+    /// The user and system time of each, with that of its exited children.
     pub fn cpu(&self) -> anyhow::Result<CpuTimes> {
         self.read("stat", |text| {
-            let ticks = text.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+            let ticks = text.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
             Some(ticks.filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS)
         })
     }

@@ -95,6 +95,7 @@ fn main() -> anyhow::Result<()> {
             tools::ensure(&[tools::SANDBOX, &[&tools::ETCD]].concat())?;
             match arguments.first().map(String::as_str) {
                 Some("ingress") => tools::ensure(tools::INGRESS_BENCHMARK)?,
+                Some("node") => tools::ensure(&[tools::CLUSTER_TESTS, tools::VERSUS_BENCHMARK].concat())?,
                 Some("versus") => tools::ensure(tools::VERSUS_BENCHMARK)?,
                 _ => {}
             }

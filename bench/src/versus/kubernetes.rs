@@ -7,7 +7,11 @@ use kubus_tests::https::Https;
 use kubus_tests::tools;
 use serde_json::json;
 use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+
+/// The script that runs the reference node of the tests, and this machine's address on the link to that node.
+const NODE: (&str, &str) = ("../tests/tests/kubernetes/node.sh", "192.0.2.1");
 
 /// A running control plane. Dropping it kills its processes.
 pub struct ControlPlane {
@@ -18,8 +22,8 @@ pub struct ControlPlane {
 }
 
 /// Prints the versions of the peer's binaries.
-pub fn print_versions() -> anyhow::Result<()> {
-    for binary in ["kube-apiserver", "etcd-current"] {
+pub fn print_versions(binaries: &[&str]) -> anyhow::Result<()> {
+    for binary in binaries {
         let version = kubus_tests::testbed::command::output(Command::new(tools::require(binary)).arg("--version"))?;
         println!("{}", version.lines().next().unwrap_or_default());
     }
@@ -29,6 +33,34 @@ pub fn print_versions() -> anyhow::Result<()> {
 impl ControlPlane {
     /// Starts `replicas` etcd members and API servers, one scheduler and one controller manager.
     pub async fn start(replicas: u8) -> anyhow::Result<Self> {
+        // The nodes have no kubelets, and must stay ready.
+        Self::start_on("127.0.0.1", replicas, "*,-nodelifecycle,-ttl").await
+    }
+
+    /// Starts one replica and a node with a kubelet, kube-proxy and containerd. Only for the sandbox.
+    pub async fn with_node() -> anyhow::Result<Self> {
+        kubus_tests::require::sandbox();
+        let mut plane = Self::start_on("0.0.0.0", 1, "*").await?;
+        let [directory, kubeconfig] = ["node", "node.kubeconfig"].map(|name| plane.directory.path().join(name));
+        let text = std::fs::read_to_string(plane.kubeconfig())?;
+        std::fs::write(&kubeconfig, text.replace("127.0.0.1", NODE.1))?;
+        // An earlier run may have left them.
+        for line in ["ip link delete reference", "ip netns delete reference"] {
+            _ = kubus_tests::testbed::command::run(line);
+        }
+        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(NODE.0));
+        plane.spawn_as("node", command.args([directory, kubeconfig]).arg("AllAlpha=false"))?;
+        // A new node has a taint until it is Ready.
+        plane.admin.wait("/api/v1/nodes/reference", |node| node["spec"]["taints"].is_null()).await?;
+        plane.admin.wait("/api/v1/namespaces/default/serviceaccounts/default", |_| true).await?;
+        Ok(plane)
+    }
+
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.directory.path().join("kubeconfig")
+    }
+
+    async fn start_on(address: &str, replicas: u8, controllers: &str) -> anyhow::Result<Self> {
         let (directory, token) = (tempfile::tempdir()?, kubus_proto::rng::uuid().to_string());
         let ports = free_ports(3 * usize::from(replicas))?;
         let (members, _) = ports.as_chunks::<3>();
@@ -47,7 +79,7 @@ impl ControlPlane {
                  --listen-client-urls {store} --advertise-client-urls {store} --initial-cluster {peers}"
             ))?;
             plane.spawn(&format!(
-                "kube-apiserver --etcd-servers {stores} --bind-address 127.0.0.1 --secure-port {port} \
+                "kube-apiserver --etcd-servers {stores} --bind-address {address} --secure-port {port} \
                  --endpoint-reconciler-type none --tls-cert-file ca.crt --tls-private-key-file server.key \
                  --token-auth-file tokens --authorization-mode RBAC --service-account-key-file accounts.pub \
                  --service-account-signing-key-file accounts.key --service-account-issuer https://peer \
@@ -59,8 +91,7 @@ impl ControlPlane {
         let common =
             "--kubeconfig kubeconfig --secure-port 0 --leader-elect=false --kube-api-qps 10000 --kube-api-burst 10000";
         plane.spawn(&format!("kube-scheduler {common}"))?;
-        // The nodes have no kubelets, and must stay ready.
-        plane.spawn(&format!("kube-controller-manager {common} --controllers *,-nodelifecycle,-ttl"))?;
+        plane.spawn(&format!("kube-controller-manager {common} --root-ca-file ca.crt --controllers {controllers}"))?;
         Ok(plane)
     }
 
@@ -90,11 +121,14 @@ impl ControlPlane {
 
     fn spawn(&mut self, line: &str) -> anyhow::Result<()> {
         let (binary, arguments) = line.split_once(' ').unwrap_or((line, ""));
+        self.spawn_as(binary, Command::new(tools::require(binary)).args(arguments.split(' ')))
+    }
+
+    fn spawn_as(&mut self, binary: &str, command: &mut Command) -> anyhow::Result<()> {
         let name =
             format!("{binary}-{}", self.children.iter().filter(|(name, _)| name.starts_with(binary)).count() + 1);
         let log = std::fs::File::create(self.directory.path().join(format!("{name}.log")))?;
-        let mut command = Command::new(tools::require(binary));
-        command.args(arguments.split(' ')).current_dir(&self.directory).stdout(log.try_clone()?).stderr(log);
+        command.current_dir(&self.directory).stdout(log.try_clone()?).stderr(log);
         self.children.push((name, command.spawn().with_context(|| format!("cannot run {binary}"))?));
         Ok(())
     }

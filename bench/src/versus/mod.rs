@@ -5,6 +5,7 @@
 mod client;
 mod floor;
 mod kubernetes;
+pub mod node;
 pub mod objects;
 mod workload;
 
@@ -17,26 +18,32 @@ use workload::{Figure, Unit};
 /// Measures each system `runs` times and prints the medians.
 pub async fn compare(runs: u8, pods: usize, replicas: u8, gateways: u8, alone: bool) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    if !alone {
-        kubernetes::print_versions()?;
-    }
-    for run in 1..=runs {
-        for is_kubus in if run % 2 == 1 { [true, false] } else { [false, true] } {
-            if is_kubus {
-                println!("\nRun {run} of {runs}: Kubus, {replicas} replicas");
-                ours.push(kubus(pods, replicas, gateways, alone && replicas >= 3).await?);
-            } else if !alone {
-                println!("\nRun {run} of {runs}: Kubernetes, {replicas} replicas");
-                let peer = kubernetes::ControlPlane::start(replicas).await?;
-                theirs.push(workload::run(&peer.admin, &peer.processes(), pods).await?);
-            }
+    for (run, is_kubus) in turns(runs, alone) {
+        if is_kubus {
+            println!("\nRun {run} of {runs}: Kubus, {replicas} replicas");
+            ours.push(kubus(pods, replicas, gateways, alone && replicas >= 3).await?);
+        } else {
+            println!("\nRun {run} of {runs}: Kubernetes, {replicas} replicas");
+            let peer = kubernetes::ControlPlane::start(replicas).await?;
+            theirs.push(workload::run(&peer.admin, &peer.processes(), pods).await?);
         }
     }
     if !alone {
-        println!("\n| Workload | Kubus | Kubernetes | Times better | Range |\n|---|---|---|---|---|");
-        rows(&ours, &theirs).iter().for_each(|row| println!("{row}"));
+        kubernetes::print_versions(&["kube-apiserver", "etcd-current"])?;
+        print_table(&ours, &theirs);
     }
     Ok(())
+}
+
+/// The number of each run, and whether it is of Kubus. The systems take turns to go first.
+fn turns(runs: u8, alone: bool) -> impl Iterator<Item = (u8, bool)> {
+    let all = (1..=runs).flat_map(|run| [(run, run % 2 == 1), (run, run % 2 == 0)]);
+    all.filter(move |(_, is_kubus)| *is_kubus || !alone)
+}
+
+fn print_table(ours: &[Vec<Figure>], theirs: &[Vec<Figure>]) {
+    println!("\n| Workload | Kubus | Kubernetes | Times better | Range |\n|---|---|---|---|---|");
+    rows(ours, theirs).iter().for_each(|row| println!("{row}"));
 }
 
 async fn kubus(pods: usize, replicas: u8, gateways: u8, with_recovery: bool) -> anyhow::Result<Vec<Figure>> {
