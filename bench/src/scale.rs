@@ -12,6 +12,8 @@ use kubus_proto::{ApiRequest, codec};
 use kubus_tests::Cluster;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// Pods are added in steps of this many, each step in its own namespace.
@@ -25,11 +27,8 @@ const ROLLED_OUT: usize = 4;
 const AGENTS: &str = "nodeagent-sim";
 /// Prefixes of the processes that the restart kills.
 const RESTARTED: [&str; 3] = ["apiserver", "controllers", "scheduler"];
-/// The heartbeat interval and the grace period of Kubernetes.
-const HEARTBEAT: &str = "--heartbeat-interval=10s";
-const NODE_GRACE: &str = "--node-grace-ms=50000";
-/// The settings that the manual gives for large clusters. `GOGC` reaches nats-server.
-const VARIABLES: [(&str, &str); 2] = [("KUBUS_NODE_ARGUMENTS", HEARTBEAT), ("GOGC", "30")];
+/// The last pods are requested all at once.
+const BURST: usize = 2 * STEP;
 const STEP_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(200);
 /// How long the cost of idle nodes is measured.
@@ -37,23 +36,42 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Pause between the rounds of the latency probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Grows a cluster to `pods` pods, rolls out a change, and measures the recovery of its control plane.
+/// Grows a cluster to `pods` pods, rolls out a change, takes a backup, and measures the recovery of its control plane.
 pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Result<()> {
-    ensure!(pods > 0 && pods.is_multiple_of(STEP), "--pods must be a positive multiple of {STEP}");
+    ensure!(pods > BURST && pods.is_multiple_of(STEP), "--pods must be a multiple of {STEP} above {BURST}");
     println!("{nodes} simulated nodes, {pods} pods, {control_planes} API server(s)");
     let started = Instant::now();
     let (nodes, replicas) = (nodes.to_string(), control_planes.to_string());
-    let arguments = ["--runtime", "sim", "--nodes", &nodes, "--control-planes", &replicas, NODE_GRACE];
-    let cluster = Cluster::up_with_variables(&VARIABLES, &arguments);
+    let arguments = ["--runtime", "sim", "--nodes", &nodes, "--control-planes", &replicas];
+    let cluster = Cluster::up(&arguments);
     print_value("All nodes ready", format!("{:.0?}", started.elapsed()));
-    let (bus, processes) = (cluster.bus().await, Processes::of(&cluster, |name| name != AGENTS)?);
+    let (running, finished) = mpsc::channel();
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            scope.spawn(|| print_value("Peak memory", memory_summary(&peak_memory(&cluster, finished))));
+            let _running = running;
+            tokio::runtime::Handle::current().block_on(run(&cluster, pods, control_planes))
+        })
+    })
+}
+
+/// Samples the control plane until the sender of `finished` is dropped, and returns the sample with the largest sum.
+fn peak_memory(cluster: &Cluster, finished: mpsc::Receiver<()>) -> BTreeMap<String, u64> {
+    let ticks = std::iter::repeat(()).take_while(|()| finished.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout));
+    // A sample fails while a process is down.
+    let samples = ticks.filter_map(|()| Processes::of(cluster, |name| name != AGENTS).ok()?.memory().ok());
+    samples.max_by_key(|sample| sample.values().sum::<u64>()).unwrap_or_default()
+}
+
+async fn run(cluster: &Cluster, pods: usize, control_planes: u8) -> anyhow::Result<()> {
+    let (bus, processes) = (cluster.bus().await, Processes::of(cluster, |name| name != AGENTS)?);
     tokio::time::sleep(IDLE).await;
     let before = processes.cpu()?;
     tokio::time::sleep(IDLE).await;
     print_value("CPU per second, idle", cpu_per_operation(&processes.cpu_since(&before)?, IDLE.as_secs() as usize));
     print_value("Memory, idle", memory_summary(&processes.memory()?));
     let mut costs = Vec::new();
-    for step in 1..=pods / STEP {
+    for step in 1..=(pods - BURST) / STEP {
         let (before, started) = (processes.cpu()?, Instant::now());
         add_pods(&bus, &format!("step-{step}")).await?;
         let used = processes.cpu_since(&before)?;
@@ -63,14 +81,30 @@ pub async fn measure(nodes: u16, pods: usize, control_planes: u8) -> anyhow::Res
         print_value("Memory", memory_summary(&processes.memory()?));
     }
     print_value("CPU per pod, last step over first", format!("{:.2}x", costs[costs.len() - 1] / costs[0]));
+    burst(&bus).await?;
+    print_value("Memory, after the burst", memory_summary(&processes.memory()?));
     print_value("Memory of the simulated agents", api::megabytes(cluster.memory_bytes(AGENTS)));
     roll_out(&bus, "step-1").await?;
     print_value("Memory, after the rollout", memory_summary(&processes.memory()?));
-    if control_planes >= 3 {
-        recovery::measure(&cluster, &bus).await
-    } else {
-        restart(&cluster, &bus, &processes).await
-    }
+    back_up(cluster)?;
+    if control_planes >= 3 { recovery::measure(cluster, &bus).await } else { restart(cluster, &bus, &processes).await }
+}
+
+async fn burst(bus: &Bus) -> anyhow::Result<()> {
+    api::namespace(bus, "burst").await?;
+    let (started, count) = (Instant::now(), BURST / REPLICAS);
+    let create = async |number| create_deployment(bus, "burst", &format!("app-{number}")).await;
+    futures::future::try_join_all((0..count).map(create)).await?;
+    wait_until_available(bus, "burst", count).await?;
+    print_value(&format!("Burst of {BURST} pods, until all are Running"), format!("{:.1?}", started.elapsed()));
+    Ok(())
+}
+
+fn back_up(cluster: &Cluster) -> anyhow::Result<()> {
+    let (file, started) = (cluster.home().join("scale.backup"), Instant::now());
+    cluster.run(&format!("kubus backup create {}", file.display()));
+    print_value("Backup", format!("{:.1?} for {}", started.elapsed(), api::megabytes(file.metadata()?.len())));
+    Ok(())
 }
 
 /// Kills the API servers, controller managers and schedulers, and starts them again.
@@ -78,7 +112,7 @@ async fn restart(cluster: &Cluster, bus: &Bus, processes: &Processes) -> anyhow:
     let killed = processes.0.keys().filter(|name| RESTARTED.iter().any(|prefix| name.starts_with(prefix)));
     killed.for_each(|name| cluster.signal(name, Signal::SIGKILL));
     let started = Instant::now();
-    let output = cluster.command(&["up"]).envs(VARIABLES).output()?;
+    let output = cluster.command(&["up"]).output()?;
     ensure!(output.status.success(), "kubus up failed: {}", String::from_utf8_lossy(&output.stderr));
     api::namespace(bus, "restarted").await?;
     print_value("Restart after SIGKILL, until the next write", format!("{:.1?}", started.elapsed()));
@@ -100,9 +134,7 @@ fn names() -> impl Iterator<Item = String> {
 
 async fn create_deployment(bus: &Bus, namespace: &str, name: &str) -> anyhow::Result<()> {
     let mut deployment = objects::deployment(name, REPLICAS);
-    let spec = &mut deployment["spec"]["template"]["spec"];
-    // The agents would write a token volume for each pod to this machine's disk.
-    (spec["tolerations"], spec["automountServiceAccountToken"]) = (json!([]), json!(false));
+    deployment["spec"]["template"]["spec"]["tolerations"] = json!([]);
     let body = codec::encode(&deployment)?.into();
     expect_ok(bus.clone(), ApiRequest { body, ..ApiRequest::new(Method::Post, deployments(namespace)) }).await?;
     Ok(())
