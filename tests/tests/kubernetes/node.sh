@@ -75,7 +75,7 @@ cni = { bin_dir = "/usr/lib/cni", conf_dir = "$directory/cni" }
 END
 start containerd --config containerd.toml
 tar -C / -ch bin/busybox | docker import --change 'CMD ["/bin/busybox", "sleep", "365d"]' - pause:reference
-docker images --format '{{.Repository}}:{{.Tag}}' | xargs docker save --output images.tar
+docker images --filter dangling=false --format '{{.Repository}}:{{.Tag}}' | xargs docker save --output images.tar
 ctr --address containerd.sock --connect-timeout 60s --namespace k8s.io images import images.tar
 
 cat >kubelet.yaml <<END
