@@ -25,6 +25,7 @@ use kubus_storage::encryption::Keyring;
 use kubus_storage::internal::start_with;
 use kubus_storage::raft::{RaftOptions, Safeguards};
 use kubus_storage::store::{Consensus, StoreDirs};
+use kubus_telemetry::internal::NatsNodes;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -214,6 +215,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     let quota = Quota::set(&replica, arguments.quota);
     let store: Arc<dyn Consensus> = replica.clone();
     let mut api = Api::new(store.clone(), Arc::new(BusStreams(nats.clone()))).with_epoch(arguments.safeguards.epoch);
+    api = api.with_nodes(Arc::new(NatsNodes { nats: nats.clone(), identity: credentials.identity.clone() }));
     api = api.with_metrics(!arguments.disabled.disable_metrics);
     if let Some(path) = &arguments.service_account_key {
         let pem = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;

@@ -60,6 +60,8 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             publish.push(subject::TOUCHES.to_owned());
             subscribe.push(subject::USAGES.to_owned());
             subscribe.push("kubus.api.*.*".to_owned());
+            // The nodes' responses to its queries.
+            subscribe.push(format!("kubus.stream.*.{}.*.down", subject::token(identity)));
             subscribe.push(format!("kubus.raft.{id}.>"));
         }
         Role::Scheduler => {

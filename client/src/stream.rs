@@ -203,6 +203,8 @@ pub async fn listen(
     node: &str,
 ) -> Result<impl futures::Stream<Item = OpenStream> + Send + Unpin + use<>, StreamError> {
     let messages = bus.subscribe(subject::open_stream(node)).await?;
+    // A message with a reply subject is a query, which has its own subscriber.
+    let messages = messages.filter(|message| std::future::ready(message.reply.is_none()));
     Ok(messages.filter_map(|message| {
         let open = codec::decode::<OpenStream>(&message.payload);
         if let Err(error) = &open {

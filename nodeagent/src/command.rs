@@ -22,6 +22,7 @@ use crate::runtime::host::can_mount;
 use crate::runtime::sim::{SimConfig, SimRuntime};
 use crate::static_pods::source::Sources;
 use crate::streams;
+use crate::telemetry::Telemetry;
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -260,12 +261,17 @@ async fn start(
     let default = std::time::Duration::from_millis(kubus_proto::usage::USAGE_INTERVAL_MS);
     let is_large_simulation = matches!(arguments.runtime, RuntimeKind::Sim) && heartbeat_interval >= Some(default);
     let usage_interval = is_large_simulation.then_some(2 * default);
-    let managers = Managers { policy, host, heartbeat_interval, usage_interval, registration, ..Managers::default() };
+    let stores = (arguments.runtime == RuntimeKind::Docker).then_some(data_dir);
+    let telemetry = Telemetry::new(&options.telemetry, stores)?;
+    let log_store = telemetry.logs();
+    let managers =
+        Managers { policy, host, log_store, heartbeat_interval, usage_interval, registration, ..Managers::default() };
     let agent = Agent::start_with(config, runtime.clone(), api, managers).await.context("cannot start the agent")?;
     if let Some(problem) = problem {
         tracing::warn!("{problem}");
         agent.context().recorder.record_node(&node, true, "MountsUnavailable", problem);
     }
+    telemetry.start(&bus, &agent);
     tokio::spawn(metrics::serve(bus.clone(), agent.stats().registry()));
     tokio::spawn(kubelet_api::serve(
         listeners,

@@ -32,6 +32,7 @@ pub mod static_pods;
 mod stats;
 pub mod streams;
 pub mod sync;
+mod telemetry;
 pub mod usage;
 mod weak_map;
 

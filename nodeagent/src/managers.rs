@@ -9,6 +9,7 @@ use crate::pod::admission::Policy;
 use crate::pod::allocation::Allocations;
 use crate::pod_logs::PodLogs;
 use crate::stats::Operations;
+use crate::telemetry::LazyLogStore;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The default admits pods by their resources alone and has no access to the host.
@@ -22,6 +23,8 @@ pub struct Managers {
     pub accounts: Accounts,
     /// `None` for simulated nodes and for an agent that may not mount.
     pub host: Option<HostManagers>,
+    /// `None` for simulated nodes, and if logs are not kept.
+    pub log_store: Option<Arc<LazyLogStore>>,
     /// `None` for the default.
     pub heartbeat_interval: Option<std::time::Duration>,
     /// Time between samples of resource usage; `None` for the default.

@@ -47,6 +47,8 @@ pub struct NodeOptions {
     /// Give the node its own IP address and host network, for a machine that runs several nodes
     #[arg(long, conflicts_with_all = ["node_ip", "pod_cidr_network"])]
     pub own_address: bool,
+    #[command(flatten)]
+    pub telemetry: crate::telemetry::Options,
 }
 
 fn log_size(text: &str) -> Result<u64, String> {

@@ -14,8 +14,8 @@
 //! | `kubus.usage.<node>` | that node | API servers |
 //! | `kubus.touch.<uid>` | leader | nodes whose pods use that ConfigMap or Secret |
 //! | `kubus.metrics.<identity>.ask`, `.answer` | gateways, that identity | that identity, gateways |
-//! | `kubus.node.<node>.open` | API servers | that node |
-//! | `kubus.stream.<node>.<identity>.<session>.up`, `.down` | client, node | node, client |
+//! | `kubus.node.<node>.open` | API servers, to open a stream or with a query | that node |
+//! | `kubus.stream.<node>.<identity>.<session>.up`, `.down` | client, node | node, client or querying API server |
 
 #[doc(hidden)]
 pub use crate::compat::subject::*;

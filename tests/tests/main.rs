@@ -47,6 +47,7 @@ mod slow_link;
 mod stock_hosts;
 mod systemd;
 mod team;
+mod telemetry;
 mod traces;
 mod tutorials;
 mod unprivileged;

@@ -16,22 +16,25 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("http", &[]),
     ("client", &["proto"]),
     ("formats", &["proto", "manifest", "client"]),
+    ("telemetry", &["proto", "client"]),
     ("schema", &["proto"]),
     ("validation", &["proto", "schema"]),
     ("storage", &["proto", "manifest", "client"]),
-    ("apiserver", &["proto", "manifest", "client", "schema", "validation", "storage"]),
+    ("apiserver", &["proto", "manifest", "client", "telemetry", "schema", "validation", "storage"]),
     ("scheduler", &["proto", "manifest", "client"]),
     // It runs the scheduler's own filters.
     ("why", &["proto", "client", "scheduler"]),
     ("controllers", &["proto", "client"]),
     ("runtime", &["proto", "client"]),
-    ("nodeagent", &["proto", "manifest", "client", "http", "runtime"]),
+    ("archive", &["proto", "telemetry"]),
+    ("export", &["telemetry", "archive"]),
+    ("nodeagent", &["proto", "manifest", "client", "telemetry", "http", "runtime", "archive", "export"]),
     ("gateway", &["proto", "manifest", "client", "formats", "http", "why"]),
     ("ingress", &["proto", "client", "http"]),
     // It starts the components as processes, and links none of them.
     ("lifecycle", &["proto", "manifest", "client", "formats"]),
     // `kubus proxy` runs the gateway's own code.
-    ("cli", &["proto", "manifest", "client", "formats", "http", "gateway", "why", "lifecycle"]),
+    ("cli", &["proto", "manifest", "client", "formats", "telemetry", "http", "gateway", "why", "lifecycle"]),
     ("kubus", &["apiserver", "scheduler", "controllers", "nodeagent", "gateway", "ingress", "cli"]),
     ("xtask", &["testbed"]),
 ];

@@ -40,6 +40,7 @@ mod scale;
 mod selectable_fields;
 pub(crate) mod strategy;
 mod table;
+mod telemetry;
 mod token;
 mod update;
 mod watch;
@@ -75,6 +76,7 @@ use kubus_proto::{ApiError, ApiRequest, ApiResponse, KindRow, Reason, Verb};
 use kubus_storage::history::Author;
 use kubus_storage::state::State;
 use kubus_storage::store::{Consensus, StoreError};
+use kubus_telemetry::internal::Nodes;
 use kubus_validation::convert;
 use parts::OpenResponses;
 use std::sync::Arc;
@@ -99,6 +101,8 @@ pub struct Api {
     author: Author,
     write_locks: Arc<WriteLocks>,
     streams: Arc<dyn OpenStreams>,
+    /// Serves queries of logs and usage; `None` without NATS.
+    nodes: Option<Arc<dyn Nodes>>,
     webhooks: Webhooks,
     openapi: OpenApi,
     access: Arc<Access>,
@@ -125,6 +129,7 @@ impl Api {
             author: Author::default(),
             write_locks: Arc::default(),
             streams,
+            nodes: None,
             webhooks: Webhooks::default(),
             openapi: OpenApi::default(),
             access,
@@ -253,6 +258,9 @@ impl Api {
         let call = match Call::parse(caller, self.access.clone(), request, &state)? {
             Parsed::Resource(call) => call,
             Parsed::Path(path) if history::serves(&path.path) => return self.serve_history(&path, trail).boxed().await,
+            Parsed::Path(path) if telemetry::serves(&path.path) => {
+                return self.serve_telemetry(&path, trail).boxed().await;
+            }
             Parsed::Path(path) => {
                 trail.set_path(path.target());
                 let _seat = self.admit_path(&path, &state).await?;

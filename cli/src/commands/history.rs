@@ -123,7 +123,7 @@ pub(super) fn point(flag: &str, text: &str, context: &Context) -> Result<String>
 }
 
 /// Turns a duration before now, or a time with or without a zone, into an RFC 3339 time.
-fn time(flag: &str, text: &str, context: &Context) -> Result<String> {
+pub(super) fn time(flag: &str, text: &str, context: &Context) -> Result<String> {
     let local = || Some(text.parse::<jiff::civil::DateTime>().ok()?.to_zoned(context.zone.clone()).ok()?.timestamp());
     let ago = || context.now().checked_sub(with_days(text).ok()?).ok();
     match text.parse::<Timestamp>().ok().or_else(local).or_else(ago) {

@@ -1,13 +1,16 @@
 //! `kubus logs`: <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_logs/>.
 
+mod stored;
+
 use super::pod_of::{self, PodTimeoutArgs};
 use crate::context::{Context, Query};
 use crate::error::{CliError, Result};
 use crate::fail;
-use crate::watching::parse_duration;
 use clap::Args;
 use futures::future::join_all;
 use kubus_client::stream::Received;
+use kubus_formats::internal::with_days;
+use kubus_proto::Reason;
 use kubus_proto::kinds::pod;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::stream::{STREAM_ACCEPT, StreamTicket};
@@ -39,7 +42,7 @@ pub struct LogsArgs {
     #[arg(long, value_name = "LINES", allow_negative_numbers = true)]
     tail: Option<i64>,
     /// Print only lines newer than this, e.g. 5m
-    #[arg(long, value_parser = parse_duration, value_name = "DURATION", conflicts_with = "since_time")]
+    #[arg(long, value_parser = with_days, value_name = "DURATION", conflicts_with = "since_time")]
     since: Option<Duration>,
     /// Print only lines after this RFC 3339 time
     #[arg(long, value_name = "TIME")]
@@ -73,6 +76,8 @@ pub struct LogsArgs {
     insecure_skip_tls_verify_backend: bool,
     #[command(flatten)]
     pod_timeout: PodTimeoutArgs,
+    #[command(flatten)]
+    stored: stored::SearchArgs,
 }
 
 /// One container whose logs are wanted.
@@ -88,8 +93,19 @@ pub async fn run(mut args: LogsArgs, context: &Context) -> Result<()> {
     let named = args.container.clone().or(args.container_word.clone());
     let pods: Vec<Value> = match (&args.pod, &args.selector) {
         (Some(_), Some(_)) => fail!("only a selector (-l) or a POD name is allowed"),
-        (Some(pod), None) if args.all_pods => pod_of::all(pod, args.pod_timeout, context).await?,
-        (Some(pod), None) => vec![pod_of::one(pod, args.pod_timeout, false, context).await?],
+        _ if args.stored.search.is_some() => return stored::search(&args, context).await,
+        (Some(pod), None) => {
+            let found = match args.all_pods {
+                true => pod_of::all(pod, args.pod_timeout, context).await,
+                false => pod_of::one(pod, args.pod_timeout, false, context).await.map(|pod| vec![pod]),
+            };
+            match found {
+                Err(error) if error.is(Reason::NotFound) => {
+                    return stored::of_deleted(pod, error, &args, context).await;
+                }
+                found => found?,
+            }
+        }
         (None, Some(selector)) => pod_of::by_label(selector, context).await?,
         (None, None) => fail!(
             "expected 'logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]'.\nPOD or TYPE/NAME is a required argument for the logs command\nSee 'kubus logs -h' for help and examples"

@@ -1,5 +1,7 @@
 //! `kubus top node|pod`: CPU and memory usage. <https://kubernetes.io/docs/reference/kubectl/generated/kubectl_top/>
 
+mod history;
+
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -34,6 +36,9 @@ enum TopCommand {
     /// Show the CPU and memory usage of pods
     #[command(aliases = ["pods", "po"])]
     Pod(PodArgs),
+    /// Show the usage of workloads over time, or suggest their requests and limits
+    #[command(alias = "workloads")]
+    Workload(history::WorkloadArgs),
 }
 
 /// Flags of `top node`.
@@ -45,7 +50,7 @@ struct NodeArgs {
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Option<String>,
     /// Compute percentages from the node's capacity instead of its allocatable resources
-    #[arg(long)]
+    #[arg(long, conflicts_with = "since")]
     show_capacity: bool,
     #[command(flatten)]
     shape: Shape,
@@ -65,7 +70,7 @@ struct PodArgs {
     #[arg(long)]
     containers: bool,
     /// Add a row with the totals
-    #[arg(long)]
+    #[arg(long, conflicts_with = "since")]
     sum: bool,
     #[command(flatten)]
     shape: Shape,
@@ -83,6 +88,9 @@ struct Shape {
     /// Add the swap usage, where the metrics have it
     #[arg(long)]
     show_swap: bool,
+    /// Show the usage over time since this long ago, such as 6h or 2d, or since an RFC 3339 time
+    #[arg(long, value_name = "WHEN", conflicts_with = "show_swap")]
+    since: Option<String>,
 }
 
 impl Shape {
@@ -163,6 +171,9 @@ fn name(object: &Value) -> String {
 /// Runs the command.
 pub async fn run(args: TopArgs, context: &Context) -> Result<()> {
     match args.what {
+        TopCommand::Node(args) if args.shape.since.is_some() => history::nodes(&args, context).await,
+        TopCommand::Pod(args) if args.shape.since.is_some() => history::pods(&args, context).await,
+        TopCommand::Workload(args) => history::workloads(&args, context).await,
         TopCommand::Node(args) => nodes(args, context).await,
         TopCommand::Pod(args) => pods(args, context).await,
     }

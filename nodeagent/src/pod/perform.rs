@@ -2,8 +2,8 @@
 
 mod removal;
 
+pub(super) use removal::{remove_container, remove_pod_with, remove_sandbox_with};
 pub use removal::{remove_pod, remove_sandbox};
-pub(super) use removal::{remove_pod_with, remove_sandbox_with};
 
 use super::accounts::Entry;
 use super::container::{self, Start};

@@ -268,14 +268,13 @@ impl Task {
         self.state = state;
         self.observer.observe(&self.state);
         self.wake = None;
+        self.log_copies.follow(&self.managers, &self.context.runtime, &self.state);
         let mut over = false;
         for command in commands {
             over |= self.perform(command, now);
         }
         self.resize(now);
-        if let Some(host) = &self.managers.host {
-            self.log_copies.follow(&host.logs, &self.context.runtime, &self.state);
-        }
+        self.log_copies.prune(&self.state);
         if let Some((id, sandbox)) = begun {
             // It may have exited already, and that event was ignored because its id was not known yet.
             self.start_look(id, sandbox);
@@ -364,14 +363,14 @@ impl Task {
                 let drained = self.drained.clone();
                 async move { perform::signal(&context, &pod, &id, &signal, &drained).await }.boxed()
             }
-            Command::RemoveContainer { id } => async move {
-                if let Err(error) = context.runtime.remove(&id).await {
-                    tracing::warn!(%id, %error, "cannot remove dead container");
-                }
-                Event::Tick
+            Command::RemoveContainer { id } => {
+                let copied = self.log_copies.finish(Some(&id));
+                copied.then(|()| async move { perform::remove_container(&context, &id).await }).boxed()
             }
-            .boxed(),
-            Command::RemovePod => async move { perform::remove_pod_with(&context, &managers, &pod).await }.boxed(),
+            Command::RemovePod => {
+                let copied = self.log_copies.finish(None);
+                copied.then(|()| async move { perform::remove_pod_with(&context, &managers, &pod).await }).boxed()
+            }
             Command::DeleteFromApi => {
                 self.delete_wanted = true;
                 return false;

@@ -1,25 +1,26 @@
-//! Copies of the containers' logs at the kubelet's paths and in the CRI format, where log collectors read them.
+//! Copies the containers' logs into the node's store, and to the kubelet's paths in the CRI format for log collectors.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-location-node>
 
+mod copy;
 mod file;
 mod format;
 
 use crate::directories::entries;
-use crate::pod::state::{PodState, Run, container};
-use crate::runtime::{LogQuery, Runtime, RuntimeError};
-use file::LogFile;
-use futures::{FutureExt, StreamExt};
+use crate::managers::Managers;
+use crate::pod::state::{ContainerState, PodState, Run, container};
+use crate::runtime::Runtime;
+use copy::LogCopy;
+use kubus_telemetry::internal::PodInfo;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Records are written once they have this size, or no more are ready.
-const BATCH_LIMIT_BYTES: usize = 64 << 10;
-/// The pause after Docker or the disk failed.
-const RETRY: Duration = Duration::from_secs(5);
+/// How long the removal of a container waits for the rest of its log.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directory that holds `pods` and `containers`.
 #[derive(Clone)]
@@ -78,82 +79,74 @@ impl PodLogs {
     }
 }
 
-/// The tasks that copy the logs of one pod's containers, by container id.
+/// The tasks that copy the logs of one pod's containers.
 #[derive(Default)]
-pub struct LogCopies(BTreeMap<String, Option<AbortOnDropHandle<()>>>);
+pub struct LogCopies {
+    /// By container id; `None` once the container is being removed.
+    tasks: BTreeMap<String, Option<AbortOnDropHandle<()>>>,
+    pod: watch::Sender<Arc<PodInfo>>,
+}
 
 impl LogCopies {
     /// Starts to copy the log of each container that is new in `state`.
-    pub fn follow(&mut self, logs: &PodLogs, runtime: &Arc<dyn Runtime>, state: &PodState) {
-        let is_kept = |id: &str| {
-            state
-                .containers
-                .iter()
-                .any(|one| one.id() == Some(id) || one.last.as_ref().is_some_and(|last| last.id == id))
+    pub fn follow(&mut self, managers: &Managers, runtime: &Arc<dyn Runtime>, state: &PodState) {
+        let files = managers.host.as_ref().map(|host| &host.logs);
+        if files.is_none() && managers.log_store.is_none() {
+            return;
+        }
+        let is_current = |known: &PodInfo| {
+            !known.uid.is_empty() && known.labels.iter().eq(state.pod.metadata.labels.iter().flatten())
         };
-        self.0.retain(|id, _| is_kept(id));
-        for (index, one) in
-            state.containers.iter().enumerate().filter(|(_, one)| matches!(one.run, Run::Running(_) | Run::Ended(_)))
-        {
-            let Some(id) = one.id().filter(|id| !self.0.contains_key(*id)) else { continue };
-            let path = logs.prepare(state, &one.name, one.attempt, id);
-            let path = path.inspect_err(
-                |error| tracing::warn!(%error, pod = state.name(), "cannot create a log file for collectors"),
-            );
-            let tty = container(&state.pod, index).is_some_and(|container| container.tty == Some(true));
-            let task = path
-                .ok()
-                .map(|path| tokio::spawn(keep_copying(runtime.clone(), id.to_owned(), tty, path, logs.max_size)));
-            self.0.insert(id.to_owned(), task.map(AbortOnDropHandle::new));
+        if !is_current(&self.pod.borrow()) {
+            self.pod.send_replace(Arc::new(PodInfo::of(&state.pod)));
         }
-    }
-}
-
-async fn keep_copying(runtime: Arc<dyn Runtime>, id: String, tty: bool, path: PathBuf, max_size: u64) {
-    let mut has_warned = false;
-    // The directory goes with the pod.
-    while path.parent().is_some_and(Path::exists) {
-        match copy(runtime.as_ref(), &id, tty, &path, max_size).await {
-            Ok(()) => return,
-            Err(error) if !std::mem::replace(&mut has_warned, true) => {
-                tracing::warn!(%error, file = %path.display(), "cannot copy a log; retrying")
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-/// Appends what follows the file's last line, until the container has exited.
-async fn copy(runtime: &dyn Runtime, id: &str, tty: bool, path: &Path, max_size: u64) -> anyhow::Result<()> {
-    let mut file = LogFile::open(path, max_size).await?;
-    // Docker may end a followed log before its last lines, so one more pass reads the rest.
-    for follow in [true, false] {
-        let since = file.last_time().await?.map(|last| last + jiff::SignedDuration::from_nanos(1));
-        let query = LogQuery { follow, since, timestamps: true, tty, tail_lines: None };
-        let (mut entries, mut lines) = (runtime.logs(id, &query).fuse(), format::Lines::default());
-        while let Some(first) = entries.next().await {
-            let (mut records, mut next) = (Vec::new(), Some(first));
-            while let Some(entry) = next.take() {
-                match entry {
-                    Ok(entry) => lines.push(entry, &mut records),
-                    Err(RuntimeError::NotFound(_) | RuntimeError::Refused(_)) => break,
-                    Err(error) => return Err(error.into()),
+        for (index, one) in state.containers.iter().enumerate() {
+            let current = one.id().filter(|_| matches!(one.run, Run::Running(_) | Run::Ended(_)));
+            // The agent may have crashed before it had the end of the previous run.
+            let previous = one.last.as_ref().map(|last| (last.id.as_str(), one.attempt.saturating_sub(1), None));
+            for (id, attempt, files) in current.map(|id| (id, one.attempt, files)).into_iter().chain(previous) {
+                if id.is_empty() || self.tasks.contains_key(id) {
+                    continue;
                 }
-                if records.len() < BATCH_LIMIT_BYTES {
-                    next = entries.next().now_or_never().flatten();
-                }
+                let file = files.and_then(|files| {
+                    let path = files.prepare(state, &one.name, attempt, id).inspect_err(|error| {
+                        tracing::warn!(%error, pod = state.name(), "cannot create a log file for collectors");
+                    });
+                    Some((path.ok()?, files.max_size))
+                });
+                let copy = LogCopy {
+                    runtime: runtime.clone(),
+                    id: id.to_owned(),
+                    tty: container(&state.pod, index).is_some_and(|container| container.tty == Some(true)),
+                    container: one.name.clone(),
+                    attempt,
+                    pod: self.pod.subscribe(),
+                    store: managers.log_store.clone(),
+                    file,
+                };
+                self.tasks.insert(id.to_owned(), Some(AbortOnDropHandle::new(tokio::spawn(copy.run()))));
             }
-            file.append(&records).await?;
         }
-        file.append(&lines.finish()).await?;
     }
-    // The stream also ends when Docker restarts, and with live-restore the container runs on.
-    match runtime.inspect(id).await {
-        Ok(found) if matches!(found.state, crate::runtime::RunState::Running { .. }) => {
-            anyhow::bail!("the log ended before its container")
+
+    /// Waits for the copy of one container, or of all, before Docker removes the log.
+    pub fn finish(&mut self, id: Option<&str>) -> impl Future<Output = ()> + use<> {
+        let selected = self.tasks.iter_mut().filter(|(own, _)| id.is_none_or(|id| id == *own));
+        let tasks: Vec<_> = selected.filter_map(|(_, task)| task.take()).collect();
+        async move {
+            if tokio::time::timeout(FINISH_TIMEOUT, futures::future::join_all(tasks)).await.is_err() {
+                tracing::warn!("removing a container before its log is copied");
+            }
         }
-        Ok(_) | Err(RuntimeError::NotFound(_)) => Ok(()),
-        Err(error) => Err(error.into()),
+    }
+
+    /// Forgets the containers that `state` no longer has.
+    pub fn prune(&mut self, state: &PodState) {
+        let has = |one: &ContainerState, id: &str| {
+            one.id() == Some(id) || one.last.as_ref().is_some_and(|last| last.id == id)
+        };
+        self.tasks.retain(|id, task| {
+            task.as_ref().is_some_and(|task| !task.is_finished()) || state.containers.iter().any(|one| has(one, id))
+        });
     }
 }

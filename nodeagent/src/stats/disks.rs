@@ -1,5 +1,5 @@
-//! The disk usage of containers and volumes. Measuring is expensive, so it happens only while a client asks for it, in the
-//! background, and clients get the last result.
+//! The disk usage of containers and volumes. Measuring is expensive, so it happens only on request, in the background,
+//! and clients get the last result.
 
 use crate::pod::context::Context;
 use crate::pod::perform::pod_directory;
@@ -138,8 +138,12 @@ impl Disks {
                 runtime.written().await.inspect_err(|error| tracing::debug!(%error, "cannot measure containers"));
             (layers.unwrap_or_default(), began.elapsed())
         };
-        let mut started = Vec::from_iter(refresh(&self.layers, layers));
-        let mut volumes = lock(&self.volumes);
+        refresh(&self.layers, layers).into_iter().chain(self.start_volumes()).collect()
+    }
+
+    /// The same without the containers' layers, which cost the Docker daemon most.
+    pub fn start_volumes(&self) -> Vec<JoinHandle<()>> {
+        let (mut started, mut volumes) = (Vec::new(), lock(&self.volumes));
         let mut before = std::mem::take(&mut *volumes);
         for (uid, handle) in self.pods.all() {
             let (is_running, is_removed) = {

@@ -109,6 +109,7 @@ impl Stats {
         let disks = Arc::new(Disks::new(context.clone(), pods.clone()));
         let mut registry = exposition::registry();
         crate::streams::register(&mut registry);
+        kubus_export::internal::register(&mut registry);
         operations.register(&mut registry);
         let gauges = gauges::Gauges { node: context.node.name.clone(), pods: pods.clone(), disks: disks.clone() };
         registry.register_collector(Box::new(gauges));
@@ -129,6 +130,19 @@ impl Stats {
             self.samples.send_replace(previous.zip(newest.clone()));
             previous = newest;
         }
+    }
+
+    /// The last two samples, oldest first.
+    pub fn samples(&self) -> watch::Receiver<Option<(Arc<Sample>, Arc<Sample>)>> {
+        self.samples.subscribe()
+    }
+
+    /// The last measured size of each volume, with its pod's uid. `refresh` starts the next measurement.
+    pub fn volume_bytes(&self, refresh: bool) -> Vec<(String, u64)> {
+        if refresh {
+            self.disks.start_volumes();
+        }
+        self.disks.report().volumes.into_iter().map(|volume| (volume.uid, volume.used_bytes)).collect()
     }
 
     /// A new connection to an HTTP server of the endpoints, for a client that the API server has authorized.

@@ -8,6 +8,8 @@ mod object;
 mod undo;
 mod visible;
 
+pub(super) use visible::Visible;
+
 use super::call::{Call, Parsed, PathCall, not_allowed, unknown_path};
 use super::options::Query;
 use super::{Api, store_error};

@@ -8,9 +8,10 @@ use kubus_proto::ApiError;
 use kubus_proto::kinds::namespace;
 use kubus_storage::history::{Filter, Horizon, Reader, Record};
 use kubus_storage::state::{Key, State};
+use kubus_telemetry::internal::NamespaceStart;
 
 /// Which records of some objects a caller may read.
-pub(super) enum Visible {
+pub(in crate::pipeline) enum Visible {
     /// None.
     Nothing,
     /// Those since this namespace was created. The permission comes from a RoleBinding in it.
@@ -57,7 +58,8 @@ impl Visible {
         match self {
             Self::Nothing => false,
             Self::Since(_, since, certain) => {
-                record.revision >= *certain || record.revision >= since.revision && record.at_ms >= since.at_ms
+                NamespaceStart { at_ms: since.at_ms, revision: since.revision, certain_revision: *certain }
+                    .includes(record.revision, record.at_ms)
             }
             Self::Everything => true,
         }

@@ -33,6 +33,13 @@ pub(in crate::pod) async fn remove_sandbox_with(
     Event::SandboxRemoved(removed.and(emptied))
 }
 
+pub(in crate::pod) async fn remove_container(context: &Context, id: &str) -> Event {
+    if let Err(error) = context.runtime.remove(id).await {
+        tracing::warn!(%id, %error, "cannot remove dead container");
+    }
+    Event::Tick
+}
+
 /// Removes everything the runtime and the disk have of the pod.
 pub async fn remove_pod(context: &Context, pod: &Pod) -> Event {
     remove_pod_with(context, &Managers::default(), pod).await

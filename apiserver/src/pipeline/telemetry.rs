@@ -1,0 +1,166 @@
+//! Serves logs and usage that the nodes have stored. A request is authorized, limited and audited as one for `pods/log` or
+//! for the metrics API, not as one for its URL.
+
+use super::call::{PathCall, not_allowed};
+use super::history::Visible;
+use super::options::Freshness;
+use super::{Api, response};
+use crate::audit::Trail;
+use crate::authorize::{self, Attributes};
+use crate::flow_control::{self, Seat};
+use futures::stream::{self, StreamExt};
+use kubus_proto::kinds::{node, node_metrics, pod, pod_metrics};
+use kubus_proto::path::ResourcePath;
+use kubus_proto::request::Method;
+use kubus_proto::{ApiError, ApiResponse, KindRow, Reason, Verb, clock};
+use kubus_telemetry::internal::{
+    Grouping, LOGS_PATH, LogQuery, MergedUsage, MissingNode, NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes,
+    Scope, USAGE_PATH, UsageQuery, query_node,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Nodes that one request queries at the same time. Each may respond with a few megabytes.
+const NODES_IN_FLIGHT: usize = 32;
+/// The time for all nodes together, which is below that of a request.
+const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Whether `path` is one of these routes.
+pub(super) fn serves(path: &str) -> bool {
+    [LOGS_PATH, USAGE_PATH].contains(&path.trim_end_matches('/'))
+}
+
+impl Api {
+    /// Lets it query the nodes.
+    pub(crate) fn with_nodes(self, nodes: Arc<dyn Nodes>) -> Self {
+        Self { nodes: Some(nodes), ..self }
+    }
+
+    pub(super) async fn serve_telemetry(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        match path.path.trim_end_matches('/') {
+            _ if path.method != Method::Get => Err(not_allowed()),
+            LOGS_PATH => self.search_logs(path, trail).await,
+            _ => self.usage_history(path, trail).await,
+        }
+    }
+
+    async fn search_logs(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let mut query = LogQuery::from_url(&path.query).map_err(bad)?;
+        let resource = resource_path(&pod::ROW, &query.scope.namespace, &query.scope.pod, "log");
+        let _seat = self.admit_as(path, Verb::Get, &resource, trail).await?;
+        query.scope.namespace_start = self.namespace_start(path, Verb::Get, &resource)?;
+        let mut merged = NodeLogs::default();
+        let merge = |part| {
+            merged.merge(part, &query);
+            Ok(())
+        };
+        let missing = self.fan_out(&query.scope, &query, merge).await?;
+        response::value(200, &merged.into_page(&query, missing))
+    }
+
+    async fn usage_history(&self, path: &PathCall, trail: &mut Trail) -> Result<ApiResponse, ApiError> {
+        let mut query = UsageQuery::from_url(&path.query, clock::now()).map_err(bad)?;
+        let resource = match query.of {
+            Grouping::Nodes => resource_path(&node_metrics::ROW, "", &query.scope.node, ""),
+            _ => resource_path(&pod_metrics::ROW, &query.scope.namespace, &query.scope.pod, ""),
+        };
+        let verb = if resource.name.is_empty() { Verb::List } else { Verb::Get };
+        let _seat = self.admit_as(path, verb, &resource, trail).await?;
+        query.scope.namespace_start = self.namespace_start(path, verb, &resource)?;
+        let mut merged = MergedUsage::default();
+        let missing = self.fan_out(&query.scope, &query, |part| merged.merge(part, query.of)).await?;
+        response::value(200, &merged.into_history(&query, missing))
+    }
+
+    /// Audits, queues and authorizes a request as one for `resource`, which need not exist.
+    async fn admit_as(
+        &self,
+        path: &PathCall,
+        verb: Verb,
+        resource: &ResourcePath,
+        trail: &mut Trail,
+    ) -> Result<Option<Seat<'_>>, ApiError> {
+        let attributes = attributes(verb, resource);
+        trail.set_resource(resource, verb, &attributes);
+        let flow = flow_control::Request { user: &path.caller.user, attributes, path: None };
+        let flow = self.flow_control.classify(&flow, &self.store.state());
+        let seat = self.flow_control.admit(flow.as_ref(), 0).await?;
+        let state = self.state(Freshness::Newest).await?;
+        path.access.with_context(&state, |context| authorize::authorize(&path.caller, &attributes, context))?;
+        Ok(seat)
+    }
+
+    /// Hides an earlier namespace of the same name, unless the caller's permission is for the whole cluster.
+    fn namespace_start(
+        &self,
+        path: &PathCall,
+        verb: Verb,
+        resource: &ResourcePath,
+    ) -> Result<Option<NamespaceStart>, ApiError> {
+        match Visible::of(&path.caller, &path.access, attributes(verb, resource), &self.store.history())? {
+            Visible::Everything => Ok(None),
+            Visible::Since(_, since, certain_revision) => {
+                Ok(Some(NamespaceStart { at_ms: since.at_ms, revision: since.revision, certain_revision }))
+            }
+            Visible::Nothing => Err(ApiError::new(Reason::Forbidden, "the namespace or the permission is gone")),
+        }
+    }
+
+    fn nodes(&self) -> Result<&dyn Nodes, ApiError> {
+        self.nodes.as_deref().ok_or_else(|| ApiError::new(Reason::ServiceUnavailable, "nodes cannot be queried"))
+    }
+
+    /// Passes each node's response to `merge`, and returns the nodes without one.
+    async fn fan_out<Q: NodeQuery + Sync>(
+        &self,
+        scope: &Scope,
+        query: &Q,
+        mut merge: impl FnMut(Q::Response) -> Result<(), NodeError>,
+    ) -> Result<Vec<MissingNode>, ApiError> {
+        let (nodes, state) = (self.nodes()?, self.store.state());
+        let names = state.scan(&node::ROW.resource_key(), None, None).map(|(name, _)| name.name.to_string());
+        let mut pending: BTreeSet<String> = names.filter(|name| scope.node.is_empty() || *name == scope.node).collect();
+        drop(state);
+        if pending.is_empty() && !scope.node.is_empty() {
+            return Err(ApiError::new(Reason::NotFound, format!("nodes {:?} not found", scope.node)));
+        }
+        let send = |node: String| async move { (query_node(nodes, &node, query).await, node) };
+        let responses = stream::iter(pending.clone()).map(send).buffer_unordered(NODES_IN_FLIGHT);
+        let mut responses = std::pin::pin!(responses.take_until(tokio::time::sleep(FAN_OUT_TIMEOUT)));
+        let mut missing = Vec::new();
+        while let Some((response, node)) = responses.next().await {
+            pending.remove(&node);
+            match response.and_then(&mut merge) {
+                Ok(()) => {}
+                Err(NodeError::Limit(message)) => return Err(bad(message)),
+                Err(NodeError::Failed(reason)) => missing.push(MissingNode { node, reason }),
+            }
+        }
+        let reason = format!("the query of all nodes exceeded {} s", FAN_OUT_TIMEOUT.as_secs());
+        missing.extend(pending.into_iter().map(|node| MissingNode { node, reason: reason.clone() }));
+        missing.sort_by(|a, b| a.node.cmp(&b.node));
+        Ok(missing)
+    }
+}
+
+fn resource_path(row: &'static KindRow, namespace: &str, name: &str, subresource: &str) -> ResourcePath {
+    let [version, namespace, name, subresource] = [row.version, namespace, name, subresource].map(str::to_owned);
+    ResourcePath { row, version, served: None, namespace, name, subresource }
+}
+
+fn attributes(verb: Verb, resource: &ResourcePath) -> Attributes<'_> {
+    Attributes {
+        verb: verb.as_str(),
+        group: resource.group(),
+        resource: resource.row.plural,
+        subresource: &resource.subresource,
+        namespace: &resource.namespace,
+        name: &resource.name,
+        ..Attributes::default()
+    }
+}
+
+fn bad(message: impl ToString) -> ApiError {
+    ApiError::new(Reason::BadRequest, message.to_string())
+}

@@ -1,0 +1,94 @@
+//! The loop of an exporter, its position on disk, and its metrics.
+
+use crate::destination::{Rejected, Retry};
+use kubus_archive::internal::{read_record, write_record};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// The pause when everything is sent, and after the first failure.
+const PAUSE: Duration = Duration::from_secs(2);
+const BACKOFF_LIMIT: Duration = Duration::from_secs(30);
+
+type Counters<const N: usize> = LazyLock<Family<[(&'static str, &'static str); N], Counter>>;
+static ITEMS: Counters<2> = LazyLock::new(Family::default);
+static FAILURES: Counters<1> = LazyLock::new(Family::default);
+
+/// Registers the exporters' metrics.
+pub fn register(registry: &mut Registry) {
+    let own = registry.sub_registry_with_prefix("kubus_node_export");
+    own.register(
+        "items",
+        "Log lines and usage rows that were sent, rejected, or dropped before they were sent",
+        ITEMS.clone(),
+    );
+    own.register("failures", "Requests that will be repeated", FAILURES.clone());
+}
+
+/// What one step of an exporter did.
+#[derive(Default)]
+pub(crate) struct Step {
+    /// The items of its request, if it made one.
+    pub count: usize,
+    pub rejected: Rejected,
+    /// Items that left the node's store before their turn.
+    pub dropped: u64,
+    /// Whether the request was full.
+    pub has_more: bool,
+}
+
+/// Starts a thread that repeats `step`. The position that it changes is kept in `file`, for this `url` only.
+pub(crate) fn spawn<P: Clone + Default + PartialEq + Serialize + DeserializeOwned>(
+    signal: &'static str,
+    (file, url): (PathBuf, String),
+    mut step: impl FnMut(&mut P) -> Result<Step, Retry> + Send + 'static,
+) {
+    std::thread::spawn(move || {
+        let saved = read_record::<(String, P)>(&file).ok().flatten().filter(|(own, _)| *own == url);
+        let (mut position, mut backoff) = (saved.map(|(_, position)| position).unwrap_or_default(), None);
+        loop {
+            let mut next = position.clone();
+            let pause = match step(&mut next) {
+                Ok(step) => {
+                    if backoff.take().is_some() {
+                        tracing::info!(signal, "export works again");
+                    }
+                    report(signal, &step);
+                    if next != position
+                        && let Err(error) = write_record(&file, &(&url, &next))
+                    {
+                        tracing::warn!(%error, signal, "cannot save the position of the export");
+                    }
+                    position = next;
+                    if step.has_more { Duration::ZERO } else { PAUSE }
+                }
+                Err(error) => {
+                    if backoff.is_none() {
+                        tracing::warn!(%error, signal, "cannot export; retrying");
+                    }
+                    FAILURES.get_or_create(&[("signal", signal)]).inc();
+                    *backoff.insert(backoff.map_or(PAUSE, |last: Duration| BACKOFF_LIMIT.min(2 * last)))
+                }
+            };
+            std::thread::sleep(pause);
+        }
+    });
+}
+
+fn report(signal: &'static str, Step { count, rejected, dropped, .. }: &Step) {
+    let sent = count.saturating_sub(rejected.count);
+    for (result, items) in [("sent", sent as u64), ("rejected", (count - sent) as u64), ("dropped", *dropped)] {
+        ITEMS.get_or_create(&[("signal", signal), ("result", result)]).inc_by(items);
+    }
+    if rejected.count > 0 {
+        tracing::warn!(signal, count = rejected.count, reason = rejected.reason, "the receiver rejected items");
+    }
+    if *dropped > 0 {
+        tracing::warn!(signal, count = dropped, "items left the node's store before they were exported");
+    }
+}

@@ -1,0 +1,169 @@
+//! Runs the node's stores of logs and usage: their upkeep, their export, and the API servers' queries.
+
+mod options;
+mod usage;
+
+pub use options::Options;
+
+use crate::agent::Agent;
+use futures::FutureExt;
+use jiff::Timestamp;
+use kubus_archive::internal::{LogLimits, LogStore, UsageStore};
+use kubus_client::Bus;
+use kubus_client::internal::panics::fatal;
+use kubus_export::internal::{Destinations, LogExport, UsageExport};
+use kubus_telemetry::internal::{
+    Envelope, LogQuery, NodeError, NodeQuery, QUERY_TIME_LIMIT, STORES_NO_LOGS, UsageQuery, nanoseconds, serve_queries,
+};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{OnceCell, Semaphore};
+
+/// The stores' directory in the node's data directory.
+const DIRECTORY: &str = "archive";
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(60);
+/// Queries that read the stores at the same time. Each takes a core.
+const QUERIES_IN_FLIGHT: usize = 2;
+
+/// Runs file I/O outside the runtime's threads.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// A log store that is opened at its first use, so that a large or broken one does not keep the node from starting.
+pub struct LazyLogStore {
+    directory: PathBuf,
+    limits: LogLimits,
+    store: Arc<OnceCell<Arc<LogStore>>>,
+}
+
+impl LazyLogStore {
+    pub async fn get(&self) -> io::Result<Arc<LogStore>> {
+        if let Some(store) = self.store.get() {
+            return Ok(store.clone());
+        }
+        let (cell, directory, limits) = (self.store.clone(), self.directory.clone(), self.limits);
+        let open = move || blocking(move || LogStore::open(&directory, limits).map(Arc::new));
+        // In a task, since opening repairs files and must not be started twice if its caller is cancelled.
+        tokio::spawn(async move { cell.get_or_try_init(open).await.cloned() }).await?
+    }
+
+    async fn maintain(self: Arc<Self>, mut export: Option<LogExport>) {
+        loop {
+            let maintained = async {
+                let store = self.get().await?;
+                if let Some(export) = export.take() {
+                    export.spawn(store.clone());
+                }
+                blocking(move || store.maintain(nanoseconds(Timestamp::now()))).await
+            };
+            if let Err(error) = maintained.await {
+                tracing::warn!(%error, directory = %self.directory.display(), "cannot maintain the stored logs");
+            }
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+        }
+    }
+}
+
+/// A node's stores, before they run.
+#[derive(Default)]
+pub struct Telemetry {
+    directory: PathBuf,
+    logs: Option<Arc<LazyLogStore>>,
+    usage: Option<Arc<UsageStore>>,
+    destinations: Destinations,
+}
+
+impl Telemetry {
+    /// `data_dir` is `None` for a simulated node, which stores nothing.
+    pub fn new(options: &Options, data_dir: Option<&Path>) -> anyhow::Result<Self> {
+        let mut own = Self { destinations: options.export.destinations()?, ..Self::default() };
+        if let Some(data_dir) = data_dir {
+            own.directory = data_dir.join(DIRECTORY);
+            let limits = LogLimits { retention: options.log_retention, disk_bytes: options.log_disk_limit };
+            let logs = LazyLogStore { directory: own.directory.join("logs"), limits, store: Arc::default() };
+            own.logs = (!options.log_retention.is_zero()).then(|| Arc::new(logs));
+            let usage = UsageStore::new(&own.directory.join("usage"), options.usage_retention);
+            own.usage = (!options.usage_retention.is_zero()).then(|| Arc::new(usage));
+            for (name, is_off) in [("logs", own.logs.is_none()), ("usage", own.usage.is_none())] {
+                if is_off && own.directory.join(name).exists() {
+                    std::fs::remove_dir_all(own.directory.join(name))?;
+                }
+            }
+        }
+        let Destinations { logs, usage } = &own.destinations;
+        anyhow::ensure!(
+            logs.is_none() || own.logs.is_some(),
+            "logs are exported from the node's store, which is off; see --log-retention"
+        );
+        anyhow::ensure!(
+            usage.is_none() || own.usage.is_some(),
+            "usage is exported from the node's store, which is off; see --usage-retention"
+        );
+        Ok(own)
+    }
+
+    pub fn logs(&self) -> Option<Arc<LazyLogStore>> {
+        self.logs.clone()
+    }
+
+    /// Starts its tasks, which run until the process ends.
+    pub fn start(self, bus: &Bus, agent: &Agent) {
+        let Self { directory, logs, usage, destinations } = self;
+        let (context, pods) = (agent.context().clone(), agent.pods().clone());
+        let node = context.node.name.clone();
+        if let Some(logs) = &logs {
+            let export = destinations.logs.map(|to| LogExport::new(to, &node, &directory));
+            tokio::spawn(fatal(logs.clone().maintain(export)));
+        }
+        if let Some(store) = &usage {
+            if let Some(to) = destinations.usage {
+                UsageExport::new(to, &node, &directory).spawn(store.clone());
+            }
+            tokio::spawn(fatal(usage::record(store.clone(), context.clone(), pods, agent.stats())));
+        }
+        let Some(nats) = bus.nats().cloned() else { return };
+        let turns = Arc::new(Semaphore::new(QUERIES_IN_FLIGHT));
+        let handler = move |query: Envelope| {
+            let (logs, usage, turns) = (logs.clone(), usage.clone(), turns.clone());
+            let (node, deadline) = (context.node.name.clone(), Instant::now() + QUERY_TIME_LIMIT);
+            let served = async move {
+                if query.name == LogQuery::NAME {
+                    let store = logs
+                        .ok_or_else(|| NodeError::failed(STORES_NO_LOGS))?
+                        .get()
+                        .await
+                        .map_err(NodeError::failed)?;
+                    let now_ns = nanoseconds(Timestamp::now());
+                    let search = |query: LogQuery| {
+                        in_turn(turns, deadline, move || store.search(&node, &query, now_ns, deadline))
+                    };
+                    query.handle(search).await
+                } else if query.name == UsageQuery::NAME {
+                    let store = usage.ok_or_else(|| NodeError::failed("it stores no usage"))?;
+                    query
+                        .handle(|query: UsageQuery| {
+                            in_turn(turns, deadline, move || store.query(&node, &query, deadline))
+                        })
+                        .await
+                } else {
+                    Err(NodeError::Failed(format!("its agent does not know the query {:?}; upgrade it", query.name)))
+                }
+            };
+            served.boxed()
+        };
+        tokio::spawn(fatal(serve_queries(nats, node, handler)));
+    }
+}
+
+async fn in_turn<T: Send + 'static>(
+    turns: Arc<Semaphore>,
+    deadline: Instant,
+    work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+) -> Result<T, NodeError> {
+    let turn = tokio::time::timeout_at(deadline.into(), turns.acquire()).await;
+    let _turn = turn.map_err(|_| NodeError::failed("it is busy with other queries; try again"))?;
+    tokio::task::spawn_blocking(work).await.map_err(NodeError::failed)?
+}

@@ -1,0 +1,18 @@
+//! Queries of what the nodes keep on their own disks: logs and resource usage. A client sends one request to an API
+//! server, which authorizes it, queries the nodes over NATS and merges their responses.
+
+mod logs;
+mod node;
+mod parameters;
+mod scope;
+mod usage;
+
+/// For Kubus' other crates; not API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::logs::*;
+    pub use crate::node::*;
+    pub use crate::parameters::*;
+    pub use crate::scope::*;
+    pub use crate::usage::*;
+}
