@@ -17,7 +17,8 @@ use tokio::time::Instant;
 /// Lines are written once they have this size, or the first has waited this long.
 const BATCH_LIMIT_BYTES: usize = 256 << 10;
 const BATCH_DELAY: Duration = Duration::from_millis(100);
-/// The pause after Docker or the disk failed.
+/// The first and the longest pause after Docker or the disk failed. A container's removal may be waiting.
+const FIRST_RETRY: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(5);
 
 /// What is copied, and where to.
@@ -121,13 +122,14 @@ impl Sinks {
 impl LogCopy {
     /// Returns when the container has exited and its log is copied.
     pub async fn run(mut self) {
-        let mut has_warned = false;
+        let (mut pause, mut has_warned) = (FIRST_RETRY, false);
         while let Err(error) = self.copy().await {
-            if !std::mem::replace(&mut has_warned, true) {
+            if pause > FIRST_RETRY && !std::mem::replace(&mut has_warned, true) {
                 let pod = self.pod.borrow().name.clone();
                 tracing::warn!(%error, pod, container = self.container, "cannot copy a log; retrying");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(pause).await;
+            pause = RETRY.min(2 * pause);
         }
     }
 
