@@ -151,6 +151,12 @@ impl Context {
         self.send_and_decode(request).await
     }
 
+    /// Sends a `GET` to one of Kubus' own routes, whose responses have types.
+    pub(crate) async fn get_typed<T: serde::de::DeserializeOwned>(&self, path: &str, query: Query) -> Result<T> {
+        serde_json::from_value(self.get_path(path, query, kubus_proto::codec::JSON).await?)
+            .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))
+    }
+
     /// Gets one object.
     pub async fn get(&self, row: &KindRow, namespace: &str, name: &str) -> Result<Value> {
         self.get_as(&Target::of(row, namespace, name)).await

@@ -1,7 +1,7 @@
 //! `kubus history`: lists who changed what and when. kubectl has no equivalent.
 
 use crate::context::{Context, Query};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::fail;
 use crate::printer::tabwriter::TabWriter;
 use crate::printer::{Output, OutputArgs};
@@ -95,8 +95,7 @@ async fn read(query: Query, limit: usize, context: &Context) -> Result<History> 
     for _ in 0..CHUNK_LIMIT {
         let size = if limit == 0 { PAGE_SIZE } else { PAGE_SIZE.min(limit - all.items.len()) };
         let query = query.clone().with("limit", size).with("continue", &all.continue_token);
-        let page: History = serde_json::from_value(context.get_path(HISTORY_PATH, query, codec::JSON).await?)
-            .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
+        let page: History = context.get_typed(HISTORY_PATH, query).await?;
         all.items.extend(page.items);
         (all.retained_since, all.continue_token) = (page.retained_since, page.continue_token);
         if all.continue_token.is_empty() || (limit > 0 && all.items.len() >= limit) {

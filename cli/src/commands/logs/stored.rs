@@ -8,7 +8,6 @@ use crate::error::{CliError, Result};
 use crate::{fail, resource_args};
 use clap::Args;
 use jiff::Timestamp;
-use kubus_proto::codec;
 use kubus_telemetry::internal::{LOGS_PATH, LogLine, LogPage, PAGE_LIMIT_LINES, STORES_NO_LOGS};
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -112,8 +111,7 @@ pub(super) async fn of_deleted(word: &str, not_found: CliError, args: &LogsArgs,
 }
 
 async fn get(query: Query, context: &Context) -> Result<LogPage> {
-    serde_json::from_value(context.get_path(LOGS_PATH, query, codec::JSON).await?)
-        .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))
+    context.get_typed(LOGS_PATH, query).await
 }
 
 struct Printer<'a> {

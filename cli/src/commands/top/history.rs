@@ -3,11 +3,10 @@
 use super::{NodeArgs, PodArgs, Shape, Used};
 use crate::commands::history::time;
 use crate::context::{Context, Query};
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::printer::tabwriter::TabWriter;
 use crate::{fail, resource_args};
 use clap::Args;
-use kubus_proto::codec;
 use kubus_proto::duration::human;
 use kubus_telemetry::internal::{Point, Series, SeriesKey, USAGE_PATH, UsageHistory};
 
@@ -100,8 +99,7 @@ fn scope(all_namespaces: bool, selector: Option<&str>, context: &Context) -> Que
 async fn read(query: Query, shape: &Shape, context: &Context) -> Result<UsageHistory> {
     shape.check()?;
     let query = query.with("since", time("--since", shape.since.as_deref().unwrap_or_default(), context)?);
-    let mut history: UsageHistory = serde_json::from_value(context.get_path(USAGE_PATH, query, codec::JSON).await?)
-        .map_err(|error| CliError::message(format!("cannot decode the API server's response: {error}")))?;
+    let mut history: UsageHistory = context.get_typed(USAGE_PATH, query).await?;
     for missing in &history.missing_nodes {
         context.console.warn(&format!("no usage from node {}: {}", missing.node, missing.reason));
     }
