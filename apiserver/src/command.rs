@@ -18,6 +18,7 @@ use crate::{bootstrap, history, monitor, peers};
 use anyhow::Context;
 use clap::Parser;
 use futures::future::LocalBoxFuture;
+use kubus_client::internal::prefer_first_server;
 use kubus_client::internal::{ShortcutSlot, panics};
 use kubus_client::metrics::{self, Registry};
 use kubus_client::{Bus, Credentials, open_files};
@@ -199,6 +200,7 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
         _ = interrupt.recv() => return Ok(()),
     };
     let nats = bus.nats().context("the bus is not NATS")?.clone();
+    let nearest = [&bus, &large_responses].map(|bus| prefer_first_server(bus.clone(), &credentials));
     let large_responses = large_responses.nats().context("the bus is not NATS")?;
 
     let mut options = RaftOptions::new(arguments.id, arguments.members, &arguments.data_dir, nats.clone());
@@ -237,6 +239,9 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     }
     // The process exits when one of these panics or returns.
     let mut tasks = tokio::task::JoinSet::new();
+    for task in nearest {
+        tasks.spawn(task);
+    }
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
         tasks.spawn(async move { oidc.refresh_keys().await });

@@ -4,6 +4,7 @@ mod dial;
 mod leader_change;
 mod link;
 mod local_reads;
+pub(crate) mod nearest;
 pub(crate) mod parts;
 mod recent;
 mod replies;
